@@ -6,6 +6,7 @@ define which results are correct.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from random import Random
 
@@ -14,10 +15,11 @@ from weaklink.harness.contracts import op_templates
 from weaklink.harness.contracts.op_templates import OperationsOptions, parse_operations
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import OK, Op, invoke
+from weaklink.harness.history.op import INVOKE, OK, Op, invoke
 from weaklink.workloads.register import FeedbackGenerator
 
 DEFAULT_OPS_PER_SECOND = 20.0  # Low enough for background workers to keep up.
+MAX_LOGIN_WAITS = 20
 
 
 class CustomOpGenerator:
@@ -27,7 +29,7 @@ class CustomOpGenerator:
         """Create a generator of a plan's custom operations, which `sampler` chooses at random."""
         self._sampler = sampler
 
-    def __call__(self, ctx: gen.Context) -> Op:
+    def __call__(self, ctx: gen.Context) -> Op | None:
         """Return the next operation. Its value maps placeholder names to generated values."""
         return invoke(*self._sampler.sample())
 
@@ -35,6 +37,31 @@ class CustomOpGenerator:
         """Record the values of a successful operation, so that later ones can reuse them."""
         if event.type == OK:
             self._sampler.record_ok(event.f, event.value)
+
+
+class SmokeOpGenerator(CustomOpGenerator):
+    """Generates each operation once, after those whose values it uses. Deletions come last."""
+
+    def __init__(self, sampler: op_templates.OperationSampler) -> None:
+        super().__init__(sampler)
+        self._attempts: Counter[str] = Counter()
+        self._finished: set[str] = set()
+
+    def __call__(self, ctx: gen.Context) -> Op | None:
+        """Return the next operation, or None if no further one can be performed."""
+        remaining = [t for t in self._sampler.list_eligible() if t.name not in self._finished]
+        if not remaining:
+            return None
+        template = min(remaining, key=lambda t: any(request.delete for request in t.requests))
+        self._attempts[template.name] += 1
+        return invoke(template.name, self._sampler.generate_values(template))
+
+    def on_event(self, event: Op) -> None:
+        """Record a completion. An operation that only waited for the login is repeated."""
+        super().on_event(event)
+        is_waiting = event.code == "not-asked" and self._attempts[event.f] < MAX_LOGIN_WAITS
+        if event.type != INVOKE and not is_waiting:
+            self._finished.add(event.f)
 
 
 def build_custom_workload(
@@ -47,6 +74,7 @@ def build_custom_workload(
     """
     templates = parse_operations(options)
     source = CustomOpGenerator(op_templates.OperationSampler(templates, rng))
+    smoke = SmokeOpGenerator(op_templates.OperationSampler(templates, rng))
     return Workload(
         name="operations",
         required_operations=frozenset(templates),
@@ -55,4 +83,5 @@ def build_custom_workload(
         final_generator=None,
         checkers={},
         rate=DEFAULT_OPS_PER_SECOND,
+        smoke_generator=FeedbackGenerator(smoke, gen.to_generator(smoke)),
     )

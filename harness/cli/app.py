@@ -163,6 +163,7 @@ def register_command(
 
 @register_command(
     "weaklink run demo-craq",
+    "weaklink run shop.yaml --smoke",
     "weaklink run plans/raft --driver sim --test-count 10 --junit-xml results.xml",
 )
 @plans_argument
@@ -186,6 +187,12 @@ def register_command(
     is_flag=True,
     help="Plot every run. Default: only runs with an anomaly, and single live runs.",
 )
+@click.option(
+    "--smoke",
+    is_flag=True,
+    help="Perform each operation and evaluate each property once, without faults, and print each "
+    "request, its response and its classification. Nothing is saved.",
+)
 @json_option
 @junit_xml_option
 def run(
@@ -201,6 +208,7 @@ def run(
     dask_scheduler: str,
     results_dir: Path,
     plot: bool,
+    smoke: bool,
     json: bool,
     junit_xml: Path | None,
 ) -> int:
@@ -216,6 +224,20 @@ def run(
     overrides = PlanOverrides(
         driver, seed, time_limit, test_count, set_, results_dir, hosts, plot=plot
     )
+    if smoke:
+        from weaklink.harness.cli.commands.smoke import run_smoke_tests
+
+        unused = {
+            "--time-limit": time_limit,
+            "--test-count": test_count,
+            "--shard": shard,
+            "--dask-scheduler": dask_scheduler,
+            "--plot": plot,
+            "--junit-xml": junit_xml,
+        }
+        if flag := next((flag for flag, value in unused.items() if value), None):
+            raise click.UsageError(f"{flag} does not apply to --smoke")
+        return run_smoke_tests(plans, overrides, as_json=json)
     return commands.run_plans(
         plans,
         overrides,

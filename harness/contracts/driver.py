@@ -166,6 +166,7 @@ class DriverConfig(Struct, frozen=True):
         triggers: The triggers that faults wait for; see harness/faults/triggers.py.
         wrap_client: Wraps each client of the system; see `Workload.wrap_client`.
         hook: The hook that has been applied; see `with_hook`.
+        is_smoke: Whether to record all requests, and evaluate each property once at the end.
     """
 
     spec: SystemSpec
@@ -185,6 +186,7 @@ class DriverConfig(Struct, frozen=True):
     triggers: Sequence[str] = ()
     wrap_client: ClientWrapper | None = None
     hook: DriverConfigHook | None = None
+    is_smoke: bool = False
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:
         """Return this configuration with `hook` applied, or unchanged if it is None."""

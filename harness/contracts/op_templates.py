@@ -5,6 +5,9 @@
 captured. A value is named after the JSON field that it fills, unless the template names it:
 `{amount=1..100}`. A field such as `id: "ord-{unique}"` has the whole value that was sent. Within
 one invocation, equal placeholders have equal values.
+
+`{login.token}` is a value of the client's login step. The client fills it in, so it is not part of
+the invocation.
 """
 
 from __future__ import annotations
@@ -13,12 +16,12 @@ import json
 import re
 from base64 import b64encode
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from random import Random
 from typing import Annotated, Any
 
 from msgspec import Meta, Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.literal_braces import protect_doubled_braces, restore_braces
@@ -26,6 +29,7 @@ from weaklink.harness.base.options import (
     KeyOrder,
     OptionCode,
     OptionError,
+    OptionPath,
     convert_options,
     raise_errors,
 )
@@ -42,13 +46,19 @@ MAX_REMEMBERED_OPS = 1_000  # Per operation name: how many recent operations can
 COUNT_FIELD = "count"  # `{order.count}` is the number of `order` operations.
 RESULT_FIELD = "result"  # The field that an operation's `value_path` captures.
 _NAMED_PLACEHOLDER = re.compile(r"(?!(?<=\{)\{\w+\}\})\{([^\W\d]\w*)(:text|:base64)?\}")
+LOGIN = "login"
+LOGIN_PREFIX = "login__"  # In a parsed request, `{login.token}` is `{login__token}`.
+_LOGIN_REFERENCE = re.compile(rf"\{{{LOGIN}\.(?=\w+(?::text|:base64)?\}})")
+_LOGIN_PLACEHOLDER = re.compile(rf"\{{{LOGIN_PREFIX}(\w+)")
 KeyPath = tuple[str | int, ...]  # The position of a string in a request.
 
 OperationName = Annotated[str, Meta(pattern=r"^[a-z][\w-]*$", title="a name such as order")]
 
 
 class OperationOptions(ServiceRequest):
-    """A custom operation: a request with placeholders such as `{unique}` or `{1..5}`.
+    """A request of a custom operation, with placeholders such as `{unique}` or `{1..5}`.
+
+    In a list of requests, only the first may have `weight` and `min_ok_ops`.
 
     Attributes:
         weight: How often the operation is chosen, relative to the others.
@@ -72,14 +82,49 @@ class OperationOptions(ServiceRequest):
         yield from self.reject_keys(("expect",), message)
 
 
+OperationRequests = OperationOptions | Annotated[list[OperationOptions], Meta(min_length=1)]
+
+
 class OperationsOptions(WorkloadOptions):
     """Custom operations against the plan's services, checked by the plan's properties.
 
     Attributes:
-        operations: The operations, by name.
+        operations: The request of each operation, or a list of requests, by name.
+        login: A request, or a list of requests, that each client sends before its first operation.
+            Later requests send its cookies, and can use what it captures, as in `{login.token}`.
     """
 
-    operations: Annotated[Mapping[OperationName, OperationOptions], Meta(min_length=1)]
+    operations: Annotated[Mapping[OperationName, OperationRequests], Meta(min_length=1)]
+    login: OperationRequests | None = None
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each misplaced `weight` or `min_ok_ops`, and an ambiguous `login`."""
+        for name, requests in self.operations.items():
+            for path, request in _pair_with_paths(("operations", name), requests)[1:]:
+                message = "applies to the whole operation; move it to the first request"
+                yield from _reject_frequency(path, request, message)
+        for path, request in _pair_with_paths((LOGIN,), self.login) if self.login else ():
+            yield from _reject_frequency(path, request, "does not apply to the login step")
+        if self.login and LOGIN in self.operations:
+            message = "`{login.NAME}` refers to the login step; give this operation another name"
+            yield OptionError(("operations", LOGIN), message, OptionCode.CONFLICT)
+
+
+def _pair_with_paths(
+    path: OptionPath, requests: OperationRequests
+) -> list[tuple[OptionPath, OperationOptions]]:
+    if isinstance(requests, list):
+        return [((*path, index), request) for index, request in enumerate(requests)]
+    return [(path, requests)]
+
+
+def _reject_frequency(
+    path: OptionPath, request: OperationOptions, message: str
+) -> Iterator[OptionError]:
+    if request.weight != 1:
+        yield OptionError((*path, "weight"), message, OptionCode.CONFLICT)
+    if request.min_ok_ops is not None:
+        yield OptionError((*path, "min_ok_ops"), message, OptionCode.CONFLICT)
 
 
 class OperationTemplate(Struct, frozen=True):
@@ -87,15 +132,27 @@ class OperationTemplate(Struct, frozen=True):
 
     Attributes:
         name: The name of the operation, which is the `f` of its invocations.
-        request: The request, in which each generated value is a plain `{name}` placeholder.
+        requests: The requests, in which each generated value is a plain `{name}` placeholder.
         expressions: The expression that generates each value, by name.
         composed_fields: The template of each other field that has generated values, by name.
+        is_list: Whether the plan writes the requests as a list, even if there is only one.
     """
 
     name: str
-    request: OperationOptions
+    requests: tuple[OperationOptions, ...]
     expressions: Mapping[str, str]
     composed_fields: Mapping[str, str] = {}
+    is_list: bool = False
+
+    @property
+    def weight(self) -> float:
+        """How often the operation is chosen, relative to the others."""
+        return self.requests[0].weight
+
+    @property
+    def min_ok_ops(self) -> int | None:
+        """How often the operation must succeed, if the plan says so."""
+        return self.requests[0].min_ok_ops
 
     @property
     def dependencies(self) -> frozenset[str]:
@@ -109,7 +166,8 @@ class OperationTemplate(Struct, frozen=True):
     @property
     def fields(self) -> frozenset[str]:
         """The names of the values generated for this operation or captured from its response."""
-        return frozenset((*self.expressions, *self.composed_fields, *self.request.capture))
+        captured = (name for request in self.requests for name in request.capture)
+        return frozenset((*self.expressions, *self.composed_fields, *captured))
 
 
 def is_field_reference(expression: str) -> bool:
@@ -126,10 +184,59 @@ def parse_custom_operations(workload_options: Mapping[str, Any]) -> dict[str, Op
 
     The result is empty if there are none. Raises OptionErrors.
     """
+    options = _convert_operations(workload_options)
+    return parse_operations(options) if options else {}
+
+
+def parse_login(workload_options: Mapping[str, Any]) -> OperationTemplate | None:
+    """Parse the `login` step in a workload's options, if there is one. Raises OptionErrors."""
+    options = _convert_operations(workload_options) if has_login(workload_options) else None
+    if options is None or options.login is None:
+        return None
+    template = _parse_operation(LOGIN, options.login)
+    for expression in template.expressions.values():
+        if is_field_reference(expression):
+            message = (
+                f"the login precedes all operations, so it cannot use {{{expression}}}; write "
+                "{NAME} for a value that an earlier request of the login captured"
+            )
+            raise OptionError((LOGIN,), message, OptionCode.CONFLICT)
+        raise_errors(_check_expression((LOGIN,), expression, {}))
+    return template
+
+
+def has_login(workload_options: Mapping[str, Any]) -> bool:
+    """Return whether a workload has custom operations and a login step."""
+    return "operations" in workload_options and bool(workload_options.get(LOGIN))
+
+
+def _convert_operations(workload_options: Mapping[str, Any]) -> OperationsOptions | None:
     if "operations" not in workload_options:
-        return {}
-    data = {"operations": workload_options["operations"]}
-    return parse_operations(convert_options(OperationsOptions, data))
+        return None
+    data = {key: workload_options[key] for key in ("operations", LOGIN) if key in workload_options}
+    return convert_options(OperationsOptions, data)
+
+
+def rename_login_references(data: Any) -> Any:
+    """Turn each reference to the login step in nested request data into a plain placeholder.
+
+    >>> rename_login_references({"headers": {"Authorization": "Bearer {login.token}"}})
+    {'headers': {'Authorization': 'Bearer {login__token}'}}
+    """
+    if isinstance(data, Mapping):
+        return {rename_login_references(k): rename_login_references(v) for k, v in data.items()}
+    if isinstance(data, list):
+        return [rename_login_references(value) for value in data]
+    return _LOGIN_REFERENCE.sub(f"{{{LOGIN_PREFIX}", data) if isinstance(data, str) else data
+
+
+def find_login_references(request: ServiceRequest) -> list[tuple[KeyPath, str]]:
+    """Return the position and the field name of each use of a login value in a parsed request."""
+    return [
+        (path, name)
+        for path, text in _find_strings(asdict(request))
+        for name in _LOGIN_PLACEHOLDER.findall(text)
+    ]
 
 
 def parse_operations(options: OperationsOptions) -> dict[str, OperationTemplate]:
@@ -140,7 +247,8 @@ def parse_operations(options: OperationsOptions) -> dict[str, OperationTemplate]
             reversed, or if every operation depends on another one.
     """
     templates = {
-        name: _parse_operation(name, operation) for name, operation in options.operations.items()
+        name: _parse_operation(name, requests, has_login=bool(options.login))
+        for name, requests in options.operations.items()
     }
     raise_errors(
         error
@@ -180,28 +288,42 @@ def check_reference(
         yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
 
 
-def _parse_operation(name: str, options: OperationOptions) -> OperationTemplate:
+def _parse_operation(
+    name: str, written: OperationRequests, *, has_login: bool = False
+) -> OperationTemplate:
     """Build the template of a custom operation, giving each generated placeholder a name."""
     expressions: dict[str, str] = {}
-    keys = options.key_order or options.__struct_fields__
-    request = {key: getattr(options, key) for key in keys}
-    field_names = _name_fields([path for path, text in _find_strings(request) if "{" in text])
-    named = {
-        key: _name_placeholders(value, expressions, (key,), field_names)
-        for key, value in request.items()
-    }
-    # Generated values in the keys of a mapping change the paths, but not their order.
-    composed_fields = {
-        field_names[path]: text
-        for (path, _), (_, text) in zip(_find_strings(request), _find_strings(named), strict=False)
-        if path[0] in ("json", "headers") and path[1:] and path in field_names
-        if field_names[path] not in expressions
-        and (used := {name for name, _ in _NAMED_PLACEHOLDER.findall(text)})
-        and used <= expressions.keys()
-    }
-    if options.value_path:
-        named["capture"] = {RESULT_FIELD: named["value_path"], **named.get("capture", {})}
-    return OperationTemplate(name, replace(options, **named), expressions, composed_fields)
+    composed_fields: dict[str, str] = {}
+    requests: list[OperationOptions] = []
+    listed = written if isinstance(written, list) else [written]
+    # A later request could not tell a generated value from a captured one with the same name.
+    reserved = {field for options in listed[:-1] for field in options.capture}
+    for options in listed:
+        keys = options.key_order or options.__struct_fields__
+        request = {key: getattr(options, key) for key in keys}
+        request = rename_login_references(request) if has_login else request
+        field_names = _name_fields([path for path, text in _find_strings(request) if "{" in text])
+        taken = dict.fromkeys(sorted({*reserved, *composed_fields}), "") | expressions
+        named = {
+            key: _name_placeholders(value, taken, (key,), field_names)
+            for key, value in request.items()
+        }
+        expressions = {field: expression for field, expression in taken.items() if expression}
+        # Generated values in the keys of a mapping change the paths, but not their order.
+        strings = zip(_find_strings(request), _find_strings(named), strict=False)
+        composed_fields |= {
+            field_names[path]: text
+            for (path, _), (_, text) in strings
+            if path[0] in ("json", "form", "headers") and path[1:] and path in field_names
+            if field_names[path] not in taken
+            and (used := {name for name, _ in _NAMED_PLACEHOLDER.findall(text)})
+            and used <= expressions.keys()
+        }
+        if options.value_path:
+            named["capture"] = {RESULT_FIELD: named["value_path"], **named.get("capture", {})}
+        requests.append(replace(options, **named))
+    is_list = isinstance(written, list)
+    return OperationTemplate(name, tuple(requests), expressions, composed_fields, is_list)
 
 
 def _find_strings(data: Any, path: KeyPath = ()) -> Iterator[tuple[KeyPath, str]]:
@@ -327,14 +449,20 @@ class OperationSampler:
         Operations that use values from another operation are eligible only after that one has
         succeeded.
         """
-        eligible = [
-            t
-            for t in self._templates.values()
-            if all(self._acknowledged[name] for name in t.dependencies)
+        eligible = self.list_eligible()
+        template = self._rng.choices(eligible, [candidate.weight for candidate in eligible])[0]
+        return template.name, self.generate_values(template)
+
+    def list_eligible(self) -> Sequence[OperationTemplate]:
+        """Return the operations whose dependencies have succeeded, in the order of the plan."""
+        return [
+            template
+            for template in self._templates.values()
+            if all(self._acknowledged[name] for name in template.dependencies)
         ]
-        template = self._rng.choices(
-            eligible, [candidate.request.weight for candidate in eligible]
-        )[0]
+
+    def generate_values(self, template: OperationTemplate) -> dict[str, Any]:
+        """Return the placeholder values for one invocation of an eligible operation."""
         referenced = {
             source: self._rng.choice(self._acknowledged[source])
             for source in sorted(template.dependencies)
@@ -346,7 +474,7 @@ class OperationSampler:
         }
         for name, text in template.composed_fields.items():
             values[name] = _compose_field(text, values)
-        return template.name, values
+        return values
 
     def _evaluate(self, expression: str, referenced: Mapping[str, Mapping[str, Any]]) -> Any:
         """Generate a value for a placeholder such as `unique`, `1..5`, `red|green` or `order.id`.

@@ -26,7 +26,12 @@ from weaklink.harness.base.options import (
     convert_options,
     raise_errors,
 )
-from weaklink.harness.contracts.op_templates import COUNT_FIELD, OperationTemplate, check_reference
+from weaklink.harness.contracts.op_templates import (
+    COUNT_FIELD,
+    OperationTemplate,
+    check_reference,
+    rename_login_references,
+)
 from weaklink.harness.contracts.requests import (
     EXIT_STATUS,
     RequestKind,
@@ -347,6 +352,7 @@ def parse_properties(
     operations: Mapping[str, OperationTemplate] | None,
     *,
     is_simulated: bool = False,
+    has_login: bool = False,
 ) -> list[Property]:
     """Validate and parse a plan's `properties`.
 
@@ -355,6 +361,7 @@ def parse_properties(
         operations: The plan's custom operations. None if they are invalid; references to them are
             not checked in that case.
         is_simulated: Whether the run is simulated, which selects the default settling period.
+        has_login: Whether `{login.NAME}` refers to the login step instead of an operation.
 
     Raises:
         OptionErrors: With paths that start with the index of the property.
@@ -364,7 +371,7 @@ def parse_properties(
     for index, entry in enumerate(entries):
         with collect_errors(errors, index):
             options = convert_options(PropertyOptions, entry)
-            properties.append(_parse_property(options, operations, default_settle))
+            properties.append(_parse_property(options, operations, default_settle, has_login))
         if "name" in entry and entry["name"] in [other.get("name") for other in entries[:index]]:
             message = "another property has the same name"
             errors.append(OptionError((index, "name"), message, OptionCode.DUPLICATE_KEY))
@@ -376,6 +383,7 @@ def _parse_property(
     options: PropertyOptions,
     operations: Mapping[str, OperationTemplate] | None,
     default_settle: Nanos,
+    has_login: bool,
 ) -> Property:
     """Convert one entry of a plan's `properties` to a query property or a Python property.
 
@@ -389,6 +397,7 @@ def _parse_property(
     kind = PropertyKind.ALWAYS if options.always else PropertyKind.EVENTUALLY
     request = {key: getattr(query, key) for key in ServiceRequest.__struct_fields__}
     del request["expect"]
+    request = rename_login_references(request) if has_login else request
     if query.expect is UNSET:
         request["value_path"] = EXIT_STATUS
     query_request = ServiceRequest(**_strip_operation_names(request))
@@ -408,7 +417,7 @@ def _parse_property(
         operations_on_url=frozenset(
             name
             for name, operation in (operations or {}).items()
-            if _have_same_url(query_request, operation.request)
+            if any(_have_same_url(query_request, other) for other in operation.requests)
         ),
     )
     raise_errors(_check_references(parsed, request, operations))

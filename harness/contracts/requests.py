@@ -21,11 +21,13 @@ from weaklink.harness.base.options import (
 CommandArgv = list[OsString | int]
 StatusCode = Annotated[int, Meta(ge=100, le=999)]
 UrlPath = Annotated[str, Meta(pattern=".", title="a path such as /")]
+_FormValue = str | int | float | bool
 _NOT_EMPTY = Meta(min_length=1)
 HTTP_METHODS = ("get", "put", "post", "patch", "delete")
 COMMON_PAGE_SIZES = (10, 20, 25, 30, 50, 100, 200, 250, 500, 1000)
 CONDITION_KEYS = ("ok_if", "fail_if", "unknown_if", "not_found_if")
-_HTTP_ONLY_KEYS = ("json", "text", "headers", "ok_on", "fail_on", "not_found_on", "next_page")
+BODY_KEYS = ("json", "form", "text")
+_HTTP_ONLY_KEYS = (*BODY_KEYS, "headers", "ok_on", "fail_on", "not_found_on", "next_page")
 # As the `value_path` of a command: select its error message, or None if it exits with 0.
 EXIT_STATUS = "exit"
 
@@ -109,6 +111,7 @@ class HttpRequest(Options):
         patch: The path of a PATCH request.
         delete: The path of a DELETE request.
         json: A body to send as JSON.
+        form: Fields to send as a URL-encoded form. A list repeats its field.
         text: A body to send as text.
         headers: Additional request headers.
         value_path: The path to the value in a JSON response, such as `data.0.value` or
@@ -124,7 +127,7 @@ class HttpRequest(Options):
         unknown_if: Conditions under which the outcome is unknown.
         not_found_if: Conditions under which there is no value.
         capture: Values to take from the response, as `name: path`, for use as placeholders in later
-            requests. `headers.etag` is the path to a header.
+            requests. `headers.etag` is the path to a header, and `cookies.sid` to a cookie.
         expect: Send the remaining requests of the operation only if this value was read.
         node: Send the request to this node instead of the client's own node.
     """
@@ -137,6 +140,7 @@ class HttpRequest(Options):
     patch: UrlPath = ""
     delete: UrlPath = ""
     json: Any = UNSET
+    form: Mapping[str, _FormValue | list[_FormValue]] | UnsetType = UNSET
     text: str | UnsetType = UNSET
     headers: Mapping[str, str] = {}
     value_path: str = ""
@@ -154,8 +158,9 @@ class HttpRequest(Options):
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error unless exactly one request type, such as `get` or `post`, is set."""
         yield from check_one_of(self)
-        if self.json is not UNSET:
-            yield from self.reject_keys(("text",), "a request with `json` cannot have another body")
+        if bodies := [key for key in BODY_KEYS if getattr(self, key) is not UNSET]:
+            message = f"a request with `{bodies[0]}` cannot have another body"
+            yield from self.reject_keys(bodies[1:], message)
         if both := {*self.ok_on} & {*self.fail_on}:
             yield OptionError(("ok_on",), f"{min(both)} is also in `fail_on`", OptionCode.CONFLICT)
 
@@ -165,7 +170,7 @@ class HttpRequest(Options):
         """Yield an error with `message` for each of `keys` that is set, below the option `path`."""
         for key in keys:
             value = getattr(self, key)
-            if value is not UNSET if key in ("json", "text") else value:
+            if value is not UNSET if key in BODY_KEYS else value:
                 yield OptionError((*path, key), message, OptionCode.CONFLICT)
 
     @property

@@ -66,6 +66,8 @@ class Workload(Struct, frozen=True):
         min_clients: The smallest number of clients that the workload needs.
         exports: Functions that write the history in other formats, by the path to write in the run
             directory.
+        smoke_generator: Generates each operation once, in an order in which they can succeed, for
+            one client. Without it, a smoke run uses `generator` until each operation has worked.
     """
 
     name: str
@@ -85,6 +87,7 @@ class Workload(Struct, frozen=True):
     supports_pinned_clients: bool = False
     min_clients: int = 1
     exports: Mapping[str, Callable[[History, Path], None]] = {}
+    smoke_generator: Any = None  # harness.generator.Generator or None
 
     def for_system(self, supports: frozenset[str]) -> Workload:
         """Return the variant of this workload to run on a particular system.

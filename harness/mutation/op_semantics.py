@@ -37,8 +37,11 @@ def find_custom_read_ops(operations: Mapping[str, Any]) -> frozenset[str]:
     """
     return frozenset(
         name
-        for name, request in operations.items()
-        if "get" in request or str(request.get("sql")).lower().startswith("select")
+        for name, requests in operations.items()
+        if all(
+            "get" in request or str(request.get("sql")).lower().startswith("select")
+            for request in (requests if isinstance(requests, list) else [requests])
+        )
     )
 
 

@@ -222,6 +222,7 @@ SYSTEM_RENAMES: tuple[RenameRule, ...] = (
 
 REQUEST_RENAMES: tuple[RenameRule, ...] = (
     *_rename_keys(RenameScope.WORKLOAD, "operations.*", _REQUEST_KEYS, OPERATIONS),
+    *_rename_keys(RenameScope.WORKLOAD, "operations.*.#", _REQUEST_KEYS, OPERATIONS),
     RewriteRule(RenameScope.PLAN, "properties.*", _name_property),
     RenamedKey(RenameScope.PLAN, "properties.*.in the end", "eventually"),
     *_make_query_rules("properties.*.always"),

@@ -50,8 +50,10 @@ _DEFAULT_NODES = 3
 # Fields of properties and workloads that are needed to check a saved run again.
 _NEEDED_TO_CHECK = re.compile(
     r"\.properties\.\d+\.(name|python)$"
-    r"|\.properties\.\d+\.(always|eventually)\.(expect(\..+)?|occurs|within|every|service)$"
-    r"|\.workload(?!\.operations\.)|\.workload\.operations\.[^.]+\.(weight|service)$"
+    r"|\.properties\.\d+\.(always|eventually)(\.\d+)?"
+    r"\.(expect(\..+)?|occurs|within|every|service)$"
+    r"|\.workload(?!\.(operations|login)\.)"
+    r"|\.workload\.(login|operations\.[^.]+)(\.\d+)?\.(weight|service)$"
 )
 # Fields that select or replace a component, and so decide which rename rules apply.
 _COMPONENT_FIELD = re.compile(

@@ -2,6 +2,9 @@
 
 Any value that a plan takes from the environment may be a secret. It is replaced with its
 placeholder, such as `${TOKEN}`, in the history, in verdicts, and in files that nodes wrote.
+
+A token or cookie that a client receives is replaced with a pseudonym, such as `<secret-3>`. Equal
+values get equal pseudonyms and different values different ones, so checkers can still compare them.
 """
 
 from __future__ import annotations
@@ -11,9 +14,11 @@ import mmap
 import os
 import re
 import shutil
-from collections.abc import Iterable, Iterator
+from base64 import b64encode
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from enum import Enum
+from itertools import count
 from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import quote, quote_plus, unquote
@@ -24,7 +29,7 @@ from msgspec.structs import asdict, replace
 from weaklink.harness.base.errors import TRUNCATION_MARKER, ErrorInfo
 from weaklink.harness.base.file_names import RUN_LOG_FILE
 from weaklink.harness.base.literal_braces import restore_braces
-from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, NEMESIS, Op
+from weaklink.harness.history.op import ASSERTION_F, INVOKE, LOGGED_F, NEMESIS, Op
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variable_values
 
@@ -38,10 +43,60 @@ _JSON_ESCAPE_TABLES = (
     {ord(sign): f"\\u{ord(sign):04X}" for sign in "<>&+'`"},
     {ord("/"): "\\/"},
 )
+MIN_CAPTURED_LENGTH = 8
+# Properties treat a numeral as equal to its number, and a word may be a key of the history format.
+_ORDINARY_VALUE = re.compile(r"-?\d+(\.\d+)?|[a-z]{,9}")
+
+
+class _SubstringIndex:
+    """A growing set of strings that can be replaced in a text.
+
+    A run may capture thousands of tokens. A regular expression would have to be compiled again for
+    each one, and would try all of them at each position.
+    """
+
+    def __init__(self) -> None:
+        self._strings: set[str] = set()
+        self._lengths_by_prefix: dict[str, list[int]] = {}
+        self._alphabet: set[str] = set()
+        self._shortest = 0
+        self._candidates: re.Pattern[str] | None = None
+
+    def __bool__(self) -> bool:
+        return bool(self._strings)
+
+    def add(self, text: str) -> None:
+        """Add a string of at least `MIN_CAPTURED_LENGTH` characters."""
+        self._strings.add(text)
+        prefix = text[:MIN_CAPTURED_LENGTH]
+        lengths = {*self._lengths_by_prefix.get(prefix, ()), len(text)}
+        self._lengths_by_prefix[prefix] = sorted(lengths, reverse=True)
+        if len(text) < self._shortest or not self._alphabet.issuperset(text):
+            self._alphabet.update(text)
+            self._shortest = min(self._shortest or len(text), len(text))
+            characters = re.escape("".join(sorted(self._alphabet)))
+            self._candidates = re.compile(f"[{characters}]{{{self._shortest},}}")
+
+    def replace(self, text: str, substitute: Callable[[str], str]) -> str:
+        """Replace each string of the set in `text`, preferring the longest at each position."""
+        if self._candidates is None:
+            return text
+
+        def replace_in_candidate(match: re.Match[str]) -> str:
+            run, pieces, end = match[0], [], 0
+            for start in range(len(run) - self._shortest + 1):
+                prefix = run[start : start + MIN_CAPTURED_LENGTH]
+                for length in self._lengths_by_prefix.get(prefix, ()):
+                    if start >= end and (found := run[start : start + length]) in self._strings:
+                        pieces += [run[end:start], substitute(found)]
+                        end = start + length
+            return "".join([*pieces, run[end:]])
+
+        return self._candidates.sub(replace_in_candidate, text)
 
 
 class SecretRedactor:
-    """Replaces the values of a plan's variables with their `${NAME}` placeholders.
+    """Replaces the values of a plan's variables with `${NAME}`, and captured ones with pseudonyms.
 
     Values that the saved plan contains anyway are not secrets. An instance is falsy if there is
     nothing to redact.
@@ -64,11 +119,36 @@ class SecretRedactor:
             for variant in _encode_variants(part)
         }
         longest_first = sorted(self._placeholders, key=len, reverse=True)
-        pattern = "|".join(map(_make_pattern, longest_first))
+        pattern = "|".join(map(_make_pattern, longest_first)) or r"\A(?!)"
         self._text_pattern, self._bytes_pattern = (
             re.compile(pattern),
             re.compile(os.fsencode(pattern)),
         )
+        self._plan, self._saved_plan = plan, saved
+        self._captured, self._pseudonym_numbers = _SubstringIndex(), count(1)
+        self._sent_values: set[str] = set()
+
+    def add_captured(self, value: str) -> None:
+        """Redact a token or cookie that a client has received, from now on.
+
+        A value is not a secret if it is too short or ordinary, or if the plan or an earlier
+        operation supplied it.
+        """
+        if value in self._placeholders or value in self._sent_values:
+            return
+        self._saved_plan = self._saved_plan or dump_plan(self._plan)
+        is_ordinary = len(value) < MIN_CAPTURED_LENGTH or _ORDINARY_VALUE.fullmatch(value)
+        if is_ordinary or value in self._saved_plan:
+            return
+        number = next(self._pseudonym_numbers)
+        variants = _encode_variants(value) | {b64encode(os.fsencode(value)).decode()}
+        variants.add(self._redact_variables(value))  # Variables are replaced first.
+        # Each encoding has its own pseudonym, so that a mangled token differs from the original.
+        for index, variant in enumerate([value, *sorted(variants - {value})]):
+            if len(variant) >= MIN_CAPTURED_LENGTH:
+                suffix = f".{index}" if index else ""
+                self._placeholders.setdefault(variant, f"<secret-{number}{suffix}>")
+                self._captured.add(variant)
 
     def __bool__(self) -> bool:
         """Return whether there are any secrets to redact."""
@@ -78,6 +158,11 @@ class SecretRedactor:
         """Return `value` with secrets replaced in all the strings that it contains."""
         return self._redact_value(value) if self else value
 
+    def note_sent_values(self, op: Op) -> None:
+        """Remember the fields of an invocation, which are no secrets if a server echoes them."""
+        if op.type == INVOKE and isinstance(op.value, dict):
+            self._sent_values.update(item for item in op.value.values() if isinstance(item, str))
+
     def redact_op(self, op: Op) -> Op:
         """Return a copy of a history event with each secret replaced by its `${NAME}`.
 
@@ -86,6 +171,9 @@ class SecretRedactor:
         fault's report.
         """
         value = op.value
+        self.note_sent_values(op)
+        if not self:
+            return op
         if op.process == NEMESIS:
             untrusted_keys = ("why", "shape") if op.f == "run" else ("why",)  # The user's command.
             if isinstance(value, dict):
@@ -105,7 +193,8 @@ class SecretRedactor:
             return value
         if isinstance(value, str):
             value = self._redact_truncated(value) if TRUNCATION_MARKER in value else value
-            return self._text_pattern.sub(lambda match: self._placeholders[match[0]], value)
+            value = self._redact_variables(value)
+            return self._captured.replace(value, self._placeholders.__getitem__)
         if type(value) in (list, tuple):
             return type(value)(map(self._redact_value, value))
         if isinstance(value, dict):
@@ -119,6 +208,9 @@ class SecretRedactor:
             return replace(value, **{k: self._redact_value(v) for k, v in asdict(value).items()})
         return value
 
+    def _redact_variables(self, text: str) -> str:
+        return self._text_pattern.sub(lambda match: self._placeholders[match[0]], text)
+
     def _redact_truncated(self, text: str) -> str:
         """Redact the fragments of secrets that are next to a truncation marker in `text`.
 
@@ -129,7 +221,7 @@ class SecretRedactor:
         for i in range(1, len(pieces)):
             before, after = pieces[i - 1 : i + 1]
             prefixes, suffixes = [(0, "")], [(0, "")]
-            for variant, placeholder in self._placeholders.items():
+            for variant, placeholder in self._placeholders.copy().items():
                 if before[-MIN_SECRET_LENGTH:] in variant or after[:MIN_SECRET_LENGTH] in variant:
                     sizes = range(MIN_SECRET_LENGTH, len(variant) + 1)
                     prefixes += [
@@ -199,12 +291,17 @@ class SecretRedactor:
         """Rewrite a file with its secrets replaced. In binary files they become asterisks."""
         with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
             # The run log may hold truncated secrets, which the pattern does not match.
-            if path.name != RUN_LOG_FILE and not self._bytes_pattern.search(data):
+            may_have_secrets = path.name == RUN_LOG_FILE or self._captured
+            if not may_have_secrets and not self._bytes_pattern.search(data):
                 return
-            if data.find(b"\0") >= 0:
-                redacted = self._bytes_pattern.sub(lambda match: b"*" * len(match[0]), data)
-            else:
-                redacted = os.fsencode(self._redact_value(os.fsdecode(data[:])))
+            original = data[:]
+        if b"\0" in original:
+            text = os.fsdecode(self._bytes_pattern.sub(lambda m: b"*" * len(m[0]), original))
+            text = self._captured.replace(text, lambda found: "*" * len(os.fsencode(found)))
+        else:
+            text = self._redact_value(os.fsdecode(original))
+        if (redacted := os.fsencode(text)) == original:
+            return
         mode = path.stat().st_mode
         path.unlink()  # The file may be hard-linked from outside the run directory.
         path.write_bytes(redacted)

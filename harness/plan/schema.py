@@ -409,11 +409,13 @@ class Plan(PlanDocument):
         variables: The unexpanded text of values that use `${NAME}` and may be secrets; see
             `PlanNode.collect_variables`.
         debug: A node, and the time at which to stop it for a debugger.
+        is_smoke: Whether this is a smoke run; see harness/runner/smoke.py.
     """
 
     path: Path | None = None
     variables: Mapping[tuple[str, str], str] = {}
     debug: tuple[str, Nanos] | None = None
+    is_smoke: bool = False
 
     @property
     def final_read_delay(self) -> Nanos:

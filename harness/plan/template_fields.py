@@ -8,10 +8,10 @@ from collections.abc import Iterator, Mapping
 from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.plan.yaml_source import PlanNode, expand_in_template
 
-_REQUEST = "(get|put|post|patch|delete|json|text|headers|value_path|capture|sql|redis|run)"
+_REQUEST = "(get|put|post|patch|delete|json|form|text|headers|value_path|capture|sql|redis|run)"
 _REQUEST_FIELD = re.compile(
-    rf"\.workload\.operations\.[^.]+\.({_REQUEST}|expect)\b"
-    rf"|\.properties\.\d+\.(always|eventually)\.{_REQUEST}\b"
+    rf"\.workload\.(login|operations\.[^.]+)(\.\d+)?\.({_REQUEST}|expect)\b"
+    rf"|\.properties\.\d+\.(always|eventually)(\.\d+)?\.{_REQUEST}\b"
 )
 _PROGRAM_FIELD = re.compile(
     r"(\.system|\.nemesis\.\d+\.to)(\.services\.[^.]+)?\."

@@ -195,6 +195,7 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
         ],
         triggers=[trigger for fault in plan.nemesis for trigger in parse_triggers(fault.options)],
         wrap_client=workload.for_system(system.supports).wrap_client,
+        is_smoke=plan.is_smoke,
     )
 
 

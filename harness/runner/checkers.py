@@ -45,7 +45,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
     }
     if not workload_checkers:
         checkers[EvidenceChecker.name] = EvidenceChecker(
-            _list_declared_operations(plan, required_ops),
+            list_declared_operations(plan, required_ops),
             plan.thresholds,
             nodes,
             has_checks=_names_any_check(plan),
@@ -80,7 +80,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
     return checkers
 
 
-def _list_declared_operations(plan: Plan, names: Sequence[str]) -> dict[str, DeclaredOperation]:
+def list_declared_operations(plan: Plan, names: Sequence[str]) -> dict[str, DeclaredOperation]:
     """Return the plan's facts about each operation type, such as whether it is a read.
 
     The result is keyed by operation name. If the plan defines its own operations, the result
@@ -90,7 +90,7 @@ def _list_declared_operations(plan: Plan, names: Sequence[str]) -> dict[str, Dec
         return {name: DeclaredOperation(is_read=name in READ_OPS) for name in names}
     reads = find_custom_read_ops(plan.workload.options["operations"])
     return {
-        name: DeclaredOperation(template.request.min_ok_ops, template.dependencies, name in reads)
+        name: DeclaredOperation(template.min_ok_ops, template.dependencies, name in reads)
         for name, template in parse_custom_operations(plan.workload.options).items()
     }
 

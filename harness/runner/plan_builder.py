@@ -25,7 +25,7 @@ from weaklink.harness.base.options import (
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.op_templates import parse_custom_operations
+from weaklink.harness.contracts.op_templates import has_login, parse_custom_operations
 from weaklink.harness.contracts.properties import Property, PythonProperty, parse_properties
 from weaklink.harness.contracts.system import System, is_import_path, node_names
 from weaklink.harness.contracts.workload import Workload
@@ -291,6 +291,7 @@ class PlanBuilder:
             self.plan.properties,
             operations,
             is_simulated=self.plan.driver == DriverMode.SIM,
+            has_login=has_login(self.plan.workload.options),
         )
         self._properties = self._try_build(("properties",), parse) or ()
         if system and operations is not None:

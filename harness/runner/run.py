@@ -16,6 +16,7 @@ from weaklink.checker.base.budget import LimitExceeded, default_budget, run_with
 from weaklink.checker.run.evidence import EvidenceChecker
 from weaklink.harness.analysis.state_coverage import find_coverage_points
 from weaklink.harness.base import hash_seed
+from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import (
     ErrorInfo,
@@ -93,7 +94,10 @@ class OpRecorder:
     """
 
     def __init__(
-        self, run_dir: RunDirectory | None, online: OnlineChecker | None, secrets: SecretRedactor
+        self,
+        run_dir: RunDirectory | None,
+        online: OnlineChecker | None,
+        secrets: SecretRedactor | None,
     ) -> None:
         """Create a recorder that removes `secrets` from each operation before storing it.
 
@@ -101,19 +105,33 @@ class OpRecorder:
         during the test, unless those are None.
         """
         self.ops: list[Op] = []
-        self._redact = secrets.redact_op if secrets else None
+        self._unredacted: list[Op] = []
+        self._run_dir = run_dir
+        self._redact = None if secrets is None else secrets.redact_op
         self._write = run_dir.record if run_dir else None
         self._feed_checker = online.feed if online else None
 
     def __call__(self, op: Op) -> None:
         """Redact an operation, append it to the history, and pass it to any online checker."""
         if self._redact:
+            self._unredacted.append(op)
             op = self._redact(op)
         self.ops.append(op)
         if self._write:
             self._write(op)
         if self._feed_checker:
             self._feed_checker(op)
+
+    def redact_again(self) -> None:
+        """Redact the secrets that became known only after an event had recorded them.
+
+        For example, a query may return a token before the operation that captures it completes. A
+        checker could not match the two if only the operation had the pseudonym.
+        """
+        if self._redact and (ops := [*map(self._redact, self._unredacted)]) != self.ops:
+            self.ops[:] = ops
+            if self._run_dir:
+                self._run_dir.rewrite_history(ops)
 
 
 class _FinishedRun(Struct, frozen=True):
@@ -236,11 +254,15 @@ def _run_and_record(
     Secrets are redacted, and the history so far is saved even if the driver raises an exception.
     """
     secrets = SecretRedactor(plan)
-    recorder = OpRecorder(run_dir, test.online_checker, secrets)
+    may_have_secrets = secrets or test.capabilities.runs_processes
+    recorder = OpRecorder(run_dir, test.online_checker, secrets if may_have_secrets else None)
     log = run_dir.log if run_dir else None
     interpreter = Interpreter(test.generator, plan.concurrency, recorder, log=log)
     try:
-        with redacting(secrets.redact):
+        with ExitStack() as stack:
+            stack.enter_context(redacting(secrets.redact))
+            stack.enter_context(subscribe_to_secrets(secrets.add_captured))
+            stack.callback(lambda: secrets and recorder.redact_again())
             driver_result = secrets.redact(
                 _drive_test(test, interpreter, run_dir, recorder.ops, on_status)
             )
@@ -621,7 +643,7 @@ def _save_causal_trace(
         return []
     try:
         test = _build_test(plan, run.test.driver_config.hook)
-        recorder = OpRecorder(None, test.online_checker, SecretRedactor(plan))
+        recorder = OpRecorder(None, test.online_checker, None)
         interpreter = Interpreter(test.generator, plan.concurrency, recorder)
         failing_calls = [calls[i] for i in dict.fromkeys(op_indices) if i in calls]
         observations = find_related_observations(anomalies[0], history) if anomalies else []

@@ -9,6 +9,7 @@ from typing import TypeVar
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.options import OptionErrors
+from weaklink.harness.contracts.op_templates import has_login
 from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.plan.schema import Plan
@@ -30,7 +31,9 @@ def run_timeout(plan: Plan) -> float:
         return 2 * timeout_s
     queries = []
     with suppress(OptionErrors):  # The run reports them.
-        properties = parse_properties(plan.properties, None)
+        properties = parse_properties(
+            plan.properties, None, has_login=has_login(plan.workload.options)
+        )
         queries = [prop for prop in properties if isinstance(prop, QueryProperty)]
     return timeout_s + max(map(max_polling_time, queries), default=0) / SECOND
 

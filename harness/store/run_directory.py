@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -118,6 +118,13 @@ class RunDirectory:
             except OSError:
                 os.ftruncate(self._history_fd, os.fstat(self._history_fd).st_size - written)
                 raise
+
+    def rewrite_history(self, ops: Iterable[Op]) -> None:
+        """Replace the operations that have been recorded in history.jsonl."""
+        with self._recording_write_errors(HISTORY_FILE):
+            os.ftruncate(self._history_fd, 0)
+        for op in ops:
+            self.record(op)
 
     def log(self, text: str, now: Nanos | None = None) -> None:
         """Append a line to weaklink.log, prefixed by the run time `now` if given."""

@@ -1,14 +1,16 @@
-"""Send one request to one service, for a custom operation, a property or a one-shot job."""
+"""Send requests to services, for a custom operation, a login, a property or a one-shot job."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+import shlex
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.harness.base.captured_secrets import register_captured_secret
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.json_path import (
@@ -18,14 +20,16 @@ from weaklink.harness.base.json_path import (
     select_path,
 )
 from weaklink.harness.base.options import OptionError
+from weaklink.harness.base.request_trace import trace_request, trace_response, trace_step
 from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.contracts.op_templates import LOGIN, LOGIN_PREFIX
 from weaklink.harness.contracts.requests import (
     EXIT_STATUS,
     QueryResult,
     RequestKind,
     ServiceRequest,
 )
-from weaklink.harness.history.op import OK, Op
+from weaklink.harness.history.op import FAIL, OK, Op, invoke
 from weaklink.systems.external.bootstrap import CommandResult, capture_command
 from weaklink.systems.external.clients.envelope import find_error_envelope
 from weaklink.systems.external.clients.http import (
@@ -35,12 +39,19 @@ from weaklink.systems.external.clients.http import (
     check_http_requests,
 )
 from weaklink.systems.external.clients.http_query import fetch_pages
-from weaklink.systems.external.clients.outcome import DefiniteFailureError, IndeterminateError
+from weaklink.systems.external.clients.http_session import HttpSession
+from weaklink.systems.external.clients.outcome import (
+    DeclaredFailureError,
+    DefiniteFailureError,
+    IndeterminateError,
+    describe_failure,
+)
 from weaklink.systems.external.clients.redis import (
     RedisClientFactory,
     RedisTemplateClient,
     had_no_effect,
 )
+from weaklink.systems.external.clients.request_list import send_in_order
 from weaklink.systems.external.clients.request_rendering import (
     check_placeholders,
     render_text,
@@ -59,6 +70,7 @@ from weaklink.systems.external.clients.sql import (
     SqlRequestExecutor,
     check_statements,
 )
+from weaklink.systems.external.login import SessionKeeper
 from weaklink.systems.external.sql import SqlClient
 
 
@@ -80,12 +92,18 @@ class RequestTarget(Struct, frozen=True):
     async def run_command(self, command: Sequence[Any]) -> CommandResult:
         """Run a command with the node's directory and environment."""
         arguments = [str(arg) for arg in command]
-        return await capture_command(arguments, self.directory, self.environment)
+        trace_request(shlex.join(arguments))
+        result = await capture_command(arguments, self.directory, self.environment)
+        trace_response(f"exit status {result.exit_status}", result.stdout, result.stderr)
+        return result
 
     def make_redis_client(self) -> RedisTemplateClient:
         """Return a Redis client that connects on its first command."""
         password = urlsplit(self.url).password or ""
         return RedisTemplateClient(RedisClientFactory({}, password=password), self.node)
+
+
+TargetResolver = Callable[[ServiceRequest], RequestTarget]
 
 
 def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iterator[OptionError]:
@@ -115,10 +133,12 @@ async def send_query(
     target: RequestTarget,
     placeholders: Mapping[str, Any],
     idle_sessions: IdleSqlSessions,
+    sessions: SessionKeeper,
 ) -> QueryResult:
     """Send a query that checks one of the plan's properties, and return its result.
 
-    An SQL query may leave its connection in `idle_sessions`, which the caller must close.
+    An SQL query may leave its connection in `idle_sessions`, which the caller must close. If the
+    server no longer accepts the session from `sessions`, the query is repeated after a new login.
 
     Returns:
         The rows of an SQL statement, the reply to a Redis command, the body of an HTTP response, or
@@ -129,27 +149,40 @@ async def send_query(
         PathNotFoundError: If `value_path` does not fit the response.
         Exception: Whatever the client library raises if the query cannot be executed.
     """
-    path = render_text(query.value_path, placeholders)
-    try:
+
+    async def send(session: HttpSession) -> QueryResult:
+        values = {**session.placeholders, **placeholders}
+        path = render_text(query.value_path, values)
         if query.kind is RequestKind.HTTP:
-            return await _send_http_query(query, target, placeholders, path)
-        return await _send_other_query(query, target, placeholders, path, idle_sessions)
+            return await _send_http_query(query, target, values, path, session)
+        return await _send_other_query(query, target, values, path, idle_sessions)
+
+    try:
+        session = await sessions.get_session([query])
+        try:
+            return await send(session)
+        except (InfrastructureError, DefiniteFailureError):
+            if not (sessions.has_login and session.is_rejected):
+                raise
+        return await send(await sessions.get_session([query]))
     except (DefiniteFailureError, IndeterminateError) as error:
-        message = (
-            error.args[-1] if error.args[1:] else "the response matches `fail_on` or `fail_if`"
-        )
+        message = error.args[-1] if error.args[1:] else describe_failure(error)
         raise InfrastructureError(message, code=ErrorCode.INVALID_RESPONSE) from error
 
 
 async def _send_http_query(
-    query: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any], path: str
+    query: ServiceRequest,
+    target: RequestTarget,
+    placeholders: Mapping[str, Any],
+    path: str,
+    session: HttpSession,
 ) -> QueryResult:
     """Send an HTTP query to `target`, and return the selected part of the response.
 
     `placeholders` has the values to substitute into the query. `path` selects a header or a part of
     the body.
     """
-    response = await fetch_pages(query, target.node, placeholders, path)
+    response = await fetch_pages(query, target.node, placeholders, path, session)
     if response is None:
         return QueryResult(None, not_found=True)
     if (header := response.select_header(path)) is not None:
@@ -241,46 +274,54 @@ def _parse_output(result: CommandResult) -> ServiceResponse:
     return ServiceResponse(*parse_body(result.stdout), status=result.exit_status)
 
 
-class ServiceClient:
-    """A client that sends each custom operation's request to that operation's target.
+class RequestSender:
+    """Sends lists of requests to services, and keeps its connections open until it is closed.
 
     Args:
-        requests: The request of each operation.
-        targets: The destination of each operation.
-        placeholders: The placeholders of the services.
+        resolve_target: Returns the destination of a request.
+        placeholders: The placeholders that all requests share, such as the URLs of services.
     """
 
-    def __init__(
-        self,
-        requests: Mapping[str, ServiceRequest],
-        targets: Mapping[str, RequestTarget],
-        placeholders: Mapping[str, Any],
-    ) -> None:
-        """Create a client that sends the requests that a plan defines for its operations.
+    def __init__(self, resolve_target: TargetResolver, placeholders: Mapping[str, Any]) -> None:
+        self._resolve_target, self._placeholders = resolve_target, placeholders
+        # The connections, by operation name and position of the request.
+        self._targets: dict[tuple[str, int], RequestTarget] = {}
+        self._http: dict[tuple[str, int], HttpTemplateClient] = {}
+        self._sql: dict[tuple[str, int], SqlClient] = {}
+        self._redis: dict[tuple[str, int], RedisTemplateClient] = {}
 
-        `requests` and `targets` map each operation name to its request and to the node that
-        receives the request. `placeholders` has the values of placeholders that all requests share,
-        such as service URLs.
+    async def perform(self, op: Op, requests: Sequence[ServiceRequest], session: HttpSession) -> Op:
+        """Send the requests of `op` in order, once each, and return its `ok` completion.
+
+        The value of the completion is a mapping of the generated and the captured fields.
+
+        Raises:
+            DefiniteFailureError: If the operation had no effect.
+            Exception: Any other exception means that the outcome is unknown.
         """
-        self._requests, self._targets, self._placeholders = requests, targets, placeholders
-        # The connections, by operation name.
-        self._http: dict[str, HttpTemplateClient] = {}
-        self._sql: dict[str, SqlClient] = {}
-        self._redis: dict[str, RedisTemplateClient] = {}
 
-    async def invoke(self, op: Op) -> Op:
-        """Send the request that the plan defines for `op`, once, and return the completion.
+        async def send(index: int) -> Op:
+            nonlocal op
+            op = await self._send(op, index, requests[index], session)
+            if op.error and index < len(requests) - 1:  # A later request may need the value.
+                raise IndeterminateError(*op.error)
+            return op
 
-        Its value is always a mapping: the generated fields, and for `ok` also the captured ones.
-        """
-        request, target = self._requests[op.f], self._targets[op.f]
-        placeholders = {**self._placeholders, **op.value}
+        return await send_in_order(requests, send)
+
+    async def _send(self, op: Op, index: int, request: ServiceRequest, session: HttpSession) -> Op:
+        """Send one request of `op`, and return `op` as `ok`, with the fields that it captured."""
+        key = op.f, index
+        if key not in self._targets:
+            self._targets[key] = self._resolve_target(request)
+        target = self._targets[key]
+        placeholders = {**self._placeholders, **session.placeholders, **op.value}
         if request.kind is RequestKind.RUN:
             response = await _run_command(request, target, placeholders)
         elif request.kind is RequestKind.HTTP:
-            if op.f not in self._http:
-                self._http[op.f] = HttpTemplateClient(HttpClientFactory({}), target.node)
-            reply = await self._http[op.f].send(request, placeholders)
+            if key not in self._http:
+                self._http[key] = HttpTemplateClient(HttpClientFactory({}), target.node)
+            reply = await self._http[key].send(request, placeholders, session)
             if reply.not_found and (request.capture or not request.get):
                 raise DefiniteFailureError(NOT_FOUND_CODE)
             response = reply.parsed
@@ -289,19 +330,16 @@ class ServiceClient:
                 remedy = "classify it with `fail_if` or `ok_if`"
                 raise IndeterminateError("unconfirmed", f"{error}; {remedy}")
         elif request.kind is RequestKind.SQL:
-            if op.f not in self._sql:
-                executor = SqlRequestExecutor(request, target.url, target.node, self._placeholders)
-                self._sql[op.f] = SqlClient(target.node.name, executor, executor.connect)
-            completion = await self._sql[op.f].invoke(op)
-            if completion.type != OK:
-                return completion
-            response = completion.value
+            if key not in self._sql:
+                executor = SqlRequestExecutor(request, target.url, target.node, {})
+                self._sql[key] = SqlClient(target.node.name, executor, executor.connect)
+            response = _unwrap_completion(await self._sql[key].invoke(invoke(op.f, placeholders)))
             _confirm_success(request, response, is_success=True)
         else:
-            if op.f not in self._redis:
-                self._redis[op.f] = target.make_redis_client()
+            if key not in self._redis:
+                self._redis[key] = target.make_redis_client()
             command = render_value(request.redis, placeholders)
-            _, body = await self._redis[op.f].execute(command)
+            _, body = await self._redis[key].execute(command)
             response = ServiceResponse(body, is_text=True)
             if not _confirm_success(request, response, is_success=not had_no_effect(command, body)):
                 raise DefiniteFailureError("refused")
@@ -317,6 +355,79 @@ class ServiceClient:
         for clients in (self._http, self._sql, self._redis):
             for client in clients.values():
                 await client.close()
+
+
+def _unwrap_completion(completion: Op) -> ServiceResponse:
+    """Return the response in an SQL client's completion, or raise its failure."""
+    if completion.type == OK:
+        response: ServiceResponse = completion.value
+        return response
+    args = completion.error if isinstance(completion.error, list) else [completion.error]
+    error: DefiniteFailureError | IndeterminateError
+    if completion.type != FAIL:
+        error = IndeterminateError(*args)
+    else:  # Only `fail_if` gives this error without a message.
+        error = (DeclaredFailureError if args == ["refused"] else DefiniteFailureError)(*args)
+    error.node = completion.node or ""
+    raise error
+
+
+async def log_in(
+    sender: RequestSender, requests: Sequence[ServiceRequest], values: Mapping[str, Any]
+) -> HttpSession:
+    """Send the requests of the login step, close `sender`, and return the new session.
+
+    `values` are the generated values of the requests. Every captured value is a secret.
+
+    Raises:
+        Exception: If a request or a capture fails.
+    """
+    session = HttpSession([request.post for request in requests if request.post])
+    trace_step("login")
+    try:
+        completion = await sender.perform(invoke(LOGIN, values), requests, session)
+    finally:
+        await sender.close()
+    for name in (name for request in requests for name in request.capture):
+        register_captured_secret(completion.value.get(name))
+    if completion.error:
+        raise IndeterminateError(*completion.error)
+    trace_step("logged in")
+    session.placeholders = {LOGIN_PREFIX + name: it for name, it in completion.value.items()}
+    session.is_rejected = False
+    return session
+
+
+class ServiceClient:
+    """A client that performs custom operations in one session.
+
+    Args:
+        requests: The requests of each operation.
+        sender: Sends the requests.
+        sessions: Provides the session.
+        login_wait_s: How long an operation waits for the login before it fails, in seconds.
+    """
+
+    def __init__(
+        self,
+        requests: Mapping[str, Sequence[ServiceRequest]],
+        sender: RequestSender,
+        sessions: SessionKeeper,
+        login_wait_s: float | None = None,
+    ) -> None:
+        self._requests, self._sender = requests, sender
+        self._sessions, self._login_wait_s = sessions, login_wait_s
+
+    async def invoke(self, op: Op) -> Op:
+        """Log in if necessary, and then perform `op` as `RequestSender.perform` does."""
+        requests = self._requests[op.f]
+        session = await self._sessions.get_session(requests, self._login_wait_s)
+        return await self._sender.perform(op, requests, session)
+
+    async def close(self) -> None:
+        """Close all connections."""
+        self._sessions.close()
+        await self._sender.close()
 
 
 def _confirm_success(

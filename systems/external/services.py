@@ -13,12 +13,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import partial
 from graphlib import CycleError, TopologicalSorter
+from itertools import chain
+from random import Random
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import (
     OptionCode,
@@ -47,7 +51,16 @@ from weaklink.harness.contracts.external_system import (
     node_url,
 )
 from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS, TRIGGER_NODE, Role
-from weaklink.harness.contracts.op_templates import OperationOptions, parse_custom_operations
+from weaklink.harness.contracts.op_templates import (
+    LOGIN,
+    LOGIN_PREFIX,
+    OperationSampler,
+    OperationTemplate,
+    check_reference,
+    find_login_references,
+    parse_custom_operations,
+    parse_login,
+)
 from weaklink.harness.contracts.requests import QueryResult, RequestKind, ServiceRequest
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.system import all_node_ids, check_node, node_names
@@ -56,11 +69,13 @@ from weaklink.harness.history.op import FAIL, OK, invoke
 from weaklink.harness.plan.renames import RENAMED_TARGETS
 from weaklink.harness.plan.schema import DEFAULT_SERVICE
 from weaklink.systems import EXTERNAL_SYSTEMS
+from weaklink.systems.external.clients.http_session import HttpSession
 from weaklink.systems.external.clients.outcome import ClassifyingClient
 from weaklink.systems.external.clients.request_rendering import READ_OPERATIONS, pair_with_paths
 from weaklink.systems.external.clients.response import NOT_FOUND_CODE
 from weaklink.systems.external.clients.sql import IdleSqlSessions
 from weaklink.systems.external.database import BuiltInDatabase
+from weaklink.systems.external.login import SessionKeeper
 from weaklink.systems.external.program import ProgramSystem
 from weaklink.systems.external.service_options import (
     AnyDatabaseService,
@@ -70,9 +85,11 @@ from weaklink.systems.external.service_options import (
     ServicesOptions,
 )
 from weaklink.systems.external.service_request import (
+    RequestSender,
     RequestTarget,
     ServiceClient,
     check_request,
+    log_in,
     send_query,
 )
 from weaklink.systems.external.sql import PERMANENT_ERRORS, make_setup_error
@@ -136,6 +153,7 @@ class ServicesSystem(ExternalSystem):
             node: name for name, nodes in self.services.items() for node in nodes
         }
 
+        self._login: OperationTemplate | None = None
         self._setup_requests: dict[str, OneshotRequest] = {}
         for name, service in services.items():
             if isinstance(service, OneshotRequest):
@@ -153,7 +171,10 @@ class ServicesSystem(ExternalSystem):
         self._idle_sessions: IdleSqlSessions = {}
         # The working directory and environment of each launched node.
         self._launch_contexts: dict[NodeId, tuple[str, Mapping[str, str]]] = {}
-        self._requests: dict[str, OperationOptions] = {}
+        self._requests: dict[str, Sequence[ServiceRequest]] = {}
+        self._login_requests: Sequence[ServiceRequest] = ()
+        self._login_sampler = OperationSampler({}, Random(0))
+        self._query_sessions: SessionKeeper | None = None
         self._assign_clients(self._default_client_service())
 
     def bind_workload(self, options: Mapping[str, Any], /) -> None:
@@ -167,11 +188,14 @@ class ServicesSystem(ExternalSystem):
         if service and service not in [*self.services]:
             errors.append(_unknown_service_error(("service",), str(service), self.services))
         with collect_errors(errors):
-            for name, template in parse_custom_operations(options).items():
+            templates = parse_custom_operations(options)
+            self._login = parse_login(options)
+            if self._login:
+                with collect_errors(errors, LOGIN):
+                    self._login_requests = self._resolve_template(self._login)
+            for name, template in templates.items():
                 with collect_errors(errors, "operations", name):
-                    self._requests[name] = self._resolve_request(
-                        template.request, [*template.expressions, *template.composed_fields]
-                    )
+                    self._requests[name] = self._resolve_template(template)
         raise_errors(errors)
         client_service = service or self._default_client_service()
         for name, adapter in self._adapters.items():
@@ -190,7 +214,7 @@ class ServicesSystem(ExternalSystem):
 
     def _default_client_service(self) -> str:
         """Return the name of the service that clients connect to if the workload names none."""
-        for request in self._requests.values():
+        for request in chain.from_iterable(self._requests.values()):
             if request.kind is not RequestKind.RUN:
                 return request.service
         programs = [
@@ -230,6 +254,17 @@ class ServicesSystem(ExternalSystem):
         """
         return self._has_dumps if protocol is SupportsStateDump else super().implements(protocol)
 
+    def _resolve_template(self, template: OperationTemplate) -> list[ServiceRequest]:
+        """Validate and route the requests of an operation or the login. Raises OptionErrors."""
+        known_names = [*template.expressions, *template.composed_fields]
+        resolved, errors = list[ServiceRequest](), list[OptionError]()
+        for index, request in enumerate(template.requests):
+            with collect_errors(errors, *([index] if template.is_list else [])):
+                resolved.append(self._resolve_request(request, known_names))
+            known_names += request.capture
+        raise_errors(errors)
+        return resolved
+
     def _resolve_request(self, request: RequestT, placeholders: Collection[str]) -> RequestT:
         """Validate a request, and return it with its `service` filled in.
 
@@ -240,7 +275,12 @@ class ServicesSystem(ExternalSystem):
         Raises:
             OptionErrors: With paths relative to the request.
         """
-        errors = [*check_request(request, [*placeholders, *_empty_placeholders(self.services)])]
+        known_names, errors = [*placeholders, *_empty_placeholders(self.services)], []
+        for path, name in find_login_references(request) if self._login else ():
+            assert self._login is not None
+            errors += check_reference(path, f"{LOGIN}.{name}", {LOGIN: self._login})
+            known_names.append(LOGIN_PREFIX + name)
+        errors += check_request(request, known_names)
         with collect_errors(errors):
             request = replace(request, service=self._route_request(request))
             if request.node:
@@ -351,11 +391,7 @@ class ServicesSystem(ExternalSystem):
     async def run_setup_task(self, name: str, addresses: NodeAddresses) -> None:
         """Send the start-up request `name`. Raise InfrastructureError unless it succeeds."""
         request = self._setup_requests[name]
-        client = ServiceClient(
-            {name: request},
-            {name: self.resolve_target(request, addresses)},
-            self.url_placeholders(addresses),
-        )
+        client = ServiceClient({name: [request]}, self._make_sender(addresses), SessionKeeper())
         classifying_client = ClassifyingClient(client, frozenset())
         try:
             completion = await classifying_client.invoke(invoke(name, {}))
@@ -413,12 +449,29 @@ class ServicesSystem(ExternalSystem):
                 client_id, node, service_addresses, on_observation, pinned=pinned
             )
         node_index = self.nodes.index(node)
-        targets = {
-            f: self.resolve_target(request, addresses, node_index)
-            for f, request in self._requests.items()
-        }
-        client = ServiceClient(self._requests, targets, self.url_placeholders(addresses))
+        client = ServiceClient(
+            self._requests,
+            self._make_sender(addresses, node_index),
+            self._make_session_keeper(addresses, node_index),
+            login_wait_s=self._timeout / SECOND / 2,  # Leave time for the operation itself.
+        )
         return ClassifyingClient(client, self.client_settings.read_operations)
+
+    def _make_sender(self, addresses: NodeAddresses, node_index: int = 0) -> RequestSender:
+        resolve = partial(self.resolve_target, addresses=addresses, node_index=node_index)
+        return RequestSender(resolve, self.url_placeholders(addresses))
+
+    def _make_session_keeper(self, addresses: NodeAddresses, node_index: int = 0) -> SessionKeeper:
+        login = self._login
+        if login is None:
+            return SessionKeeper()
+
+        async def open_session() -> HttpSession:
+            values = self._login_sampler.generate_values(login)
+            sender = self._make_sender(addresses, node_index)
+            return await log_in(sender, self._login_requests, values)
+
+        return SessionKeeper(open_session, self._timeout / SECOND)
 
     def validate_query(self, query: ServiceRequest, placeholders: Collection[str]) -> None:
         """Raise OptionErrors unless a service can answer the query."""
@@ -434,10 +487,15 @@ class ServicesSystem(ExternalSystem):
         """Send a query that checks one of the plan's properties, and return its result."""
         target = self.resolve_target(replace(query, service=self._route_request(query)), addresses)
         placeholders = {**self.url_placeholders(addresses), **placeholders}
-        return await send_query(query, target, placeholders, self._idle_sessions)
+        sessions = self._query_sessions or self._make_session_keeper(addresses)
+        self._query_sessions = sessions
+        return await send_query(query, target, placeholders, self._idle_sessions, sessions)
 
     def close_query_connections(self) -> None:
         """Close the connections that `run_query` has left open."""
+        if self._query_sessions:
+            self._query_sessions.close()
+            self._query_sessions = None
         while self._idle_sessions:
             self._idle_sessions.popitem()[1].close()
 

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.request_trace import TRACE_F, collect_trace
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import (
     DriverCommand,
@@ -43,7 +44,7 @@ from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.faults.injection import run_nemesis_op
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.op import Op, observation
 
 _SIGNAL_POLL_INTERVAL_S = 0.2
 _STATUS_INTERVAL_S = 0.25
@@ -108,6 +109,7 @@ class _LiveRun:
         self._commands: deque[DriverCommand] = deque()
         self._is_executing = False
         self._injections: set[asyncio.Task[None]] = set()
+        self._trace: list[str] = []  # The requests of a smoke run that are not recorded yet.
 
     async def execute(self) -> DriverResult:
         """Start the cluster, run the test, collect the final states, and stop all processes."""
@@ -168,7 +170,12 @@ class _LiveRun:
     async def _run_with_properties(self) -> None:
         """Run the test while polling `always` properties, then poll `eventually` properties."""
         poller = self._environment.property_poller
-        if poller is None:
+        if self._config.is_smoke:
+            with collect_trace(self._trace):
+                await self._run_until_stop()
+                if poller:
+                    await poller.evaluate_each_once()
+        elif poller is None:
             await self._run_until_stop()
         else:
             await poller.poll_during(self._run_until_stop)
@@ -226,6 +233,7 @@ class _LiveRun:
 
     def _on_completion(self, op: Op) -> None:
         """Report a completed operation to the generator interpreter, and execute its commands."""
+        self._record_trace()
         now = self._clock.now()
         if self._environment.property_poller:
             self._environment.property_poller.operations.add(replace(op, time=now))
@@ -233,7 +241,13 @@ class _LiveRun:
 
     def _on_observation(self, op: Op) -> None:
         """Report an event, such as a new leader, to the interpreter, and execute its commands."""
+        self._record_trace()
         self._execute_commands(self._interpreter.on_observation(op, self._clock.now()))
+
+    def _record_trace(self) -> None:
+        while self._trace:
+            event = observation(TRACE_F, self._trace.pop(0))
+            self._interpreter.on_observation(event, self._clock.now())
 
     def _on_wake(self, _: str, now: Nanos) -> None:
         """Wake the generator interpreter at the time it requested, and execute its commands."""

@@ -10,6 +10,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.json_path import PathNotFoundError
+from weaklink.harness.base.request_trace import SMOKE_RESULT_F
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.external_system import (
     NodeAddresses,
     SupportsQueries,
@@ -17,7 +19,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.properties import PropertyKind, QueryProperty
 from weaklink.harness.drivers.live.clocks_and_timers import MonotonicClock
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.op import Op, observation
 from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
 from weaklink.harness.properties.evaluations import (
     Evaluation,
@@ -39,6 +41,8 @@ QUERY_TIMEOUT_S = 10.0
 MAX_CONCURRENT_QUERIES = 10  # For each property.
 BASELINE_ATTEMPTS = 3
 _RETRY_INTERVAL_S = MIN_POLL_INTERVAL / SECOND
+SMOKE_RETRY_TIME = 3 * SECOND  # For a query that fails or has the wrong shape.
+_SMOKE_VERDICTS = {AssessmentStatus.HOLDS: Verdict.VALID, AssessmentStatus.WRONG: Verdict.INVALID}
 
 
 class PropertyPoller:
@@ -115,6 +119,25 @@ class PropertyPoller:
         finally:
             for task in tasks:
                 task.cancel()
+
+    async def evaluate_each_once(self) -> None:
+        """Evaluate one property after another, and record the results for a smoke run.
+
+        An `eventually` property is repeated until it holds, for at most the duration `within`.
+        """
+        for prop in self._properties:
+            started = self._clock.now()
+            while True:
+                assessment = self._assess(prop, await self._run_queries(prop, EvaluationPhase.POLL))
+                verdict = _SMOKE_VERDICTS.get(assessment.status, Verdict.UNKNOWN)
+                result = [prop.name, verdict.value, assessment.message]
+                self._on_observation(observation(SMOKE_RESULT_F, result))
+                may_improve = verdict is Verdict.INVALID or assessment.if_shape_known
+                limit = prop.within if may_improve else min(prop.within, SMOKE_RETRY_TIME)
+                is_final = verdict is Verdict.VALID or prop.kind is PropertyKind.ALWAYS
+                if is_final or self._clock.now() - started >= limit:
+                    break
+                await asyncio.sleep(_RETRY_INTERVAL_S)
 
     def close(self) -> None:
         """Close the connections of the queries."""

@@ -10,16 +10,19 @@ import logging
 import os
 import pickle
 from collections.abc import Callable, Sequence
+from functools import cache, partial
 from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.interpreter import skip_httpx_command_line, tune_interpreter
 from weaklink.harness.base.log import COMMAND_LOGGER, redacting
 from weaklink.harness.contracts.driver import DriverCommand, DriverStatus
 from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.op_templates import has_login
 from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.hosts.simulated import call_simulator
@@ -85,7 +88,9 @@ def main() -> None:
     if isinstance(setup, Plan):
         redactor = SecretRedactor(setup).redact
         # The properties keep the settling period of a simulation.
-        properties = parse_properties(setup.properties, None, is_simulated=True)
+        properties = parse_properties(
+            setup.properties, None, is_simulated=True, has_login=has_login(setup.workload.options)
+        )
         built = build.build_plan(replace(setup, driver=DriverMode.LIVE, hosts="local"))
         config = build.build_driver_config(built)
         queries = [prop for prop in properties if isinstance(prop, QueryProperty)]
@@ -95,8 +100,9 @@ def main() -> None:
     def on_status(status: DriverStatus) -> None:
         call_simulator("status", pickle.dumps(status))
 
+    forward_secret = cache(partial(call_simulator, "secret"))  # Once for each value.
     try:
-        with redacting(redactor):
+        with redacting(redactor), subscribe_to_secrets(forward_secret):
             result: Any = LiveDriver().drive(setup, RemoteInterpreter(), on_status)
     except WeaklinkError as error:
         result = error

@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from weaklink.harness.base.captured_secrets import register_captured_secret
 from weaklink.harness.base.durations import SECOND, US, Nanos, format_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError, WeaklinkError
@@ -259,6 +260,7 @@ class _ControllerSession:
             "changed": self._on_file_changed,
             "file sizes": self._read_file_sizes,
             "log": _log_for_controller,
+            "secret": register_captured_secret,
         }
 
     def drive(self, preloaded_modules: Sequence[str]) -> DriverResult:

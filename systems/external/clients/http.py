@@ -13,7 +13,7 @@ from msgspec import UNSET, Struct
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.json_errors import describe_lone_surrogate
-from weaklink.harness.base.json_path import PathNotFoundError, parse_body, select_path
+from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.options import OptionError, OptionPath
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
@@ -22,19 +22,23 @@ from weaklink.harness.contracts.external_system import (
     format_client_error,
 )
 from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
-from weaklink.harness.contracts.requests import HttpRequest
+from weaklink.harness.contracts.requests import BODY_KEYS, HttpRequest
 from weaklink.harness.history.op import Op, ok
+from weaklink.systems.external.clients.http_session import HttpSession
 from weaklink.systems.external.clients.http_transport import NodeHttpConnection
 from weaklink.systems.external.clients.outcome import (
     REJECTION_CODES,
+    DeclaredFailureError,
     DefiniteFailureError,
     IndeterminateError,
     raise_if_rejected,
 )
+from weaklink.systems.external.clients.request_list import send_in_order
 from weaklink.systems.external.clients.request_rendering import (
     READ_OPERATIONS,
     TAKE_OPERATIONS,
     check_placeholders,
+    format_text,
     op_placeholders,
     pair_with_paths,
     render_text,
@@ -46,6 +50,7 @@ from weaklink.systems.external.clients.response import (
     ServiceResponse,
     check_paths,
     classify_response,
+    register_if_credential,
 )
 
 REDIRECT_STATUSES = (301, 302, 307, 308)
@@ -60,17 +65,16 @@ def render_request(request: HttpRequest, placeholders: Mapping[str, Any]) -> dic
     body: dict[str, Any] = {}
     if request.json is not UNSET:
         body["json"] = render_value(request.json, placeholders)
+    elif request.form is not UNSET:
+        body["data"] = {
+            name: [format_text(item) for item in (value if isinstance(value, list) else [value])]
+            for name, value in render_value(dict(request.form), placeholders).items()
+        }
     elif isinstance(request.text, str):
         body["content"] = render_text(request.text, placeholders).encode()
     headers = {name: render_text(text, placeholders) for name, text in request.headers.items()}
     url = render_url(getattr(request, request.method), placeholders)
     return {"method": request.method.upper(), "url": url, "headers": headers, **body}
-
-
-def parse_response(response: httpx.Response) -> ServiceResponse:
-    """Convert an HTTP response, and parse its body if it is JSON."""
-    body, is_text = parse_body(response.text, response.headers.get("content-type", ""))
-    return ServiceResponse(body, is_text, response.status_code, response.headers)
 
 
 def check_http_requests(
@@ -82,7 +86,7 @@ def check_http_requests(
     response.
     """
     for request_path, request in pair_with_paths(path, requests):
-        for key in (request.method, "json", "text", "headers", "expect"):
+        for key in (request.method, *BODY_KEYS, "headers", "expect"):
             yield from check_placeholders((*request_path, key), getattr(request, key), known_names)
         yield from check_paths(request_path, request, known_names)
         known_names = [*known_names, *request.capture]
@@ -147,35 +151,21 @@ class HttpTemplateClient:
         """Create an HTTP client for `node` that sends the request templates of `factory`."""
         self._factory, self._node = factory, node
         self._http = NodeHttpConnection(node, headers=factory.headers)
+        self._session = HttpSession()
 
     async def invoke(self, op: Op) -> Op:
-        """Send the operation's requests in order, without retries.
+        """Send the operation's requests in order, without retries. The last gives the result."""
+        placeholders, requests = op_placeholders(op), self._factory.requests[op.f]
+        last = requests[-1]
 
-        The last request determines the result. If an earlier one fails, the operation has
-        definitely failed, unless a request may already have written something.
-        """
-        placeholders = op_placeholders(op)
-        *preceding, last = self._factory.requests[op.f]
-        may_have_written = False  # True once a request other than GET has succeeded.
-        for request in preceding:
-            try:
-                response = await self.send(request, placeholders)
-                placeholders |= self._capture_values(request, placeholders, response)
-            except DefiniteFailureError as error:
-                raise (_error_after_partial_write(error) if may_have_written else error) from None
-            except (InfrastructureError, OSError, IndeterminateError) as error:
-                if may_have_written or not request.get:
-                    raise
-                raise DefiniteFailureError("unavailable", format_client_error(error)) from error
-            may_have_written = may_have_written or not request.get
-        try:
-            response = await self.send(last, placeholders)
-            if response.not_found and op.f in _WRITE_OPERATIONS:
-                raise DefiniteFailureError("refused")
-        except DefiniteFailureError as error:
-            if op.f in REJECTION_CODES and error.args[0] == "refused":
-                raise DefiniteFailureError(REJECTION_CODES[op.f]) from error
-            raise (_error_after_partial_write(error) if may_have_written else error) from None
+        async def send(index: int) -> HttpReply:
+            if index == len(requests) - 1:
+                return await self._send_last(op, last, placeholders)
+            reply = await self.send(requests[index], placeholders, self._session)
+            placeholders.update(self._capture_values(requests[index], placeholders, reply))
+            return reply
+
+        response = await send_in_order(requests, send)
         if op.f == "dequeue" and response.raw.status_code == NO_CONTENT:
             return ok(op, None, node=response.node.name)
         returns_value = last.value_path or op.f in READ_OPERATIONS | TAKE_OPERATIONS
@@ -190,6 +180,18 @@ class HttpTemplateClient:
             raise_if_rejected(op, value)
         return ok(op, op.value if op.f == "cas" else value, node=response.node.name)
 
+    async def _send_last(
+        self, op: Op, request: HttpRequest, placeholders: Mapping[str, Any]
+    ) -> HttpReply:
+        """Send the last request of `op`, and give a rejection the code that its workload uses."""
+        try:
+            response = await self.send(request, placeholders, self._session)
+            if response.not_found and op.f in _WRITE_OPERATIONS:
+                raise DeclaredFailureError("refused")
+        except DeclaredFailureError as error:
+            raise DeclaredFailureError(REJECTION_CODES.get(op.f, "refused")) from error
+        return response
+
     def _capture_values(
         self, request: HttpRequest, placeholders: Mapping[str, Any], response: HttpReply
     ) -> dict[str, Any]:
@@ -201,14 +203,19 @@ class HttpTemplateClient:
         if isinstance(request.expect, str):
             actual = {"seen": _extract_value(request, request.value_path, placeholders, response)}
             if render_text("{seen}", actual) != render_text(request.expect, placeholders):
-                raise DefiniteFailureError("bad-version")
-        return {
+                raise DeclaredFailureError("bad-version")
+        captured = {
             name: _extract_value(request, value_path, placeholders, response)
             for name, value_path in request.capture.items()
         }
+        for name, value in captured.items():
+            register_if_credential(name, request.capture[name], value)
+        return captured
 
-    async def send(self, template: HttpRequest, placeholders: Mapping[str, Any]) -> HttpReply:
-        """Send one request, following redirects if they are enabled.
+    async def send(
+        self, template: HttpRequest, placeholders: Mapping[str, Any], session: HttpSession
+    ) -> HttpReply:
+        """Send one request with the cookies of `session`, following redirects if they are enabled.
 
         Raises:
             DefiniteFailureError: If the request was rejected or not sent.
@@ -222,7 +229,7 @@ class HttpTemplateClient:
             request["url"] = f"http://{node.endpoint('client')}{path}"
         for _ in range(MAX_REDIRECTS + 1):
             try:
-                response = await self._http.request(**request)
+                response, parsed = await session.send(self._http, template, request)
             except (httpx.ConnectError, httpx.ConnectTimeout) as error:
                 raise DefiniteFailureError("unavailable", format_client_error(error)) from error
             except httpx.HTTPError as error:
@@ -230,7 +237,6 @@ class HttpTemplateClient:
             status = response.status_code
             if INJECTED_RESPONSE_HEADER in response.headers:  # `ok_on` and the like do not apply.
                 raise DefiniteFailureError("unavailable", f"a fault responded with status {status}")
-            parsed = parse_response(response)
             is_success = response.is_success or (status == SEE_OTHER and not template.get)
             if outcome := classify_response(template, parsed, is_success=is_success):
                 return HttpReply(node, response, parsed, outcome is DeclaredOutcome.NOT_FOUND)
@@ -268,18 +274,6 @@ class HttpTemplateClient:
 
     async def close(self) -> None:
         self._http.close()
-
-
-def _error_after_partial_write(
-    error: DefiniteFailureError,
-) -> DefiniteFailureError | IndeterminateError:
-    """Reclassify a request's failure when an earlier request of its operation may have written.
-
-    Returns an IndeterminateError, unless the plan declares this failure to be definite, with
-    `fail_on` or `expect`. In that case, returns `error` itself.
-    """
-    is_declared_failure = error.args[0] in ("refused", "bad-version")
-    return error if is_declared_failure else IndeterminateError(*error.args)
 
 
 def _extract_value(

@@ -15,7 +15,8 @@ from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.requests import NextPage, ServiceRequest
 from weaklink.systems.external.clients.envelope import find_error_envelope, find_list_pages
-from weaklink.systems.external.clients.http import parse_response, render_request
+from weaklink.systems.external.clients.http import render_request
+from weaklink.systems.external.clients.http_session import HttpSession
 from weaklink.systems.external.clients.http_transport import NodeHttpConnection
 from weaklink.systems.external.clients.request_rendering import format_text
 from weaklink.systems.external.clients.response import (
@@ -31,7 +32,11 @@ _NEXT_URL_PATHS = ("next", "links.next", "_links.next.href", "next_page_url", "n
 
 
 async def fetch_pages(
-    query: ServiceRequest, node: NodeAddress, placeholders: Mapping[str, Any], path: str
+    query: ServiceRequest,
+    node: NodeAddress,
+    placeholders: Mapping[str, Any],
+    path: str,
+    session: HttpSession,
 ) -> ServiceResponse | None:
     """Send a query, and return its pages merged into one response, or None for "not found".
 
@@ -48,10 +53,9 @@ async def fetch_pages(
     async with NodeHttpConnection(node, timeout_s=REQUEST_TIMEOUT_S) as http:
         while request["url"] not in visited:
             visited.add(request["url"])
-            raw = await http.request(**request)
+            raw, page = await session.send(http, query, request)
             if target := _find_slash_redirect(raw):
-                raw = await http.request(**{**request, "url": target})
-            page = parse_response(raw)
+                raw, page = await session.send(http, query, {**request, "url": target})
             outcome = classify_response(query, page, is_success=raw.is_success)
             is_absent = outcome is None and page.status in NOT_FOUND_STATUSES
             if merged is None and (is_absent or outcome is DeclaredOutcome.NOT_FOUND):
@@ -190,8 +194,8 @@ def _status_error(raw: httpx.Response, page: ServiceResponse) -> InfrastructureE
     message = f"{raw.request.method} {raw.url.path} returned {page.status}"
     if raw.has_redirect_location:
         return _query_error(
-            f"{message}, a redirect to {raw.headers['location']}; query the final path, or send "
-            "credentials in `headers`"
+            f"{message}, a redirect to {raw.headers['location']}; query the final path, or log "
+            "in with `workload.login`"
         )
     return _query_error(f"{message}: {page.excerpt()}")
 

@@ -29,7 +29,7 @@ DEFAULT_HEADERS = {  # The same as httpx sends.
 
 
 class NodeHttpConnection:
-    """An HTTP session with a node's `client` port, with cookies and keep-alive.
+    """An HTTP connection to a node's `client` port, with keep-alive.
 
     It ignores the machine's proxy settings, and does not follow redirects.
 
@@ -43,7 +43,7 @@ class NodeHttpConnection:
         self, node: NodeAddress, timeout_s: float | None = None, headers: Mapping[str, str] = {}
     ) -> None:
         self._base_url, self._timeout_s = f"http://{node.endpoint('client')}", timeout_s
-        self._headers, self._cookies = httpx.Headers(DEFAULT_HEADERS), httpx.Cookies()
+        self._headers = httpx.Headers(DEFAULT_HEADERS)
         self._headers.update({name: render_text(text, {}) for name, text in headers.items()})
         self._idle_streams: dict[tuple[str, int], _HttpStream] = {}  # by host and port
 
@@ -62,27 +62,24 @@ class NodeHttpConnection:
             method: The HTTP method.
             url: A path on this node, or an absolute URL.
             headers: Additional headers.
-            **body: `json` or `content`, as in httpx.
+            **body: `json`, `data` or `content`, as in httpx.
 
         Raises:
             httpx.TransportError: If the request fails. ConnectError, ConnectTimeout and
                 UnsupportedProtocol mean that nothing was sent. Otherwise the outcome is unknown.
         """
-        cookies = self._cookies or None
-        request = httpx.Request(
-            method,
-            _resolve_url(self._base_url, url),
-            headers=self._headers,
-            cookies=cookies,
-            **body,
-        )
-        request.headers.update(headers)
-        response = await self._send(request)
-        if "set-cookie" in response.headers:
-            self._cookies.extract_cookies(response)
-        return response
+        return await self.send(self.build_request(method, url, headers, **body))
 
-    async def _send(self, request: httpx.Request) -> httpx.Response:
+    def build_request(
+        self, method: str, url: str, headers: Mapping[str, str] = {}, **body: Any
+    ) -> httpx.Request:
+        """Return a request for `send`. The arguments are those of `request`."""
+        url_on_node = _resolve_url(self._base_url, url)
+        request = httpx.Request(method, url_on_node, headers=self._headers, **body)
+        request.headers.update(headers)
+        return request
+
+    async def send(self, request: httpx.Request) -> httpx.Response:
         """Send a request on an idle or new TCP connection. Raise httpx errors on failure."""
         if request.url.scheme != "http":  # Possible after a redirect.
             raise httpx.UnsupportedProtocol(f"{request.url} is not plain HTTP", request=request)

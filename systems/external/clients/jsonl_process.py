@@ -17,6 +17,7 @@ from msgspec import Struct
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.log import log_command
+from weaklink.harness.base.request_trace import trace_request, trace_response
 from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
 from weaklink.harness.contracts.requests import CommandArgv
 from weaklink.harness.drivers.live.hosts.child_env import start_command
@@ -170,6 +171,7 @@ class _ClientProcess:
         self._process, self._stdin = process, stdin
 
     def write_request(self, request: dict[str, Any]) -> None:
+        trace_request(request)
         self._stdin.write(json.dumps(request).encode() + b"\n")
 
     async def read_line(self) -> bytes:
@@ -178,6 +180,7 @@ class _ClientProcess:
         line = await self._process.stdout.readline()
         if not line:
             raise EOFError("the client process exited")
+        trace_response(line.decode(errors="replace").rstrip())
         return line
 
     async def kill(self) -> None:

@@ -28,6 +28,7 @@ from weaklink.harness.contracts.external_system import (
     NodeAddress,
     complete_from_exception,
     decode_stored_value,
+    format_client_error,
 )
 from weaklink.harness.history.op import OK, Op, fail, info
 
@@ -37,14 +38,37 @@ class DefiniteFailureError(Exception):
 
     The arguments are an error tag and, optionally, the server's message. The tag `unavailable`
     means that the request was never sent.
+
+    Attributes:
+        node: The node that responded, if the completion should name it.
     """
+
+    node = ""
+
+
+class DeclaredFailureError(DefiniteFailureError):
+    """The plan says, as with `fail_on`, that after this response the operation had no effect."""
 
 
 class IndeterminateError(Exception):
     """The operation may or may not have taken effect.
 
     The arguments are an error tag and, optionally, the server's message.
+
+    Attributes:
+        node: The node that responded, if the completion should name it.
     """
+
+    node = ""
+
+
+def describe_failure(error: BaseException) -> str:
+    """Return the tag and message of a classified failure, or the message of any other error."""
+    if isinstance(error, DeclaredFailureError) and error.args == ("refused",):
+        return "the response matches `fail_on` or `fail_if`"
+    if isinstance(error, (DefiniteFailureError, IndeterminateError)):
+        return ": ".join(filter(None, map(str, error.args)))
+    return format_client_error(error)
 
 
 # The error tag of each operation whose precondition does not hold.
@@ -129,7 +153,9 @@ class ClassifyingClient:
         except (DefiniteFailureError, IndeterminateError) as error:
             is_definite = isinstance(error, DefiniteFailureError) or op.f in self._read_operations
             details = [str(part) for part in error.args]
-            return (fail if is_definite else info)(op, details if len(details) > 1 else details[0])
+            complete = fail if is_definite else info
+            reason = details if len(details) > 1 else details[0]
+            return complete(op, reason, node=error.node or op.node)
         except Exception as error:
             return complete_from_exception(op, error, self._read_operations)
         return completion

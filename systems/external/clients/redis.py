@@ -9,6 +9,7 @@ from typing import Any
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
+from weaklink.harness.base.request_trace import trace_request, trace_response
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
     NodeAddress,
@@ -105,6 +106,7 @@ class RedisTemplateClient:
         """
         args = [format_text(arg).encode() for arg in command]
         node = self._node
+        trace_request(*command)
         try:
             reply = await self._send(node, args)
         except DefiniteFailureError as error:
@@ -144,6 +146,7 @@ class RedisTemplateClient:
             connection.close()
             raise
         self._connections[node.name] = connection
+        trace_response(reply.args[1] if isinstance(reply, DefiniteFailureError) else reply)
         if isinstance(reply, DefiniteFailureError):
             if _SCRIPT_ERROR.search(reply.args[1]):
                 raise IndeterminateError("failed", reply.args[1])

@@ -10,12 +10,13 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
+from weaklink.harness.base.captured_secrets import is_credential_name, register_captured_secret
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import PathNotFoundError, find_path_error, select_path
 from weaklink.harness.base.options import OptionError, OptionPath
 from weaklink.harness.contracts.requests import CONDITION_KEYS, HttpRequest, ResponseCondition
 from weaklink.harness.history.op import Op, ok
-from weaklink.systems.external.clients.outcome import DefiniteFailureError, IndeterminateError
+from weaklink.systems.external.clients.outcome import DeclaredFailureError, IndeterminateError
 from weaklink.systems.external.clients.request_rendering import (
     PLACEHOLDER_PATTERN,
     check_placeholders,
@@ -26,6 +27,7 @@ from weaklink.systems.external.clients.request_rendering import (
 CAPTURE_FAILED = "capture-failed"  # The error code of an `ok` completion that lacks a field.
 NOT_FOUND_CODE = "absent"  # The error code of a custom operation that found nothing to act on.
 _HEADER_REFERENCE = re.compile(r'(?<![\w.])headers\."?([\w-]+)')
+_COOKIE_REFERENCE = re.compile(r'(?<![\w.])cookies\.(?:"([^"]+)"|([\w-]+))')
 
 
 class ServiceResponse(Struct, frozen=True):
@@ -37,6 +39,7 @@ class ServiceResponse(Struct, frozen=True):
         status: The HTTP status, or a command's exit status.
         headers: The HTTP headers, whose names are not case-sensitive.
         first_row: For SQL, the columns of the first row of each statement.
+        cookies: For HTTP, the client's cookies after this response.
     """
 
     body: Any
@@ -44,9 +47,10 @@ class ServiceResponse(Struct, frozen=True):
     status: int = 0
     headers: Mapping[str, str] = {}
     first_row: Mapping[str, Any] = {}
+    cookies: Mapping[str, str] = {}
 
     def select(self, path: str) -> Any:
-        """Return the value at a path, which may name a header or a column of the first row.
+        """Return the value at a path, which may name a header, a cookie or a column.
 
         Raises:
             PathNotFoundError: If the response does not have the path.
@@ -60,10 +64,14 @@ class ServiceResponse(Struct, frozen=True):
         return select_path(self.body, path)
 
     def select_header(self, path: str) -> Any:
-        """Return the value at a path such as `headers.etag`, or None if there is no such header."""
+        """Return the value at a path such as `headers.etag` or `cookies.sid`, or else None."""
         names = _HEADER_REFERENCE.findall(path)
         headers = {name: self.headers[name] for name in names if name in self.headers}
-        return select_path({"headers": headers}, path) if headers else None
+        names = [quoted or plain for quoted, plain in _COOKIE_REFERENCE.findall(path)]
+        cookies = {name: self.cookies[name] for name in names if name in self.cookies}
+        if not (headers or cookies):
+            return None
+        return select_path({"headers": headers, "cookies": cookies}, path)
 
     def matches(self, condition: ResponseCondition) -> bool:
         """Return whether the response satisfies all parts of a condition."""
@@ -114,7 +122,7 @@ def classify_response(
             the caller must classify the error.
 
     Raises:
-        DefiniteFailureError: If the plan says that the response is a rejection.
+        DeclaredFailureError: If the plan says that the response is a rejection.
         IndeterminateError: If the plan says that the outcome is unknown, or a successful response
             does not satisfy `ok_if`.
     """
@@ -123,7 +131,7 @@ def classify_response(
     if response.matches_any(request.unknown_if):
         raise IndeterminateError("unconfirmed", f"`unknown_if` matches: {response.excerpt()}")
     if response.status in request.fail_on or response.matches_any(request.fail_if):
-        raise DefiniteFailureError("refused")
+        raise DeclaredFailureError("refused")
     if response.status in request.not_found_on and not is_success:
         return DeclaredOutcome.NOT_FOUND
     if response.status in request.ok_on or response.matches_any(request.ok_if):
@@ -148,11 +156,18 @@ def complete_with_captures(
             fields[name] = response.select(path)
         except PathNotFoundError:
             fields[name] = None
+        register_if_credential(name, path, fields[name])
         if fields[name] is None:
             del fields[name]
             body = response.excerpt() or "an empty response"
             problems.append(f"cannot capture {name}: {path!r} selects nothing from {body}")
     return ok(op, fields, error=[CAPTURE_FAILED, "; ".join(problems)] if problems else UNSET)
+
+
+def register_if_credential(name: str, path: str, value: Any) -> None:
+    """Have a captured value redacted if its name or its path suggests a credential."""
+    if is_credential_name(name) or is_credential_name(path):
+        register_captured_secret(value)
 
 
 def check_paths(

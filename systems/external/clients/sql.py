@@ -23,6 +23,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import ExtraKeys, OneOrMany, OptionError, OptionPath, Options
+from weaklink.harness.base.request_trace import trace_request, trace_response
 from weaklink.harness.contracts.external_system import ClientLibrary, ExternalClient, NodeAddress
 from weaklink.harness.contracts.requests import ServiceRequest
 from weaklink.harness.history.op import Op
@@ -123,6 +124,19 @@ class SqlStatement(Struct, frozen=True):
             else sql.SqlStringLiteral(render_text(template, placeholders))
             for template in self.parameters
         ]
+
+    async def execute(
+        self, session: sql.SqlSession, placeholders: Mapping[str, Any]
+    ) -> Sequence[Any]:
+        """Execute the statement in `session`, and return its rows. Raises SqlStatementError."""
+        values = self.render_parameters(placeholders)
+        trace_request(self.text, *(["with", values] if values else []))
+        rows = await session.execute(self.text, *values)
+        if session.columns:
+            trace_response(rows)
+        else:
+            trace_response("rows changed:", session.rows_affected or 0)
+        return rows
 
 
 def parse_transaction(texts: str | list[str]) -> list[SqlStatement]:
@@ -252,9 +266,7 @@ class SqlClientFactory:
         """
         placeholders, rows = op_placeholders(op), None
         for statement in self._statements[op.f]:
-            fetched = await session.execute(
-                statement.text, *statement.render_parameters(placeholders)
-            )
+            fetched = await statement.execute(session, placeholders)
             rows = fetched if session.rows_affected is None else rows
             # A `dequeue` that returns no row has found the queue empty.
             is_unchanged = session.rows_affected == 0 or (
@@ -363,9 +375,7 @@ class SqlRequestExecutor:
         """
         rows, objects, first_row = list[list[Any]](), list[dict[str, Any]](), dict[str, Any]()
         for number, statement in enumerate(self._statements, 1):
-            fetched = await session.execute(
-                statement.text, *statement.render_parameters(placeholders)
-            )
+            fetched = await statement.execute(session, placeholders)
             is_unchanged = _changed_no_row(statement, session, fetched)
             if on_no_rows is None:
                 is_alone = len(self._statements) == 1

@@ -10,6 +10,7 @@ from typing import Any
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import OneOrMany, OptionError, OptionPath, Options
+from weaklink.harness.base.request_trace import trace_request, trace_response
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
     NodeAddress,
@@ -136,7 +137,9 @@ class TextProtocolClient:
         fully_read = False
         try:
             for request in self._factory.requests[op.f]:
-                self._writer.write(request.render({**placeholders, **captured}))
+                data = request.render({**placeholders, **captured})
+                trace_request(data.decode().rstrip())
+                self._writer.write(data)
                 new_captures = await self._read_response(
                     request, {**captured, "size": None, **placeholders}
                 )
@@ -186,6 +189,7 @@ class TextProtocolClient:
         for template in rest:
             if template == "{value}" and captured.get("size", "").isdecimal():
                 data = await self._reader.readexactly(int(captured["size"]))
+                trace_response(data.decode(errors="replace"))
                 line = data.decode(errors="replace") + await self._read_line()
             else:
                 line = await self._read_line()
@@ -196,8 +200,10 @@ class TextProtocolClient:
         return captured
 
     async def _read_line(self) -> str:
-        line = await self._reader.readuntil(b"\n")
-        return line.decode(errors="replace").rstrip("\r\n")
+        line = (await self._reader.readuntil(b"\n")).decode(errors="replace").rstrip("\r\n")
+        if line:
+            trace_response(line)
+        return line
 
     async def close(self) -> None:
         if self._writer is not None:

@@ -23,7 +23,9 @@ from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems.external.clients.outcome import ClassifyingClient
 from weaklink.systems.external.clients.sql import DRIVERS_BY_SCHEME, IdleSqlSessions
+from weaklink.systems.external.login import SessionKeeper
 from weaklink.systems.external.service_request import (
+    RequestSender,
     RequestTarget,
     ServiceClient,
     check_request,
@@ -69,7 +71,9 @@ def run_op(operation: Mapping[str, Any], responses: Responses = b"", name: str =
     templates = parse_custom_operations({"operations": {name: operation}})
 
     async def action(target: RequestTarget) -> Op:
-        inner = ServiceClient({name: templates[name].request}, {name: target}, {})
+        inner = ServiceClient(
+            {name: templates[name].requests}, RequestSender(lambda _: target, {}), SessionKeeper()
+        )
         client = ClassifyingClient(inner, frozenset())
         try:
             return await client.invoke(invoke(*OperationSampler(templates, Random(0)).sample()))
@@ -82,7 +86,9 @@ def run_op(operation: Mapping[str, Any], responses: Responses = b"", name: str =
 
 def run_query(query: Mapping[str, Any], responses: Responses = b"", **fields: Any) -> Any:
     request = convert_options(ServiceRequest, query)
-    return with_server(responses, lambda target: send_query(request, target, fields, {}))
+    return with_server(
+        responses, lambda target: send_query(request, target, fields, {}, SessionKeeper())
+    )
 
 
 LOGIN = {"path": "headers.location", "contains": "/login"}
@@ -279,7 +285,7 @@ def test_sql_query_keeps_its_connection_unless_the_session_may_have_state(
 ) -> None:
     query, idle = convert_options(ServiceRequest, {"sql": statements}), IdleSqlSessions()
     for _ in range(3):
-        with_server(b"", lambda target: send_query(query, target, {}, idle))
+        with_server(b"", lambda target: send_query(query, target, {}, idle, SessionKeeper()))
         assert database.open_count == len(idle) == kept
 
 
@@ -288,11 +294,11 @@ def test_sql_query_is_repeated_on_a_new_connection_if_the_idle_one_fails(
 ) -> None:
     query, idle = convert_options(ServiceRequest, {"sql": "select"}), IdleSqlSessions()
     database.results = {"select": [(1, None)]}
-    with_server(b"", lambda target: send_query(query, target, {}, idle))
+    with_server(b"", lambda target: send_query(query, target, {}, idle, SessionKeeper()))
     broken = FakeDatabase()
     broken.results, broken.open_count = {"select": LOST}, 1
     idle.update(dict.fromkeys(idle, broken))
-    result = with_server(b"", lambda target: send_query(query, target, {}, idle))
+    result = with_server(b"", lambda target: send_query(query, target, {}, idle, SessionKeeper()))
     assert (result, broken.open_count, [*idle.values()]) == (
         QueryResult([[1, None]]),
         0,
@@ -300,7 +306,7 @@ def test_sql_query_is_repeated_on_a_new_connection_if_the_idle_one_fails(
     )
     database.results = {"select": LOST}
     with pytest.raises(SqlStatementError):
-        with_server(b"", lambda target: send_query(query, target, {}, idle))
+        with_server(b"", lambda target: send_query(query, target, {}, idle, SessionKeeper()))
     assert not idle
 
 

@@ -31,8 +31,8 @@ def test_values_take_the_field_name_unless_named_explicitly() -> None:
     templates = parse_operations(
         {"order": ORDER, "pay": {"post": "/pay/{order.id}?sum={amount=1..100}"}}
     )
-    assert templates["order"].request.json == {"id": "{id}", "item": "{item}"}
-    assert templates["pay"].request.post == "/pay/{order_id}?sum={amount}"
+    assert templates["order"].requests[0].json == {"id": "{id}", "item": "{item}"}
+    assert templates["pay"].requests[0].post == "/pay/{order_id}?sum={amount}"
     assert templates["order"].fields == {"id", "item", "token"}
 
 

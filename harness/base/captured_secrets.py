@@ -1,0 +1,84 @@
+"""Report the credentials that clients receive during a run, so that they are never recorded.
+
+A client registers each token or cookie as soon as it has it, and keeps using the real value. The
+`SecretRedactor` of the run subscribes, and replaces the value in everything that is recorded.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING
+from urllib.parse import unquote
+
+if TYPE_CHECKING:
+    import httpx
+
+_CREDENTIAL_WORDS = (
+    "token|secret|passw(?:or)?d|session|cookie|csrf|xsrf|jwt|bearer|credential|authorization"
+    "|(?:api|access|private)[-_]?key"
+)
+_CREDENTIAL_NAME = re.compile(
+    rf"(?:{_CREDENTIAL_WORDS}|(?<![a-z])(?:auth|sid))s?[-_]?(?:id|key|value)?$", re.IGNORECASE
+)
+_CREDENTIAL_MEMBER = re.compile(rf"{_CREDENTIAL_WORDS}|auth|sid".encode())
+_subscribers: list[Callable[[str], object]] = []
+
+
+def is_credential_name(name: str) -> bool:
+    """Return whether the name of a field or header suggests that its value is a credential.
+
+    >>> [is_credential_name(n) for n in ("accessToken", "X-API-Key", "token_type", "author")]
+    [True, True, False, False]
+    """
+    return bool(_CREDENTIAL_NAME.search(name))
+
+
+def register_captured_secret(value: object) -> None:
+    """Redact a string from the records of the current run. Other values are ignored.
+
+    This may be called from any thread, and in the simulated controller.
+    """
+    if isinstance(value, str):
+        for subscriber in tuple(_subscribers):
+            subscriber(value)
+
+
+def register_named_secrets(fields: object) -> None:
+    """Register each value in nested mappings whose key names a credential, such as `token`."""
+    for name, value in fields.items() if isinstance(fields, Mapping) else ():
+        if isinstance(value, Mapping):
+            register_named_secrets(value)
+        elif is_credential_name(str(name)):
+            for item in value if isinstance(value, list) else [value]:
+                register_captured_secret(item)
+
+
+def register_http_secrets(response: httpx.Response) -> None:
+    """Register the credentials in an HTTP response, whose body has been read, and in its request.
+
+    These are new cookies, and the headers and JSON members whose names suggest a credential.
+    """
+    for name, value in (*response.request.headers.multi_items(), *response.headers.multi_items()):
+        if name == "set-cookie":
+            cookie = value.partition(";")[0].partition("=")[2].strip().strip('"')
+            register_captured_secret(unquote(cookie))
+            register_captured_secret(cookie)
+        elif name != "cookie" and is_credential_name(name):
+            register_captured_secret(value.rpartition(" ")[2])  # Without a scheme such as Bearer.
+    body = response.content
+    if body.lstrip().startswith(b"{") and _CREDENTIAL_MEMBER.search(body.lower()):
+        with suppress(ValueError, RecursionError):
+            register_named_secrets(json.loads(body))
+
+
+@contextmanager
+def subscribe_to_secrets(subscriber: Callable[[str], object]) -> Iterator[None]:
+    """Call `subscriber` with each secret that is registered within a `with` block."""
+    _subscribers.append(subscriber)
+    try:
+        yield
+    finally:
+        _subscribers.remove(subscriber)

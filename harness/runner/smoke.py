@@ -1,0 +1,267 @@
+"""A smoke run: perform each operation and evaluate each property once, without faults.
+
+The plan's driver executes the run with one operation at a time. It records the requests and
+responses as events, so each belongs to the operation or evaluation that completes next.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+
+from msgspec import UNSET, Struct
+from msgspec.structs import replace
+
+from weaklink.harness import generator as gen
+from weaklink.harness.base.captured_secrets import subscribe_to_secrets
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.errors import (
+    ErrorInfo,
+    InfrastructureError,
+    UserError,
+    describe_exception,
+)
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.log import redacting
+from weaklink.harness.base.request_trace import SMOKE_RESULT_F, TRACE_F
+from weaklink.harness.contracts.checker import Checker, Verdict
+from weaklink.harness.contracts.driver import DriverResult
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import FAIL, INVOKE, OK, Op
+from weaklink.harness.plan.redaction import SecretRedactor
+from weaklink.harness.plan.schema import OPERATIONS, PinnedClients, Plan
+from weaklink.harness.runner import build
+from weaklink.harness.runner.checkers import build_checkers, list_declared_operations
+from weaklink.harness.runner.components import build_driver
+from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.store.node_logs import list_nodes_with_logs, read_node_log
+
+# A workload that chooses its operations at random runs until each has worked, within these limits.
+MAX_RANDOM_OPS, RANDOM_OPS_TIME_LIMIT, RANDOM_OPS_INTERVAL = 200, 10 * SECOND, 25 * MS
+LOG_TAIL_LINES = 10
+
+
+class SmokeStep(Struct, frozen=True):
+    """One operation, property or check of a smoke run.
+
+    Attributes:
+        kind: "operation", "property" or "check".
+        name: Its name in the plan.
+        outcome: For an operation, `ok`, `fail`, `info` or `skipped`. Otherwise a verdict.
+        is_ok: Whether the outcome is what the plan needs.
+        detail: The reason for the outcome.
+        value: The value of an operation's completion.
+        trace: The requests and responses; see `harness.base.request_trace`.
+    """
+
+    kind: str
+    name: str
+    outcome: str
+    is_ok: bool
+    detail: str = ""
+    value: object = None
+    trace: tuple[str, ...] = ()
+
+
+class SmokeResult(Struct, frozen=True):
+    """What a smoke run did, without secrets.
+
+    Attributes:
+        steps: The operations, followed by the properties and the checks.
+        error: Why the run could not finish, or None.
+        log_tails: The last lines of each node's log, if anything went wrong.
+    """
+
+    steps: tuple[SmokeStep, ...]
+    error: ErrorInfo | None = None
+    log_tails: Mapping[str, list[str]] = {}
+
+    @property
+    def exit_code(self) -> int:
+        """The exit code of the command."""
+        if self.error:
+            return EXIT_ERROR
+        return EXIT_OK if all(step.is_ok for step in self.steps) else EXIT_FAILED
+
+
+def make_smoke_plan(built: BuiltPlan) -> Plan:
+    """Return a plan without its faults, for `run_smoke`.
+
+    Raises:
+        UserError: If the plan's clients send no requests that could be shown.
+    """
+    if not isinstance(built.system, ExternalSystem):
+        raise UserError(
+            f"--smoke: {built.plan.name} tests {built.system.name}, and only programs, services "
+            "and databases have a smoke run; use --time-limit 2s instead"
+        )
+    has_order = built.workload.smoke_generator is not None
+    return replace(
+        built.plan,
+        is_smoke=True,
+        nemesis=(),
+        expect={},
+        ops=None,
+        pinned_clients=PinnedClients(),
+        concurrency=1 if has_order else built.plan.concurrency,
+    )
+
+
+def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
+    """Execute a plan from `make_smoke_plan`. Nothing is saved."""
+    built = build.build_plan(as_plan(runnable))
+    plan, events = built.plan, list[Op]()
+    secrets = SecretRedactor(plan)
+
+    def record(op: Op) -> None:
+        secrets.note_sent_values(op)
+        events.append(op)
+
+    interpreter = Interpreter(_build_generator(built.workload, events), plan.concurrency, record)
+    with (
+        ScratchDirectory() as directory,
+        redacting(secrets.redact),
+        subscribe_to_secrets(secrets.add_captured),
+    ):
+        config = replace(build.build_driver_config(built), directory=directory)
+        try:
+            ending = build_driver(plan, built.system).drive(config, interpreter, lambda _: None)
+        except InfrastructureError as error:
+            ending = DriverResult({}, infrastructure_errors=[describe_exception(error)])
+        log_tails = _read_log_tails(directory)
+    errors = ending.infrastructure_errors
+    steps = [*_list_steps(built, [*map(secrets.redact_op, events)], is_complete=not errors)]
+    steps += [
+        SmokeStep("check", "node-crashes", Verdict.INVALID, False, secrets.redact(crash.message))
+        for crash in ending.node_failures
+    ]
+    result = SmokeResult(tuple(steps), secrets.redact(errors[0]) if errors else None)
+    return replace(result, log_tails=secrets.redact(log_tails)) if result.exit_code else result
+
+
+class _OneAtATime(Struct, frozen=True):
+    """A generator that polls `inner` only while no operation is pending."""
+
+    inner: gen.Generator
+
+    wants_events = True
+
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Return the next operation of `inner`, once all threads are free."""
+        if ctx.free != ctx.all:
+            return gen.PENDING, self
+        step = self.inner.op(ctx)
+        return (step[0], _OneAtATime(step[1])) if step else None
+
+    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
+        """Pass a history event to `inner`."""
+        return _OneAtATime(self.inner.update(ctx, event)) if self.inner.wants_events else self
+
+
+def _build_generator(workload: Workload, events: Sequence[Op]) -> gen.Generator:
+    """Return the generator of a smoke run. `events` is the history, which grows during the run."""
+    if workload.smoke_generator is not None:
+        return gen.clients(_OneAtATime(workload.smoke_generator))
+    names = workload.workload_operations or workload.required_operations
+
+    def has_seen_enough() -> bool:
+        completions = [op for op in events if op.is_client and op.type != INVOKE]
+        worked = {op.f for op in completions if _rank_completion(op) == 2}
+        return len(completions) >= MAX_RANDOM_OPS or names <= worked
+
+    main = gen.stoppable(has_seen_enough, gen.delay(RANDOM_OPS_INTERVAL, workload.generator))
+    stages = [
+        gen.time_limit(RANDOM_OPS_TIME_LIMIT, stage) for stage in (main, workload.final_generator)
+    ]
+    return gen.clients(_OneAtATime(gen.phases(*stages)))
+
+
+def _rank_completion(op: Op) -> int:
+    """Return 2 for a success with a value, 1 for any other success, and 0 for a failure."""
+    return (op.type == OK) + (op.type == OK and op.value not in (None, []))
+
+
+def _list_steps(
+    built: BuiltPlan, events: Sequence[Op], *, is_complete: bool
+) -> Iterator[SmokeStep]:
+    """Yield the steps that the events of a smoke run show. Each operation appears once."""
+    plan, workload = built.plan, built.workload
+    names = sorted(workload.workload_operations or workload.required_operations)
+    declared = list_declared_operations(plan, names)
+    operations: dict[str, tuple[int, SmokeStep]] = {}
+    properties: dict[str, SmokeStep] = {}
+    for op, trace in _attach_traces(events):
+        if op.f == SMOKE_RESULT_F and not op.is_client:
+            name, verdict, detail = op.value
+            is_valid = verdict == Verdict.VALID
+            properties[name] = SmokeStep("property", name, verdict, is_valid, detail, trace=trace)
+            continue
+        rank, earlier = _rank_completion(op), operations.get(op.f)
+        if earlier and earlier[1].detail.startswith("not-asked"):  # It waited for the login.
+            trace = (*earlier[1].trace, *trace)
+        elif earlier and (earlier[0] > rank or earlier[0] == rank > 0):
+            continue
+        is_optional = op.f in declared and declared[op.f].min_ok_ops == 0
+        is_ok = (op.type == OK and not op.error) or (op.type == FAIL and is_optional)
+        detail = _describe_error(op.error)
+        step = SmokeStep("operation", op.f, op.type, is_ok, detail, op.value, trace)
+        operations.pop(op.f, None)
+        operations[op.f] = rank, step
+    yield from (step for _, step in operations.values())
+    if not is_complete:
+        return
+    for name, operation in declared.items():
+        if name not in operations:
+            needed = " and ".join(f"`{other}`" for other in sorted(operation.dependencies))
+            reason = f"it needs the values of {needed}" if needed else "it was never chosen"
+            is_optional = operation.min_ok_ops == 0
+            yield SmokeStep("operation", name, "skipped", is_optional, reason)
+    yield from properties.values()
+    history = History(
+        [replace(op, index=i) for i, op in enumerate(e for e in events if not _is_smoke_event(e))]
+    )
+    checkers = build_checkers(built, reports_state=False)
+    for name in (prop.name for prop in built.properties if prop.name not in properties):
+        yield _check_history("property", name, checkers[name], history)
+    for name, checker in workload.checkers.items() if plan.workload.name != OPERATIONS else ():
+        step = _check_history("check", name, checker, history)
+        if step.outcome == Verdict.INVALID:  # So few operations may not be enough for a verdict.
+            yield step
+
+
+def _is_smoke_event(op: Op) -> bool:
+    return not op.is_client and op.f in (TRACE_F, SMOKE_RESULT_F)
+
+
+def _attach_traces(events: Iterable[Op]) -> Iterator[tuple[Op, tuple[str, ...]]]:
+    """Yield each completion and each property's result, with the trace since the previous one."""
+    lines: list[str] = []
+    for op in events:
+        if op.f == TRACE_F and not op.is_client:
+            lines.append(op.value)
+        elif _is_smoke_event(op) or (op.is_client and op.type != INVOKE):
+            yield op, tuple(lines)
+            lines.clear()
+
+
+def _describe_error(error: object) -> str:
+    parts = error if isinstance(error, (list, tuple)) else [] if error is UNSET else [error]
+    return ": ".join(filter(None, map(str, parts)))
+
+
+def _check_history(kind: str, name: str, checker: Checker, history: History) -> SmokeStep:
+    result = checker.check(history)
+    is_valid = result.verdict == Verdict.VALID
+    return SmokeStep(kind, name, result.verdict, is_valid, result.summary or result.message or "")
+
+
+def _read_log_tails(directory: Path) -> dict[str, list[str]]:
+    return {
+        node: lines
+        for node in list_nodes_with_logs(directory)
+        if (lines := [line.text for line in read_node_log(directory, node)[-LOG_TAIL_LINES:]])
+    }

@@ -1,0 +1,98 @@
+"""The state that one client keeps between its HTTP requests."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from http.cookiejar import CookieJar, DefaultCookiePolicy
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+import httpx
+
+from weaklink.harness.base.captured_secrets import register_http_secrets
+from weaklink.harness.base.json_path import parse_body
+from weaklink.harness.base.request_trace import trace_http_request, trace_http_response
+from weaklink.harness.contracts.requests import HttpRequest
+from weaklink.systems.external.clients.http_transport import NodeHttpConnection
+from weaklink.systems.external.clients.response import ServiceResponse
+
+UNAUTHORIZED, FORBIDDEN = 401, 403
+
+
+class _AnyOriginPolicy(DefaultCookiePolicy):
+    """Ignores `Domain` and `Secure`, which describe a deployment and not the nodes of a run."""
+
+    def _accept(self, *_: object) -> bool:
+        return True
+
+    set_ok_domain = return_ok_domain = domain_return_ok = return_ok_secure = _accept
+
+
+class HttpSession:
+    """A cookie jar, and the values that a login captured.
+
+    Args:
+        login_paths: The paths of the login form. A redirect to one means that the session is over.
+
+    Attributes:
+        placeholders: The values that the login generated or captured, by placeholder name.
+        is_rejected: Whether a response has shown that the server no longer accepts the session.
+    """
+
+    def __init__(self, login_paths: Collection[str] = ()) -> None:
+        self.placeholders: Mapping[str, Any] = {}
+        self.is_rejected = False
+        self._login_paths = {urlsplit(path).path.rstrip("/") for path in login_paths}
+        self._jar = CookieJar(_AnyOriginPolicy())
+        self._cookie_values: Mapping[str, str] = {}
+
+    async def send(
+        self, http: NodeHttpConnection, template: HttpRequest, arguments: Mapping[str, Any]
+    ) -> tuple[httpx.Response, ServiceResponse]:
+        """Send a request with the session's cookies, and return the raw and the parsed response.
+
+        Args:
+            http: The connection.
+            template: The request as the plan has it.
+            arguments: The result of `render_request` for that template.
+
+        Raises:
+            httpx.TransportError: If the request fails.
+        """
+        request = http.build_request(**arguments)
+        if self._cookie_values:
+            self._add_cookies(request)
+        trace_http_request(request)
+        response = await http.send(request)
+        register_http_secrets(response)
+        trace_http_response(response)
+        if "set-cookie" in response.headers:
+            httpx.Cookies(self._jar).extract_cookies(response)
+            self._cookie_values = {
+                cookie.name: unquote((cookie.value or "").strip('"')) for cookie in self._jar
+            }
+        self.is_rejected |= self._shows_rejection(template, response)
+        body, is_text = parse_body(response.text, response.headers.get("content-type", ""))
+        status, headers = response.status_code, response.headers
+        return response, ServiceResponse(
+            body, is_text, status, headers, cookies=self._cookie_values
+        )
+
+    def _add_cookies(self, request: httpx.Request) -> None:
+        """Add the jar's cookies, except those that the request's own Cookie header overrides."""
+        explicit = request.headers.pop("cookie", None)
+        if explicit == "":
+            return
+        httpx.Cookies(self._jar).set_cookie_header(request)
+        if explicit:
+            names = {pair.partition("=")[0].strip() for pair in explicit.split(";")}
+            stored = request.headers.get("cookie", "").split("; ")
+            others = [pair for pair in stored if pair and pair.partition("=")[0] not in names]
+            request.headers["cookie"] = "; ".join([explicit, *others])
+
+    def _shows_rejection(self, template: HttpRequest, response: httpx.Response) -> bool:
+        if response.has_redirect_location and self._login_paths:
+            return urlsplit(response.headers["location"]).path.rstrip("/") in self._login_paths
+        if response.status_code == FORBIDDEN:
+            return not template.handles_status(FORBIDDEN)
+        return response.status_code == UNAUTHORIZED
