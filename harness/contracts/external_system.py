@@ -84,11 +84,14 @@ class NodeAddress(Struct, frozen=True):
         name: The node's name, such as "n1".
         address: The IP address of the node's host.
         ports: The port numbers, by the names in `NodeSettings.ports`.
+        advertised_address: The address that the node was told it has, if that is not `address`.
+            HTTP clients send it in the Host header, because a server may reject any other.
     """
 
     name: NodeId
     address: str
     ports: Mapping[str, int]
+    advertised_address: str = ""
 
     def endpoint(self, port: str) -> str:
         """Return "address:port" for a named port.

@@ -35,6 +35,7 @@ from weaklink.harness.history.op import FAIL, INVOKE, OK, Op
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import OPERATIONS, PinnedClients, Plan
 from weaklink.harness.runner import build
+from weaklink.harness.runner.check_suite import CheckSuite
 from weaklink.harness.runner.checkers import build_checkers, list_declared_operations
 from weaklink.harness.runner.components import build_driver
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
@@ -254,7 +255,7 @@ def _describe_error(error: object) -> str:
 
 
 def _check_history(kind: str, name: str, checker: Checker, history: History) -> SmokeStep:
-    result = checker.check(history)
+    result = CheckSuite({name: checker}, history).results[name]
     is_valid = result.verdict == Verdict.VALID
     return SmokeStep(kind, name, result.verdict, is_valid, result.summary or result.message or "")
 

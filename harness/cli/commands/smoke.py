@@ -9,7 +9,12 @@ from dataclasses import asdict
 
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.exit_codes import combine_run_exit_codes
-from weaklink.harness.cli.layout import format_block, format_status_line, print_status_line
+from weaklink.harness.cli.layout import (
+    format_block,
+    format_status_line,
+    print_indented,
+    print_status_line,
+)
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
@@ -50,7 +55,8 @@ def _print_result(plan: Plan, result: SmokeResult) -> None:
         if not step.is_ok:
             echo(f"  {step.kind} {step.name}: {_format_outcome(step)}")
     if result.error:
-        echo(f"  {result.error.code}: {result.error.message}")
+        hint = result.error.fields.get("hint", "")
+        print_indented([f"{result.error.message} [{result.error.code}]", *hint.splitlines()])
 
 
 def _format_step(step: SmokeStep) -> Iterator[str]:

@@ -89,7 +89,11 @@ class ExternalNetwork:
         Raises:
             InfrastructureError: If a port is unavailable or routing cannot be set up.
         """
-        self.direct_addresses = self.addresses = self._assign_addresses()
+        advertised = LOOPBACK if self._uses_loopback else ""
+        self.direct_addresses = self.addresses = {
+            node: replace(address, advertised_address=advertised)
+            for node, address in self._assign_addresses().items()
+        }
         if isinstance(fabric, TcpRelayFabric):
             self._relays = fabric
             by_name = self._system.capabilities.supports_peer_aliases

@@ -126,7 +126,11 @@ class PropertyPoller:
         An `eventually` property is repeated until it holds, for at most the duration `within`.
         """
         for prop in self._properties:
-            started = self._clock.now()
+            started, name = self._clock.now(), prop.for_each or prop.counted_operation
+            if name and not any(call.is_ok for call in self.operations.calls(name)):
+                result = [prop.name, Verdict.UNKNOWN.value, f"no `{name}` operation succeeded"]
+                self._on_observation(observation(SMOKE_RESULT_F, result))
+                continue
             while True:
                 assessment = self._assess(prop, await self._run_queries(prop, EvaluationPhase.POLL))
                 verdict = _SMOKE_VERDICTS.get(assessment.status, Verdict.UNKNOWN)

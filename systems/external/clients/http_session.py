@@ -28,6 +28,11 @@ class _AnyOriginPolicy(DefaultCookiePolicy):
     set_ok_domain = return_ok_domain = domain_return_ok = return_ok_secure = _accept
 
 
+def _on_localhost(request: httpx.Request) -> httpx.Request:
+    """Return a stand-in for the jar, so that all nodes share cookies whatever their addresses."""
+    return httpx.Request("GET", request.url.copy_with(host="localhost"))
+
+
 class HttpSession:
     """A cookie jar, and the values that a login captured.
 
@@ -67,7 +72,9 @@ class HttpSession:
         register_http_secrets(response)
         trace_http_response(response)
         if "set-cookie" in response.headers:
-            httpx.Cookies(self._jar).extract_cookies(response)
+            cookies = [pair for pair in response.headers.raw if pair[0].lower() == b"set-cookie"]
+            received = httpx.Response(200, headers=cookies, request=_on_localhost(request))
+            httpx.Cookies(self._jar).extract_cookies(received)
             self._cookie_values = {
                 cookie.name: unquote((cookie.value or "").strip('"')) for cookie in self._jar
             }
@@ -80,15 +87,16 @@ class HttpSession:
 
     def _add_cookies(self, request: httpx.Request) -> None:
         """Add the jar's cookies, except those that the request's own Cookie header overrides."""
-        explicit = request.headers.pop("cookie", None)
+        explicit = request.headers.get("cookie")
         if explicit == "":
             return
-        httpx.Cookies(self._jar).set_cookie_header(request)
-        if explicit:
-            names = {pair.partition("=")[0].strip() for pair in explicit.split(";")}
-            stored = request.headers.get("cookie", "").split("; ")
-            others = [pair for pair in stored if pair and pair.partition("=")[0] not in names]
-            request.headers["cookie"] = "; ".join([explicit, *others])
+        local = _on_localhost(request)
+        httpx.Cookies(self._jar).set_cookie_header(local)
+        pairs = [pair.strip() for pair in explicit.split(";")] if explicit else []
+        names = {pair.partition("=")[0] for pair in pairs}
+        stored = filter(None, local.headers.get("cookie", "").split("; "))
+        if others := [pair for pair in stored if pair.partition("=")[0] not in names]:
+            request.headers["Cookie"] = "; ".join([explicit, *others] if explicit else others)
 
     def _shows_rejection(self, template: HttpRequest, response: httpx.Response) -> bool:
         if response.has_redirect_location and self._login_paths:

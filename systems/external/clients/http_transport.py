@@ -43,6 +43,7 @@ class NodeHttpConnection:
         self, node: NodeAddress, timeout_s: float | None = None, headers: Mapping[str, str] = {}
     ) -> None:
         self._base_url, self._timeout_s = f"http://{node.endpoint('client')}", timeout_s
+        self._advertised_address = node.advertised_address
         self._headers = httpx.Headers(DEFAULT_HEADERS)
         self._headers.update({name: render_text(text, {}) for name, text in headers.items()})
         self._idle_streams: dict[tuple[str, int], _HttpStream] = {}  # by host and port
@@ -76,6 +77,8 @@ class NodeHttpConnection:
         """Return a request for `send`. The arguments are those of `request`."""
         url_on_node = _resolve_url(self._base_url, url)
         request = httpx.Request(method, url_on_node, headers=self._headers, **body)
+        if self._advertised_address and url_on_node.port and "host" not in self._headers:
+            request.headers["Host"] = f"{self._advertised_address}:{url_on_node.port}"
         request.headers.update(headers)
         return request
 

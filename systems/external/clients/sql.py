@@ -61,6 +61,7 @@ POSTGRES_DRIVER: SqlDriver = (
     postgres.PostgresSession.connect,
 )
 MYSQL_DRIVER: SqlDriver = galera.GaleraSystem.client_settings.library, galera.MySqlSession.connect
+MAX_TRACED_ROWS = 20
 DRIVERS_BY_SCHEME = {
     "postgresql": POSTGRES_DRIVER,
     "postgres": POSTGRES_DRIVER,
@@ -133,7 +134,7 @@ class SqlStatement(Struct, frozen=True):
         trace_request(self.text, *(["with", values] if values else []))
         rows = await session.execute(self.text, *values)
         if session.columns:
-            trace_response(rows)
+            trace_response([tuple(row) for row in rows[:MAX_TRACED_ROWS]])
         else:
             trace_response("rows changed:", session.rows_affected or 0)
         return rows

@@ -191,7 +191,7 @@ class TcpRelayFabric(NetworkFabric):
                 relay = TcpRelay(target.name, sources, self._address, on_accept)
                 self._relays.append(relay)
                 ports[name] = relay.port
-            return NodeAddress(target.name, self._address, ports)
+            return NodeAddress(target.name, self._address, ports, target.advertised_address)
 
         shared = {
             target: create_relays_to(address, *(source for source in addresses if source != target))
