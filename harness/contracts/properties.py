@@ -36,6 +36,7 @@ from weaklink.harness.contracts.requests import (
     EXIT_STATUS,
     RequestKind,
     ServiceRequest,
+    StubQuery,
     check_one_of,
 )
 from weaklink.harness.contracts.sql_aggregates import returns_one_aggregate
@@ -151,7 +152,7 @@ _MISSING_KEY_REPLIES: dict[str, int | str] = {
 }
 
 
-class PropertyQuery(ServiceRequest):
+class PropertyQuery(StubQuery):
     """A request and its expected result. It uses connections that faults do not affect.
 
     Attributes:
@@ -395,12 +396,13 @@ def _parse_property(
         assert options.python is not None
         return PythonProperty(options.name, options.python)
     kind = PropertyKind.ALWAYS if options.always else PropertyKind.EVENTUALLY
-    request = {key: getattr(query, key) for key in ServiceRequest.__struct_fields__}
+    request_class = StubQuery if query.selector else ServiceRequest
+    request = {key: getattr(query, key) for key in request_class.__struct_fields__}
     del request["expect"]
     request = rename_login_references(request) if has_login else request
     if query.expect is UNSET:
         request["value_path"] = EXIT_STATUS
-    query_request = ServiceRequest(**_strip_operation_names(request))
+    query_request = request_class(**_strip_operation_names(request))
     parsed = QueryProperty(
         name=options.name,
         kind=kind,

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Sequence
+from typing import Any, Protocol, runtime_checkable
 
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import asdict
@@ -51,6 +52,43 @@ class StubCall(Struct, frozen=True, kw_only=True):
     is_applied: bool = True
     caller: str | None = None
     time: Nanos = 0
+
+
+class StubRequest(Struct, frozen=True):
+    """An HTTP request to a stub. Header names are in lower case, and `target` has the query."""
+
+    method: str
+    target: str
+    headers: tuple[tuple[str, str], ...] = ()
+    body: bytes = b""
+    caller: str | None = None
+
+
+class StubResponse(Struct, frozen=True):
+    """The HTTP response of a stub."""
+
+    status: int
+    headers: tuple[tuple[str, str], ...]
+    body: bytes
+
+
+@runtime_checkable
+class SupportsStubCalls(Protocol):
+    """The adapter of a stub service. The driver serves its requests, and starts no process."""
+
+    @property
+    def name(self) -> str:
+        """The name of the service."""
+        ...
+
+    @property
+    def calls(self) -> Sequence[StubCall]:
+        """All calls so far, in order."""
+        ...
+
+    def respond(self, request: StubRequest, /) -> tuple[StubCall, StubResponse]:
+        """Handle a request, and return the call to record and the response to send."""
+        ...
 
 
 def encode_stub_call(call: StubCall) -> Op:

@@ -40,6 +40,7 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.contracts.op_templates import OperationTemplate
 from weaklink.harness.contracts.properties import Property, QueryProperty
 from weaklink.harness.contracts.stdio_node import StdioSystem
+from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.contracts.system import (
     System,
     all_node_ids,
@@ -385,6 +386,12 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
             supported = "only Python programs and a single PostgreSQL, Redis or Valkey can"
             message = f"{first_unsupported!r} cannot be simulated ({supported}): use `driver: live`"
             yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+    stubs = [
+        it for it in all_node_ids(system) if isinstance(system.service_of(it), SupportsStubCalls)
+    ]
+    if stubs and not isinstance(plan.hosts, str):
+        message = f"the stub {system.service_of(stubs[0]).name} cannot run on a remote host"
+        yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
     for path, fault, kind in _known_faults(plan):
         if kind == "clock" and (reason := system.capabilities.clock_faults_unsupported_reason):
             message = f"the clock of {name!r} cannot be moved: {reason}"

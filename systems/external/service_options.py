@@ -23,6 +23,7 @@ from weaklink.systems.external.database_options import (
     ZooKeeperServiceOptions,
 )
 from weaklink.systems.external.program_options import ProgramOptions
+from weaklink.systems.external.stub_options import RouteName, StubRoute
 
 # A name cannot end in a digit, because its nodes are numbered: api1, api2.
 ServiceName = Annotated[
@@ -65,6 +66,16 @@ class OneshotRequest(ServiceRequest):
         yield from super().find_errors()
         unused = ("value_path", "capture", "expect", "next_page")
         yield from self.reject_keys(unused, "does not apply to a one-shot request")
+
+
+class StubService(Options):
+    """A stub for an external HTTP API. Weaklink serves it, and records each call in the history.
+
+    Attributes:
+        stub: The response of each route, such as "POST /charges" or "GET /charges/{id}".
+    """
+
+    stub: Annotated[Mapping[RouteName, StubRoute | None], Meta(min_length=1)]
 
 
 class DatabaseService(Options):
@@ -203,7 +214,7 @@ AnyDatabaseService = (
     | ValkeyService
     | ZooKeeperService
 )
-ServiceSpec = DatabaseName | ProgramService | OneshotRequest | AnyDatabaseService
+ServiceSpec = DatabaseName | ProgramService | OneshotRequest | StubService | AnyDatabaseService
 
 
 class ServicesOptions(Options):

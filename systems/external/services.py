@@ -1,6 +1,6 @@
 """The system `services`: an application of several services, such as an API and a database.
 
-Each service is either a program (see program.py) or a built-in database. Its nodes are named after
+Each service is a program (program.py), a built-in database or a stub. Its nodes are named after
 it: api1, api2. In every command, file and environment variable, `{db}` is the URL of the first node
 of the service `db`, and `{db1}`, `{db2}` are the URLs of individual nodes. `{db_host}`,
 `{db_port}`, `{db_user}` and `{db_password}` are the parts of `{db}`.
@@ -61,7 +61,7 @@ from weaklink.harness.contracts.op_templates import (
     parse_custom_operations,
     parse_login,
 )
-from weaklink.harness.contracts.requests import QueryResult, RequestKind, ServiceRequest
+from weaklink.harness.contracts.requests import QueryResult, RequestKind, ServiceRequest, StubQuery
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.system import all_node_ids, check_node, node_names
 from weaklink.harness.history.node_state import NodeId
@@ -83,6 +83,7 @@ from weaklink.systems.external.service_options import (
     OneshotRequest,
     ProgramService,
     ServicesOptions,
+    StubService,
 )
 from weaklink.systems.external.service_request import (
     RequestSender,
@@ -93,6 +94,7 @@ from weaklink.systems.external.service_request import (
     send_query,
 )
 from weaklink.systems.external.sql import PERMANENT_ERRORS, make_setup_error
+from weaklink.systems.external.stub import StubSystem
 
 # Names that are already used as placeholders or fault targets.
 RESERVED_NAMES = frozenset(
@@ -111,7 +113,7 @@ _SCHEME_PROTOCOLS = {
 }
 _TRANSIENT_HTTP_ERRORS = frozenset(f"status-{status}" for status in (408, 412, 423, 424, 425, 429))
 _PERMANENT_REDIS_ERRORS = ("ERR", "WRONG", "NOAUTH", "NOPERM", "NOSCRIPT", "NOGROUP", "BUSYGROUP")
-ServiceOptions = ProgramService | DatabaseService | OneshotRequest
+ServiceOptions = ProgramService | DatabaseService | OneshotRequest | StubService
 RequestT = TypeVar("RequestT", bound=ServiceRequest)
 
 
@@ -136,7 +138,7 @@ class ServicesSystem(ExternalSystem):
         self._oneshot_jobs = {
             name
             for name, spec in services.items()
-            if not isinstance(spec, DatabaseService) and spec.oneshot
+            if isinstance(spec, ProgramService | OneshotRequest) and spec.oneshot
         }
         errors = [*_check_names(services, self._oneshot_jobs)]
         with collect_errors(errors):
@@ -148,6 +150,9 @@ class ServicesSystem(ExternalSystem):
             name: tuple(all_node_ids(spec))
             for name, spec in self._adapters.items()
             if name not in self._oneshot_jobs
+        }
+        self._stubs = {
+            name: it for name, it in self._adapters.items() if isinstance(it, StubSystem)
         }
         self._service_by_node = {
             node: name for name, nodes in self.services.items() for node in nodes
@@ -315,6 +320,8 @@ class ServicesSystem(ExternalSystem):
                 message = f"{requested} does not accept {kind} requests"
                 raise OptionError(("service",), message, OptionCode.UNSUPPORTED)
             return requested
+        # A request goes to a stub only if it names the stub.
+        capable = [name for name in capable if name not in self._stubs]
         candidates = [name for name in capable if len(protocols[name]) == 1] or capable
         if not candidates:
             raise OptionError((), f"no service accepts {kind} requests", OptionCode.UNSUPPORTED)
@@ -329,6 +336,8 @@ class ServicesSystem(ExternalSystem):
         If the scheme of a program's URL is not recognized, all are assumed possible.
         """
         adapter = self._adapters[name]
+        if name in self._stubs:
+            return [RequestKind.HTTP]
         if not isinstance(adapter, ProgramSystem):
             return (
                 [_DATABASE_PROTOCOLS[adapter.name]] if adapter.name in _DATABASE_PROTOCOLS else []
@@ -478,18 +487,49 @@ class ServicesSystem(ExternalSystem):
         message = "does not apply to the query of a property"
         errors = [*query.reject_keys(("capture", "on_no_rows"), message)]
         with collect_errors(errors):
-            self._resolve_request(query, placeholders)
+            if isinstance(query, StubQuery):
+                errors += check_request(query, placeholders)
+                self._find_stub(query)
+            else:
+                self._resolve_request(query, placeholders)
         raise_errors(errors)
 
     async def run_query(
         self, query: ServiceRequest, addresses: NodeAddresses, placeholders: Mapping[str, Any]
     ) -> QueryResult:
         """Send a query that checks one of the plan's properties, and return its result."""
+        if isinstance(query, StubQuery):
+            return self._find_stub(query).run_stub_query(query, placeholders)
         target = self.resolve_target(replace(query, service=self._route_request(query)), addresses)
         placeholders = {**self.url_placeholders(addresses), **placeholders}
         sessions = self._query_sessions or self._make_session_keeper(addresses)
         self._query_sessions = sessions
         return await send_query(query, target, placeholders, self._idle_sessions, sessions)
+
+    def _find_stub(self, query: StubQuery) -> StubSystem:
+        """Return the stub whose calls a query selects, or raise OptionError."""
+        stubs, path = self._stubs, (query.selector_key,)
+        if not stubs:
+            raise OptionError(path, "no service is a stub", OptionCode.UNSUPPORTED)
+        if query.service:
+            if query.service not in stubs:
+                message = (
+                    f"expected the name of a stub: {suggest_spelling(query.service, [*stubs])}"
+                )
+                raise OptionError(("service",), message, OptionCode.UNKNOWN_NAME)
+            stubs = {query.service: stubs[query.service]}
+        matching = [it for it in stubs.values() if query.selector in (it.name, *it.routes)]
+        if not matching:
+            known = [name for it in stubs.values() for name in (*it.routes, it.name)]
+            hint = suggest_spelling(query.selector, known)
+            message = f"there is no route or stub {query.selector!r}: {hint}"
+            raise OptionError(path, message, OptionCode.UNKNOWN_NAME)
+        if len(matching) > 1:
+            message = (
+                f"required, because {' and '.join(it.name for it in matching)} have this route"
+            )
+            raise OptionError(("service",), message, OptionCode.MISSING_KEY)
+        return matching[0]
 
     def close_query_connections(self) -> None:
         """Close the connections that `run_query` has left open."""
@@ -549,6 +589,8 @@ def _check_names(services: Collection[str], jobs: Collection[str]) -> Iterator[O
 
 def _referenced_services(service: ServiceOptions, names: Collection[str]) -> list[str]:
     """Return those of `names` that appear in the placeholders of `service`."""
+    if isinstance(service, StubService):
+        return []
     spec = {**dump_options(service), "depends_on": None, "logs": None}
     referenced = set(re.findall(r"\{([a-z]\w*?)\d*(?:_host|_port|_user|_password)?\}", str(spec)))
     return sorted(name for name in names if name.replace("-", "_") in referenced)
@@ -570,6 +612,8 @@ def _declared_dependencies(
     path: OptionPath, service: ServiceOptions
 ) -> list[tuple[OptionPath, str]]:
     """Return `(option path, service name)` for each entry in a service's `depends_on`."""
+    if isinstance(service, StubService):
+        return []
     if isinstance(service.depends_on, dict):
         return [((*path, name), name) for name in service.depends_on]
     return [] if service.depends_on is None else pair_with_paths(path, service.depends_on)
@@ -615,7 +659,7 @@ def _build_services(
 ) -> dict[str, ExternalSystem]:
     """Create the adapter of each service that has processes. Raises OptionErrors."""
     nodes = {
-        name: node_names(service.replicas, name)
+        name: node_names(1 if isinstance(service, StubService) else service.replicas, name)
         for name, service in services.items()
         if not isinstance(service, OneshotRequest) and name not in jobs
     }
@@ -626,6 +670,9 @@ def _build_services(
         if isinstance(service, ProgramService):
             with collect_errors(errors, "services", name):
                 adapters[name] = ProgramSystem(nodes.get(name, (name,)), service, placeholders)
+        elif isinstance(service, StubService):
+            with collect_errors(errors, "services", name, "stub"):
+                adapters[name] = StubSystem(name, service.stub)
         elif isinstance(service, DatabaseService):
             database, options = service.database()
             with collect_errors(errors, "services", name, database):

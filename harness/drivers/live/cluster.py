@@ -148,6 +148,8 @@ class LiveCluster(ABC):
     def poll_triggers(self) -> None:
         """Start watching the nodes' logs and files, if the plan triggers a fault on such events."""
         for member in self._nodes.values() if self.triggers.has_verb(*PROGRAM_VERBS) else ():
+            if self.is_stub(member.name):  # It reports each line of its log itself.
+                continue
             if isinstance(self.hosts, SimulatedHosts) and self.hosts.watch_triggers(
                 member.name, self.roles
             ):
@@ -161,6 +163,10 @@ class LiveCluster(ABC):
                     self.hosts.capabilities,
                 )
             )
+
+    def is_stub(self, node: NodeId) -> bool:
+        """Return whether a node belongs to a stub service, which only ExternalCluster can have."""
+        return False
 
     def view(self) -> ClusterView:
         """Return a snapshot of the cluster's state."""

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import (
@@ -124,6 +125,12 @@ class LiveEnvironment:
             started = time.monotonic_ns()
             await self.property_poller.query_baselines()
             self.cluster.origin += time.monotonic_ns() - started
+
+    def start_clock(self, origin: Nanos) -> None:
+        """Start the run's clock at the monotonic time `origin`, and record the calls to stubs."""
+        self.clock.start(origin)
+        if isinstance(self.cluster, ExternalCluster):
+            self.cluster.stubs.start_recording(self._on_observation)
 
     async def close(self) -> None:
         """Close the clients and stop all processes. Cancellation does not interrupt this."""

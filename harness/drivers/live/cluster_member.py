@@ -75,6 +75,12 @@ class ClusterMember:
         self.process = await self.host.start(task, pipe)
         return self.process
 
+    def attach(self, process: ProcessHandle) -> None:
+        """Begin a new incarnation that the controller itself runs, as it does for a stub."""
+        self.incarnation += 1
+        self.killed = self.paused = False
+        self.process = process
+
     async def request(self, send: Callable[[], None], timeout_s: float) -> Any:
         """Call `send` to send a request to the node, and wait for and return the node's response.
 

@@ -132,7 +132,7 @@ class _LiveRun:
             startup_s = time.monotonic() - started
             await asyncio.sleep(options.warmup / SECOND)
             await environment.query_baselines()
-            self._clock.start(cluster.origin + options.warmup)
+            environment.start_clock(cluster.origin + options.warmup)
             await self._run_with_properties()
             missed_time = self._clock.missed_time()
             await asyncio.sleep(options.cooldown / SECOND)

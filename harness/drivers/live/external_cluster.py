@@ -50,6 +50,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.contracts.request_faults import encode_affected_request
 from weaklink.harness.contracts.state_machine import make_node_state
+from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
 from weaklink.harness.drivers.live.backend_selection import select_fabric
@@ -72,6 +73,7 @@ from weaklink.harness.drivers.live.prerequisites import (
     check_programs,
     check_upgrades,
 )
+from weaklink.harness.drivers.live.stub_server import StubServers
 from weaklink.harness.drivers.live.supervisor import AutoRestarter
 from weaklink.harness.history.node_state import NodeId, NodeState
 
@@ -113,6 +115,7 @@ class ExternalCluster(LiveCluster):
             SIMULATED_BACKEND if capabilities.controls_disks else options.disk_backend,
         )
         self._adapter_failures = AdapterFailures()
+        self.stubs = StubServers(self.network, self.triggers)
         self._launcher = ExternalLauncher(
             config,
             system,
@@ -121,6 +124,7 @@ class ExternalCluster(LiveCluster):
             self._clocks,
             self.node_faults,
             self._adapter_failures,
+            self.stubs,
         )
         # During the first start, nodes of later stages are down, but no node waits for them.
         self._probe = ReadinessProbe(
@@ -172,6 +176,8 @@ class ExternalCluster(LiveCluster):
     async def close(self) -> None:
         """Stop all processes, and release the hosts and the reserved ports."""
         try:
+            self._supervisor.close()  # A stub that stops now has not crashed.
+            await self.stubs.close()
             await self.network.close()
             await super().close()
         finally:
@@ -296,6 +302,10 @@ class ExternalCluster(LiveCluster):
             for name, member in self._nodes.items()
         )
 
+    def is_stub(self, node: NodeId) -> bool:
+        """Return whether a node belongs to a stub service."""
+        return isinstance(self.system.service_of(node), SupportsStubCalls)
+
     def _listens(self, node: NodeId) -> bool:
         """Return whether `node` has any network port on which it accepts connections."""
         return bool(self.network.addresses[node].ports)
@@ -340,16 +350,22 @@ class ExternalCluster(LiveCluster):
     async def crash(self, node: NodeId, *, torn: bool) -> ActionResult:
         """Kill a node and discard its unsynced writes, or only some of them if `torn`."""
         killed = await self.kill(node)
+        if self.is_stub(node):
+            return killed
         fraction = self._rng.random() if torn else 0.0
         lost = await self._disks.discard_unsynced(self._nodes[node], torn=torn, fraction=fraction)
         return ActionResult(True, "", killed.evidence | lost)
 
     async def set_clock(self, action: ClockAction) -> ActionResult:
         """Shift, strobe or reset the clock that a node's program sees."""
+        if self.is_stub(action.node):
+            return ActionResult(False, f"{action.node} is a stub, which has no clock")
         return await self._clocks.set_clock(action, self._nodes[action.node])
 
     async def apply_disk_fault(self, action: DiskAction) -> ActionResult:
         """Slow down, fill or heal a node's disk. Corrupting a record is not supported."""
+        if self.is_stub(action.node):
+            return ActionResult(False, f"{action.node} is a stub, which has no disk")
         if isinstance(action, CorruptRecord):
             return ActionResult(
                 False,
@@ -428,9 +444,9 @@ class ExternalCluster(LiveCluster):
         """Return notes for the user about problems that did not end the run.
 
         These are adapter methods that always failed, missing network isolation, automatic restarts,
-        and outside services that the nodes could not reach.
+        stubs that lack a route, and outside services that the nodes could not reach.
         """
-        failures = self._adapter_failures.notes()
+        failures = [*self._adapter_failures.notes(), *self.stubs.notes()]
         if isinstance(self.hosts, LocalHosts) and self.hosts.fallback_reason:
             message = (
                 f"nodes run without network namespaces: {self.hosts.fallback_reason}. "

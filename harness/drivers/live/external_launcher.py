@@ -19,6 +19,7 @@ from weaklink.harness.contracts.external_system import (
     SimulationSupport,
 )
 from weaklink.harness.contracts.nemesis import CLIENTS, DISK_FULL
+from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.drivers.live import clock_disk_faults, host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_return_type
 from weaklink.harness.drivers.live.admin_actions import ClusterOperator, NodeLayout
@@ -28,6 +29,7 @@ from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.faketime import ExternalClocks
 from weaklink.harness.drivers.live.hosts.host import ProcessHandle
 from weaklink.harness.drivers.live.port_reservation import find_free_ports
+from weaklink.harness.drivers.live.stub_server import StubServers
 from weaklink.harness.faults.injection import NodeFaults
 
 # A command prefix. In a user namespace, root appears as `nobody`, while root still owns the files.
@@ -56,17 +58,19 @@ class ExternalLauncher:
         clocks: ExternalClocks,
         active_faults: NodeFaults,
         adapter_failures: AdapterFailures,
+        stubs: StubServers,
     ) -> None:
         """Create a launcher that starts the programs of `system`.
 
         `network`, `disks` and `clocks` provide each node's addresses, data directory and clock.
         `active_faults` tracks the nodes' current clock and disk faults. `adapter_failures` collects
-        the exceptions that the system's adapter raises.
+        the exceptions that the system's adapter raises. `stubs` serves the nodes of stub services.
         """
         self._system = system
         self._network = network
         self._disks = disks
         self._clocks = clocks
+        self._stubs = stubs
         self._active_faults = active_faults
         self.operator = ClusterOperator(config, system, self._get_layout, adapter_failures)
 
@@ -79,6 +83,10 @@ class ExternalLauncher:
     async def launch(self, member: ClusterMember) -> ProcessHandle:
         """Prepare a node's disk, clock and ports, and start its program."""
         service = self._system.service_of(member.name)
+        if isinstance(service, SupportsStubCalls):
+            server = await self._stubs.start(member, service)
+            self._network.open_relays(member.name, for_clients=False)
+            return server
         spec = self.operator.get_system(member.name).launch(*self._get_layout(member))
         check_return_type(spec, service, "launch", LaunchSpec)
         programs = [

@@ -14,13 +14,15 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress, NodeAddresses
 from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.faketime import add_reuseport_preload
+from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.host import Host, HostGroup, distinct_hosts
 from weaklink.harness.drivers.live.hosts.namespaces import NamespaceHosts
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.network import loopback_nat, peer_identity
-from weaklink.harness.drivers.live.network.connections import LOOPBACK
+from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network.port_forward import HostServiceForwarder
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
@@ -168,6 +170,46 @@ class ExternalNetwork:
         return member.process is not None and await member.host.call(
             has_tcp_connection, member.process.pid, isinstance(self._hosts, NamespaceHosts)
         )
+
+    # Stubs
+
+    def bind_in_node(self, node: NodeId) -> socket.socket:
+        """Return a socket of the controller that is bound to a node's port, in the node's network.
+
+        Raises:
+            InfrastructureError: If the port is in use.
+        """
+        hosts, address = self._hosts, self.addresses[node]
+        host, port = address.address, address.ports["client"]
+        if isinstance(hosts, SimulatedHosts):
+            hosts.lend_port(node, port)
+        elif isinstance(hosts, NamespaceHosts):
+            host = ""  # The node also has a management address.
+        if node in self._reservations:
+            self._reservations[node].set_bindable(True)
+        with unshare.in_netns(hosts.netns_fd(node) if isinstance(hosts, NamespaceHosts) else None):
+            sock = socket.socket()
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        try:
+            sock.bind((host, port))
+        except OSError as error:
+            sock.close()
+            message = f"cannot listen on port {port} for node {node}: {error.strerror}"
+            raise InfrastructureError(
+                message, code=ErrorCode.PORT_IN_USE, node=node, port=port
+            ) from None
+        return sock
+
+    def identify_peer(self, peer: SocketAddress) -> NodeId | None:
+        """Return the node or CLIENTS that has connected from `peer` to a stub, or None."""
+        if self._relays is not None and (source := self._relays.sources.get(peer[1])):
+            return source
+        if isinstance(self._hosts, SimulatedHosts):
+            return self._hosts.find_port_owner(peer[1])
+        if not isinstance(self._hosts, NamespaceHosts):
+            return None
+        return next((name for name in self.routes if self._get_host(name).address == peer[0]), None)
 
     # Port reservations
 
@@ -321,8 +363,9 @@ class ExternalNetwork:
                 host.address,
                 *([self.direct_addresses[name].address] if name in self.direct_addresses else ()),
             ]
+            is_stub = isinstance(self._system.service_of(name), SupportsStubCalls)
             table = loopback_nat.format_nat_table(
-                own, self._build_nat_targets(name), hide_source=name != CLIENTS
+                own, self._build_nat_targets(name), hide_source=name != CLIENTS and not is_stub
             )
             await _run_nft(host, loopback_nat.build_install_command(host.address), table)
 

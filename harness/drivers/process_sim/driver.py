@@ -256,6 +256,8 @@ class _ControllerSession:
             "passed": lambda: simulator.network.message_count,
             "has connected": lambda host: host in simulator.network.connected_hosts,
             "lead": self._route_port,
+            "lend port": self._lend_port,
+            "port owner": simulator.network.find_port_owner,
             "watch": self._watch_node,
             "changed": self._on_file_changed,
             "file sizes": self._read_file_sizes,
@@ -615,6 +617,11 @@ class _ControllerSession:
         """Tell the controller that a fault has affected an HTTP request."""
         simulator, event = self._simulator, ("affected request", msgspec.msgpack.encode(request))
         simulator.call_at(simulator.now, simulator.deliver, self._controller, [event])
+
+    def _lend_port(self, host: str, port: int) -> None:
+        """Let the controller listen on a port of `host`, to serve a stub."""
+        hosts = self._simulator.hosts
+        self._simulator.network.lent_ports[hosts[CLIENTS], port] = hosts[host]
 
     def _route_port(self, port: int, host: str) -> None:
         """Route connections to 127.0.0.1:`port` from other hosts to `host`."""

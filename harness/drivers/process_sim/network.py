@@ -76,6 +76,8 @@ class SocketNetwork(LinkFaults):
         # By port: the host that 127.0.0.1 leads to if the sender has not bound that port itself.
         self.loopback_routes: dict[Any, VirtualHost] = {}
         self._ephemeral_routes: dict[int, VirtualHost] = {}  # The same for ephemeral ports.
+        # By borrowing host and port: the host on which that port is bound instead.
+        self.lent_ports: dict[tuple[VirtualHost, int], VirtualHost] = {}
         self._unix_ports: dict[str | bytes, int] = {}
         self._last_datagram_arrival: dict[tuple[VirtualHost, VirtualHost], Nanos] = {}
         self._last_ephemeral_port = EPHEMERAL_PORTS.stop
@@ -238,6 +240,15 @@ class SocketNetwork(LinkFaults):
                 self._ephemeral_routes[self._last_ephemeral_port] = process.host
                 return self._last_ephemeral_port
 
+    def find_port_owner(self, port: int) -> str | None:
+        """Return the name of the host to which an ephemeral port was last allocated, or None."""
+        host = self._ephemeral_routes.get(port)
+        return host.name if host else None
+
+    def _binding_host(self, process: GuestProcess, port: int) -> VirtualHost:
+        """Return the host on which a process binds a port: its own, unless the port is lent."""
+        return self.lent_ports.get((process.host, port), process.host)
+
     def _port_number(self, port: int | str | bytes) -> int:
         """Return a port unchanged, or a stable negative number for a Unix socket path.
 
@@ -255,7 +266,8 @@ class SocketNetwork(LinkFaults):
         Returns:
             The port's number, or None if it is in use.
         """
-        host, port = process.host, self._port_number(port) or self._allocate_port(process)
+        port = self._port_number(port) or self._allocate_port(process)
+        host = self._binding_host(process, port)
         bound = host.ports.get((kind, port))
         if bound is None:
             until, did_reuse = host.time_wait.get(port, (0, True))
@@ -276,21 +288,22 @@ class SocketNetwork(LinkFaults):
         Forked processes can share a port. When the last of them releases the port, it is freed, and
         connections that were not yet accepted are reset.
         """
-        bound = process.host.ports[kind, port]
+        host = self._binding_host(process, port)
+        bound = host.ports[kind, port]
         bound.holders.remove(process.sim_pid)
         if not bound.holders:
-            del process.host.ports[kind, port]
+            del host.ports[kind, port]
             for endpoint in bound.accept_queue:
                 endpoint.awaits_accept = False
                 self._send_reset(endpoint)
                 self._discard_if_unused(endpoint)
 
     def _listen(self, process: GuestProcess, port: Any, backlog: int) -> None:
-        process.host.ports[STREAM, port].backlog = backlog
+        self._binding_host(process, port).ports[STREAM, port].backlog = backlog
 
     def _inherit_port(self, process: GuestProcess, child: int, kind: str, port: Any) -> None:
         """Record that the child process with the simulated PID `child` inherits a bound port."""
-        process.host.ports[kind, port].holders.append(child)
+        self._binding_host(process, port).ports[kind, port].holders.append(child)
 
     # Connections
 
@@ -406,7 +419,7 @@ class SocketNetwork(LinkFaults):
 
     def _accept(self, process: GuestProcess, port: Any) -> tuple[int, Any] | None:
         """Accept a queued connection, and return its endpoint ID and peer address, or None."""
-        bound = process.host.ports[STREAM, port]
+        bound = self._binding_host(process, port).ports[STREAM, port]
         if not bound.accept_queue:
             return None
         endpoint = bound.accept_queue.popleft()
@@ -482,7 +495,9 @@ class SocketNetwork(LinkFaults):
 
     def close_process_sockets(self, process: GuestProcess) -> None:
         """Close all ports and connections of a process that has exited."""
-        for (kind, port), bound in list(process.host.ports.items()):
+        lenders = (host for (owner, _), host in self.lent_ports.items() if owner is process.host)
+        ports = [item for host in (process.host, *lenders) for item in host.ports.items()]
+        for (kind, port), bound in ports:
             for _ in range(bound.holders.count(process.sim_pid)):
                 self._release_port(process, kind, port)
         for endpoint in [

@@ -154,6 +154,10 @@ class NamespaceHosts:
             )
         )
 
+    def netns_fd(self, node: NodeId) -> int | None:
+        """Return the file descriptor of a node's network namespace."""
+        return self._node_hosts[node].netns_fd
+
     @property
     def netns_fds(self) -> list[int | None]:
         """The file descriptor of each node's network namespace, after None for the controller's."""

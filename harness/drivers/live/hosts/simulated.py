@@ -164,6 +164,15 @@ class SimulatedHosts:
         alias: int = call_simulator("alias port", port)
         return alias
 
+    def lend_port(self, node: NodeId, port: int) -> None:
+        """Make the controller's sockets that bind this port listen on a node's machine."""
+        call_simulator("lend port", node, port)
+
+    def find_port_owner(self, port: int) -> NodeId | None:
+        """Return the node or CLIENTS to which an ephemeral port was allocated, or None."""
+        owner: NodeId | None = call_simulator("port owner", port)
+        return owner
+
     def has_connected(self, node: NodeId) -> bool:
         """Return whether a process of a node has ever established a connection."""
         return bool(call_simulator("has connected", node))

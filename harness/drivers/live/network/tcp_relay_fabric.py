@@ -130,6 +130,9 @@ class TcpRelayFabric(NetworkFabric):
     """A fabric of relays that run in the controller's process and listen on `address`.
 
     Call `create_relays` once the nodes have ports, and `admit_connections` when a node is up.
+
+    Attributes:
+        sources: The node on whose behalf a relay has connected, by the connection's local port.
     """
 
     kind = "relays"
@@ -152,6 +155,7 @@ class TcpRelayFabric(NetworkFabric):
         self._healed = asyncio.Condition()
         self._forwarded_chunks = 0
         self._request_faults: RequestFaults | None = None
+        self.sources: dict[int, NodeId] = {}
 
     def create_relays(
         self,
@@ -271,6 +275,7 @@ class TcpRelayFabric(NetworkFabric):
             try:
                 await self._wait_until_healed(link)
                 upstream_reader, upstream_writer = await asyncio.open_connection(*target)
+                self.sources[upstream_writer.get_extra_info("sockname")[1]] = link[0]
                 try:
                     await self._forward_streams(
                         link, (reader, writer), (upstream_reader, upstream_writer)

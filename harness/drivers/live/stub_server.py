@@ -1,0 +1,262 @@
+"""Serve a run's stub services from the controller's event loop.
+
+A stub's node is not a process. Its listening socket is in the node's network, so link faults apply
+as they do to any node, but the controller handles the requests. Each call is therefore in the
+history before its response is sent, and no fault can make a stub forget a call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+import socket
+from collections import Counter
+from collections.abc import Callable, Iterator
+from http import HTTPStatus
+from typing import TYPE_CHECKING
+
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.contracts.stub_calls import (
+    StubCall,
+    StubRequest,
+    StubResponse,
+    SupportsStubCalls,
+    encode_stub_call,
+)
+from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.control_channel import ControlChannel
+from weaklink.harness.drivers.live.external_network import ExternalNetwork
+from weaklink.harness.drivers.live.hosts.host import KILLED, STOPPED
+from weaklink.harness.drivers.live.network.connections import SocketAddress
+from weaklink.harness.faults.triggers import TriggerSet
+from weaklink.harness.history.formatting import join_truncated, pluralize
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
+
+if TYPE_CHECKING:
+    import h11
+
+READ_BYTES = 1 << 16
+LISTEN_BACKLOG = 1024
+MAX_LISTED_REQUESTS = 3  # In the note about requests without a route.
+_REASONS = {status.value: status.phrase for status in HTTPStatus}
+
+
+class StubServers:
+    """Starts the nodes of a run's stubs, and records their calls."""
+
+    def __init__(self, network: ExternalNetwork, triggers: TriggerSet) -> None:
+        """Prepare to serve stubs in `network`. `triggers` receives the lines of their logs."""
+        self._network, self._triggers = network, triggers
+        self._stubs: dict[NodeId, SupportsStubCalls] = {}
+        self._servers: list[StubServer] = []
+        self._malformed_requests = Counter[NodeId]()
+        self._early_events: list[Op] = []
+        self._record: Callable[[Op], None] = self._early_events.append
+
+    def start_recording(self, on_observation: Callable[[Op], None]) -> None:
+        """Pass each call to `on_observation`, beginning with those made during start-up."""
+        self._record = on_observation
+        for event in self._early_events:
+            on_observation(event)
+        self._early_events.clear()
+
+    async def start(self, member: ClusterMember, stub: SupportsStubCalls) -> StubServer:
+        """Start or restart the node of a stub, or raise InfrastructureError."""
+        self._stubs[member.name] = stub
+
+        def respond(request: StubRequest) -> StubResponse:
+            call, response = stub.respond(request)
+            self._record(encode_stub_call(call))
+            self._log(member, _format_log_line(call))
+            return response
+
+        def reject(reason: str) -> None:
+            self._malformed_requests[member.name] += 1
+            self._log(member, f"invalid HTTP request: {reason}")
+
+        await member.host.call(host_files.make_directory, member.directory)
+        self._log(member, "started")
+        server = StubServer(respond, reject, self._network.identify_peer)
+        await server.open(self._network.bind_in_node(member.name))
+        self._servers.append(server)
+        member.attach(server)
+        return server
+
+    async def close(self) -> None:
+        """Stop all stubs."""
+        for server in self._servers:
+            await server.reap()
+
+    def notes(self) -> Iterator[RunNote]:
+        """Yield a note for each stub that received no call, or calls that it could not match."""
+        for node, stub in self._stubs.items():
+            unmatched = [f"{call.method} {call.path}" for call in stub.calls if call.route is None]
+            if unmatched:
+                listed = join_truncated([*dict.fromkeys(unmatched)], MAX_LISTED_REQUESTS)
+                message = (
+                    f"the stub {stub.name} responded with 404 to "
+                    f"{pluralize(len(unmatched), 'request')} without a route: {listed}"
+                )
+                yield RunNote(NoteCode.STUB_ROUTE_MISSING, message)
+            if count := self._malformed_requests[node]:
+                message = (
+                    f"the stub {stub.name} received {pluralize(count, 'request')} that it could "
+                    "not parse; it serves HTTP/1.1 without TLS"
+                )
+                yield RunNote(NoteCode.STUB_REQUEST_INVALID, message)
+            elif not stub.calls:
+                placeholder = stub.name.replace("-", "_")
+                message = (
+                    f"the stub {stub.name} received no calls; check that the application gets "
+                    f"its URL from {{{placeholder}}}"
+                )
+                yield RunNote(NoteCode.STUB_NOT_CALLED, message)
+
+    def _log(self, member: ClusterMember, line: str) -> None:
+        """Append a line to a stub's log, and fire the triggers that match it."""
+        data = f"{line}\n".encode(errors="replace")
+        with contextlib.suppress(OSError), open(member.log_path, "ab") as log:
+            log.write(data)
+        self._triggers.on_log_output(member.name, data)
+
+
+def _format_log_line(call: StubCall) -> str:
+    outcome = "applied" if call.is_applied else "not applied" if call.route else "no route"
+    path = " ".join(call.path.splitlines())
+    return f"{call.method} {path} from {call.caller or 'unknown'}: {call.status}, {outcome}"
+
+
+class StubServer:
+    """One incarnation of a stub's node. It is a `ProcessHandle`, so it can be killed and paused."""
+
+    pid = 0  # No process has this ID.
+
+    def __init__(
+        self,
+        respond: Callable[[StubRequest], StubResponse],
+        reject: Callable[[str], None],
+        identify_peer: Callable[[SocketAddress], NodeId | None],
+    ) -> None:
+        """Create a server that calls `respond` for a request, and `reject` for a malformed one."""
+        self._respond, self._reject, self._identify_peer = respond, reject, identify_peer
+        self.exited, self._is_running = asyncio.Event(), asyncio.Event()
+        self._is_running.set()
+        self._exit_code = 0
+        self._connections: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
+
+    async def open(self, listener: socket.socket) -> None:
+        """Accept connections on a bound socket, which the server then owns."""
+        self._server = await asyncio.start_server(
+            self._on_connection, sock=listener, backlog=LISTEN_BACKLOG
+        )
+
+    @property
+    def channel(self) -> ControlChannel:
+        """Not available: a stub has no control pipe."""
+        raise AssertionError("a stub has no control pipe")
+
+    def signal(self, signum: int) -> None:
+        """Stop listening and close all connections, as a process does when a signal ends it."""
+        if not self.exited.is_set():
+            self._exit_code = -signum
+            self.exited.set()
+            self._server.close()
+            for task, writer in self._connections.items():
+                task.cancel()
+                writer.transport.abort()
+
+    async def set_state(self, state: str) -> None:
+        """Pause (STOPPED), resume (RUNNING) or kill (KILLED) the server."""
+        if state == KILLED:
+            self.signal(signal.SIGKILL)
+        elif state == STOPPED:
+            self._is_running.clear()
+        else:
+            self._is_running.set()
+
+    async def reap(self) -> int:
+        """Kill the server if it is running, and return the negative number of its signal."""
+        self.signal(signal.SIGKILL)
+        await asyncio.gather(*self._connections, return_exceptions=True)
+        return self._exit_code
+
+    async def peak_memory_mb(self) -> float:
+        """Return 0, because the server's memory is the controller's."""
+        return 0.0
+
+    def _on_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if self.exited.is_set():  # The connection was accepted just before the kill.
+            writer.transport.abort()
+            return
+        task = asyncio.create_task(self._serve(reader, writer))
+        self._connections[task] = writer
+        task.add_done_callback(self._forget_connection)
+
+    def _forget_connection(self, task: asyncio.Task[None]) -> None:
+        del self._connections[task]
+        if not task.cancelled():
+            task.result()  # An exception reaches the loop's handler, which ends the run.
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Respond to the requests of one connection until it is closed."""
+        import h11  # Slow to import.
+
+        connection = h11.Connection(h11.SERVER)
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            try:
+                while request := await self._read_request(connection, reader, writer):
+                    response = self._respond(request)
+                    writer.write(_encode_response(connection, response, request.method))
+                    await writer.drain()
+                    if connection.our_state is not h11.DONE:
+                        break
+                    connection.start_next_cycle()
+            except h11.RemoteProtocolError as error:
+                if not connection.trailing_data[1]:  # Otherwise the caller closed it mid-request.
+                    self._reject(str(error))
+                    writer.write(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n")
+
+    async def _read_request(
+        self, connection: h11.Connection, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> StubRequest | None:
+        """Return the next complete request, or None if the caller has closed the connection."""
+        import h11
+
+        head, body = None, bytearray()
+        while not isinstance(event := connection.next_event(), h11.EndOfMessage):
+            if isinstance(event, h11.Request):
+                head = event
+            elif isinstance(event, h11.Data):
+                body += event.data
+            elif event is h11.NEED_DATA:
+                if connection.they_are_waiting_for_100_continue:
+                    go_ahead = h11.InformationalResponse(status_code=100, headers=[])
+                    writer.write(connection.send(go_ahead) or b"")
+                connection.receive_data(await reader.read(READ_BYTES))
+            else:
+                return None
+        assert head is not None
+        await self._is_running.wait()
+        peer = writer.get_extra_info("peername")
+        return StubRequest(
+            head.method.decode(),
+            head.target.decode(errors="replace"),
+            tuple((name.decode(), value.decode("latin-1")) for name, value in head.headers),
+            bytes(body),
+            self._identify_peer(peer) if peer else None,
+        )
+
+
+def _encode_response(connection: h11.Connection, response: StubResponse, method: str) -> bytes:
+    import h11
+
+    head = h11.Response(
+        status_code=response.status,
+        headers=[*response.headers, ("Content-Length", str(len(response.body)))],
+        reason=_REASONS.get(response.status, ""),
+    )
+    body = h11.Data(b"" if method == "HEAD" else response.body)
+    return b"".join(connection.send(event) or b"" for event in (head, body, h11.EndOfMessage()))
