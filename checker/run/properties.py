@@ -32,6 +32,7 @@ from weaklink.harness.properties.values import MAX_LISTED_VALUES, equality_key
 from weaklink.harness.store.signature import normalize_message, normalize_summary
 
 MAX_OPS_PER_ID = 3  # A value shared by more operations than this does not identify them.
+MAX_OFFENDING_VALUES = 100  # In the data of a result.
 FAULT_AFTERMATH = 10 * SECOND  # A fault explains a query that fails this soon after it.
 # An `always` property is unknown if this many queries, and this fraction, fail without a fault.
 MIN_UNEXPLAINED_FAILURES = 3
@@ -168,6 +169,8 @@ class QueryPropertyChecker:
             ConsistencyRule(failure.code, failure.label, headline),
             _find_related_calls(history.calls, failure.related_values),
         )
+        if failure.related_values:
+            data = data | {"offending_values": [*failure.related_values[:MAX_OFFENDING_VALUES]]}
         fields = {
             "found": failure.found and normalize_message(failure.found),
             "missing": failure.missing_count or None,

@@ -199,7 +199,7 @@ class ServiceRequest(HttpRequest):
         next_page: For the HTTP query of a property: how to request further pages.
     """
 
-    ALTERNATIVE_KEYS = (*HTTP_METHODS, "sql", "redis", "run")
+    ALTERNATIVE_KEYS: ClassVar[tuple[str, ...]] = (*HTTP_METHODS, "sql", "redis", "run")
 
     service: str = ""
     sql: Annotated[str | list[str], _NOT_EMPTY] = ""

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from weaklink.harness.contracts.workload import SystemInfo
     from weaklink.harness.history.history import History
     from weaklink.harness.plan.schema import Plan
+    from weaklink.harness.report.item_sequence import ItemSequence
     from weaklink.harness.store.replay_result import ReplayResult
     from weaklink.harness.store.run_result import CheckOutcome
 
@@ -42,7 +43,8 @@ def write_report(
 
     The files are report.html, timeline.svg, latency.svg and rate.svg. Each anomaly gets a plot and
     an interactive page in anomalies/. The first also gets a PNG, and messages.svg if the run logged
-    its messages. A run with an unexpected verdict or an error gets a failure report.
+    its messages. A run with an unexpected verdict or an error gets a failure report, and
+    sequence.svg if that report follows an order or job.
 
     Args:
         run_dir: The run directory.
@@ -69,7 +71,7 @@ def write_report(
     from weaklink.harness.report.html import anomaly_index, run_page
     from weaklink.harness.report.plots import panels
     from weaklink.harness.report.warnings import RenderErrorLog
-    from weaklink.harness.store.run_directory import find_first_plot
+    from weaklink.harness.store.run_directory import SEQUENCE_PLOT_FILE, find_first_plot
     from weaklink.harness.store.run_result import primary_failures
 
     results = {
@@ -86,6 +88,11 @@ def write_report(
         anomaly_index.write_anomalies, run_dir, history, results, faults, render_errors
     )
     render_errors.try_render("the anomalies", lambda: rendered_anomalies.extend(render_anomalies()))
+    sequences: list[ItemSequence] = []
+    render_errors.try_render(
+        SEQUENCE_PLOT_FILE,
+        lambda: _write_sequence(run_dir, plan, history, results, outcomes, sequences.append),
+    )
     write_failure = partial(
         failure_report.write_failure_report,
         run_dir,
@@ -101,6 +108,7 @@ def write_report(
             write_failure,
             system=system,
             plot_path=find_first_plot(run_dir),
+            sequence=next(iter(sequences), None),
             notes=run_notes,
             warning=warning,
             error=error,
@@ -135,6 +143,33 @@ def write_report(
     )
     render_errors.try_render("report.html", write_page)
     return [RunNote(NoteCode.REPORT_FAILED, line) for line in render_errors.messages]
+
+
+def _write_sequence(
+    run_dir: Path,
+    plan: Plan,
+    history: History,
+    results: Mapping[str, CheckResult],
+    outcomes: Mapping[str, CheckOutcome],
+    on_found: Callable[[ItemSequence], None],
+) -> None:
+    """Plot the item that the main failure affected. `on_found` gets it even if plotting fails."""
+    from weaklink.harness.store.run_directory import SEQUENCE_PLOT_FILE
+    from weaklink.harness.store.run_result import primary_failures
+
+    path, check = run_dir / SEQUENCE_PLOT_FILE, next(iter(primary_failures(outcomes)), "")
+    for stale in (path, path.with_suffix(".png")):
+        stale.unlink(missing_ok=True)
+    if check not in results or "offending_values" not in results[check].data:
+        return
+    from weaklink.harness.report.item_sequence import follow_affected_item
+    from weaklink.harness.report.plots.sequence import plot_item_sequence
+    from weaklink.harness.store.node_logs import read_all_logs
+
+    entries = [entry for entry in plan.properties if entry.get("name") == check]
+    if sequence := follow_affected_item(results[check], history, read_all_logs(run_dir), entries):
+        on_found(sequence)
+        plot_item_sequence(path, sequence)
 
 
 def _list_plotters(

@@ -50,6 +50,7 @@ from weaklink.harness.report.ascii_timeline import describe_edges
 from weaklink.harness.report.attribution import FailureAttribution
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.html.run_page import create_jinja_env, format_evidence, read_stylesheet
+from weaklink.harness.report.item_sequence import ItemSequence, drop_startup_lines
 from weaklink.harness.report.markdown import escape_markdown, format_code_block, format_inline_code
 from weaklink.harness.report.plots.swimlanes import (
     find_related_observations,
@@ -185,6 +186,7 @@ class FailureReport(Struct, frozen=True):
     error: ErrorInfo | None = None
     evidence: RunEvidence | None = None
     replay: ReplayResult | None = None
+    sequence: ItemSequence | None = None
 
 
 def write_failure_report(
@@ -197,6 +199,7 @@ def write_failure_report(
     system: SystemInfo,
     command: str,
     plot_path: Path | None = None,
+    sequence: ItemSequence | None = None,
     notes: Sequence[RunNote] = (),
     warning: str = "",
     error: ErrorInfo | None = None,
@@ -204,7 +207,8 @@ def write_failure_report(
 ) -> None:
     """Write the failure report of a run that had an unexpected verdict or an `error`.
 
-    For any other run, delete an existing report. `plot_path` is the SVG of the first anomaly.
+    For any other run, delete an existing report. `plot_path` is the SVG that shows the failure.
+    `sequence` is what happened to the order or job that violates a property.
 
     `results` are the checkers' results, and `outcomes` compares them with the plan's expectations.
     `command` reproduces the run. `warning` is shown before the `notes`.
@@ -235,6 +239,11 @@ def write_failure_report(
     )
     run_description = f"{system.name}, plan {plan.name}, seed {plan.seed}, {system.driver}"
     remarks = [*filter(None, [warning]), *map(str, notes)]
+    logs = read_all_logs(run_dir)
+    if any(finding.code.startswith("property-") for finding in findings) and (
+        failures[check].verdict == Verdict.INVALID
+    ):
+        logs = [] if sequence and sequence.has_logs else drop_startup_lines(logs)
     report = FailureReport(
         summary=format_error_headline(error) if error else format_headline(outcomes),
         check=check,
@@ -257,7 +266,7 @@ def write_failure_report(
         faults=tuple(_describe_fault(fault, fault_events) for fault in prior_faults[-MAX_FAULTS:]),
         earlier_faults=max(len(prior_faults) - MAX_FAULTS, 0),
         steps=trace.steps if trace and (anomaly or check == INVARIANTS_CHECK) else (),
-        logs=_select_log_lines(read_all_logs(run_dir), failure_time),
+        logs=_select_log_lines(logs, failure_time),
         ruled_out=tuple(
             blame.find_ruled_out_causes(
                 outcomes if failures else {},
@@ -275,6 +284,7 @@ def write_failure_report(
         error=error,
         evidence=collect_evidence(plan, history, outcomes),
         replay=replay,
+        sequence=sequence,
     )
     _save_report(run_dir, report)
 

@@ -24,7 +24,7 @@ from weaklink.harness.history.antithesis_assertions import (
     parse_assertion_line,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, Op, observation
+from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, STUB_CALL_F, Op, observation
 from weaklink.harness.plan.schema import LogRules
 from weaklink.harness.store.node_logs import NODE_LOG_FILE, LogGrowthTracker, LogLine, read_node_log
 
@@ -71,6 +71,8 @@ class LogMonitor:
 
     def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         """Poll the nodes' log files if due, then pass a node's event to the wrapped interpreter."""
+        if op.f == STUB_CALL_F:  # Lines that the caller logged before the call must precede it.
+            self.poll(now)
         self._poll_if_due(now)
         return self._interpreter.on_observation(op, now)
 

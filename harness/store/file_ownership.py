@@ -47,7 +47,8 @@ _REPORT_FILES = {
     **dict.fromkeys(("timeline.svg", "latency.svg", "rate.svg", "messages.svg"), _PLOT),
     "anomalies/*.html": _PAGE,
     "anomalies/*.svg": _PLOT,
-    "anomalies/*.png": re.compile(rb"tEXtSoftware\0Matplotlib"),
+    "sequence.svg": _PLOT,
+    **dict.fromkeys(("anomalies/*.png", "sequence.png"), re.compile(rb"tEXtSoftware\0Matplotlib")),
 }
 
 

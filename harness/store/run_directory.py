@@ -48,6 +48,7 @@ HISTORY_FILE = "history.jsonl"
 RESULTS_FILE = "results.json"
 PLAN_FILE = "plan.yaml"
 SHRUNK_PLAN_FILE = "shrunk.yaml"  # The shrunk plan, in the original run's directory.
+SEQUENCE_PLOT_FILE = "sequence.svg"
 FAILURE_REPORT_FILE = "failure.md"  # There are also .json and .html versions.
 CHOICES_FILE = "choices.json"  # The simulator's scheduling choices.
 
@@ -388,7 +389,9 @@ def recover_run_result(
 
 
 def find_first_plot(run_dir: Path) -> Path | None:
-    """Return the SVG of a run's first anomaly, or None if there is none."""
+    """Return the SVG of a run's sequence diagram or first anomaly, or None if there is none."""
+    if (run_dir / SEQUENCE_PLOT_FILE).with_suffix(".png").exists():
+        return run_dir / SEQUENCE_PLOT_FILE
     plots = sorted(path.with_suffix(".svg") for path in run_dir.glob("anomalies/*.png"))
     return plots[0] if plots else None
 

@@ -356,7 +356,7 @@ def _render_reply(route: StubRoute, call: StubCall, unique: int) -> _Reply:
     }
     if route.json is not UNSET:
         return _encode_reply(route.status, headers, render(route.json), is_json=True)
-    text = None if route.text is UNSET else render_string(route.text)
+    text = render_string(route.text) if isinstance(route.text, str) else None
     return _encode_reply(route.status, headers, text, is_json=False)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -120,6 +121,18 @@ def test_double_charge_is_found_and_reproduced(tmp_path: Path) -> None:
         "property-items-duplicated"
     ]
     assert run.result.replay and run.result.replay.status == "identical"
+    assert run.result.directory
+    sequence = json.loads((run.result.directory / "failure.json").read_text())["sequence"]
+    order = sequence["item"].removeprefix("order ")
+    kinds = [step["kind"] for step in sequence["steps"] if step["kind"] != "log"]
+    assert kinds[2:] == ["stub-call", "fault", "heal", "stub-call", "violation"]
+    lines = [step["text"] for step in sequence["steps"] if step["kind"] == "log"]
+    assert lines.count(f"charging order {order}") == 2
+    assert not any("started" in line for line in lines)
+    for name in ("failure.md", "failure.html"):
+        page = (run.result.directory / name).read_text()
+        assert page.count("applied: 201") == 2
+        assert "sequence.png" in page
 
 
 def test_request_without_a_route_is_recorded_and_noted(tmp_path: Path) -> None:
