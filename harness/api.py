@@ -1,4 +1,4 @@
-"""The library entry points, `weaklink.run` and `weaklink.simulation`."""
+"""The library entry points, `weaklink.run`, `weaklink.start` and `weaklink.simulation`."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ from typing import Any
 from weaklink.harness.base.durations import parse_timestamp
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.hash_seed import is_hash_seed_fixed
+from weaklink.harness.cluster.client import Cluster
 from weaklink.harness.drivers.process_sim.api import Simulation
 from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.build import load_built_plan
+from weaklink.harness.runner.build import load_built_plan, load_system
 from weaklink.harness.runner.plan_builder import BuiltPlan
 from weaklink.harness.runner.plan_info import simulates_user_code
 from weaklink.harness.runner.repro_command import format_repro_command
@@ -51,6 +52,29 @@ def run(
         InfrastructureError: If the nodes cannot be started.
     """
     return load_and_run_plan(plan, overrides, Path(results_dir))[0]
+
+
+def start(plan: str | Path | Mapping[str, Any], *overrides: str) -> Cluster:
+    """Start a plan's system, so that a test can send requests to it and inject faults.
+
+    The plan needs only a `system`. Its workload, faults and checks are ignored. The system runs
+    live, unless the plan or an override says `driver: sim`.
+
+    Args:
+        plan: A plan file, the name of a bundled plan, or a mapping; see `run`.
+        *overrides: Overrides in the syntax of `weaklink run --set`, such as "driver=sim".
+
+    Returns:
+        The cluster, whose nodes are ready. It is a context manager: on exit it stops every node,
+            and raises an error if one has crashed by itself.
+
+    Raises:
+        PlanError: If the plan is invalid.
+        InfrastructureError: If the nodes cannot be started.
+    """
+    __tracebackhide__ = True
+    source = plan if isinstance(plan, Mapping) else _resolve_plan_file(plan)
+    return Cluster(*load_system(source, overrides))
 
 
 def simulation(

@@ -1,4 +1,4 @@
-"""A pytest plugin for running plans and simulations in a project's tests.
+"""A pytest plugin for running plans, clusters and simulations in a project's tests.
 
     def test_store(weaklink):
         weaklink("plans/mine.yaml", "seed=3")
@@ -9,7 +9,9 @@ configuration.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import sys
+from collections.abc import Generator, Iterator, Mapping
+from contextlib import ExitStack
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -17,12 +19,13 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
+    from weaklink.harness.cluster.client import Cluster
     from weaklink.harness.drivers.process_sim.api import Simulation
     from weaklink.harness.store.run_result import RunResult
 
 
 class WeaklinkFixture:
-    """Provides `weaklink.run` and `weaklink.simulation` to one test.
+    """Provides `weaklink.run`, `weaklink.start` and `weaklink.simulation` to one test.
 
     Args:
         directory: The test's temporary directory, in which runs are stored.
@@ -31,6 +34,7 @@ class WeaklinkFixture:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.simulations: list[Simulation] = []
+        self.clusters: list[Cluster] = []
 
     def __call__(self, plan: str | Path | Mapping[str, Any], *overrides: str) -> RunResult:
         """Run a plan, and fail the test if a verdict is unexpected or unknown.
@@ -53,6 +57,18 @@ class WeaklinkFixture:
             pytest.fail(strip_control_chars(format_run_summary(result, loaded_plan)), pytrace=False)
         return result
 
+    def start(self, plan: str | Path | Mapping[str, Any], *overrides: str) -> Cluster:
+        """Start a plan's system, which is stopped when the test ends.
+
+        The test fails if a node crashes by itself. The report of a failed test includes the faults
+        and the last log lines of each node. The arguments are those of `weaklink.start`.
+        """
+        __tracebackhide__ = True
+        from weaklink.harness.api import start
+
+        self.clusters.append(start(plan, *overrides))
+        return self.clusters[-1]
+
     def simulation(
         self, seed: int = 1, *, start_time: str | datetime | None = None, schedule_depth: int = 0
     ) -> Simulation:
@@ -71,16 +87,41 @@ class WeaklinkFixture:
 
 @pytest.fixture
 def weaklink(tmp_path: Path) -> Iterator[WeaklinkFixture]:
-    """Run plans with `weaklink("plan.yaml")`, or simulate with `weaklink.simulation()`."""
+    """Provide `weaklink(plan)`, `weaklink.start(plan)` and `weaklink.simulation()`."""
     fixture = WeaklinkFixture(tmp_path)
     yield fixture
-    for simulation in fixture.simulations:
-        simulation.close()
+    with ExitStack() as cleanup:
+        for resource in (*fixture.simulations, *fixture.clusters):
+            cleanup.callback(resource.close)
+
+
+def _open_clusters(item: pytest.Item) -> list[Cluster]:
+    """Return the running clusters that a test started, or received from any of its fixtures."""
+    module = sys.modules.get("weaklink.harness.cluster.client")  # Most tests never import it.
+    clusters = []
+    for value in getattr(item, "funcargs", {}).values() if module else ():
+        if type(value) is WeaklinkFixture:
+            clusters += value.clusters
+        elif module and type(value) is module.Cluster:  # `isinstance` would evaluate lazy proxies.
+            clusters.append(value)
+    return [cluster for cluster in dict.fromkeys(clusters) if not cluster.is_closed]
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
+    """Fail a test that would otherwise pass, if a node has crashed by itself."""
+    __tracebackhide__ = True
+    yield
+    for cluster in _open_clusters(item):
+        cluster.check()
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
-    """Add the state of each open simulation to the exception of a failed test."""
+    """Add the state of each open cluster and simulation to the exception of a failed test."""
+    if call.excinfo is not None and not call.excinfo.errisinstance(pytest.skip.Exception):
+        for cluster in _open_clusters(item):
+            cluster.annotate(call.excinfo.value)
     fixture = getattr(item, "funcargs", {}).get("weaklink")
     if call.excinfo is not None and isinstance(fixture, WeaklinkFixture):
         for simulation in (

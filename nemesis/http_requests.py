@@ -141,10 +141,10 @@ class HttpFaultOptions(LinkFaultOptions):
         return self._links_or_targets(self.targets)
 
 
-def http_fault(options: HttpFaultOptions) -> FaultDefinition:
-    """Define the `http` fault, which fails or delays individual HTTP requests."""
+def build_request_action(options: HttpFaultOptions) -> DisruptRequests:
+    """Return the action that the options describe, without a tag."""
     effect = options.effective_effect()
-    action = DisruptRequests(
+    return DisruptRequests(
         tag="",
         links=tuple(options.directed_links()),
         effect=effect,
@@ -154,5 +154,9 @@ def http_fault(options: HttpFaultOptions) -> FaultDefinition:
         path=options.path,
         probability=options.probability,
     )
-    nemesis = HttpNemesis(action, clients=options.clients is not False)
+
+
+def http_fault(options: HttpFaultOptions) -> FaultDefinition:
+    """Define the `http` fault, which fails or delays individual HTTP requests."""
+    nemesis = HttpNemesis(build_request_action(options), clients=options.clients is not False)
     return FaultDefinition(nemesis, "start-http", "stop-http")

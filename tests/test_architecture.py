@@ -33,6 +33,7 @@ IO_BOUNDARY = (
     "weaklink.harness.api",
     "weaklink.harness.base.log_patterns",
     "weaklink.harness.cli",
+    "weaklink.harness.cluster",
     "weaklink.harness.drivers.live",
     "weaklink.harness.drivers.process_sim",
     "weaklink.harness.history.recorder",

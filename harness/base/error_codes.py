@@ -29,6 +29,7 @@ class ErrorCode(StrEnum):
     NODE_UNRESPONSIVE = "node-unresponsive"
     NODE_PROTOCOL_ERROR = "node-protocol-error"
     DUMP_FAILED = "dump-failed"
+    CONDITION_TIMEOUT = "condition-timeout"
     NO_LEADER = "no-leader"
     NODES_NOT_REPLICATING = "nodes-not-replicating"
     JOB_FAILED = "job-failed"
@@ -44,6 +45,8 @@ class ErrorCode(StrEnum):
     OPERATION_NEVER_SUCCEEDED = "operation-never-succeeded"
 
     # Faults
+    FAULT_NOT_APPLIED = "fault-not-applied"
+    FAULT_WITHOUT_EFFECT = "fault-without-effect"
     UPGRADE_UNAVAILABLE = "upgrade-unavailable"
     BACKUP_EMPTY = "backup-empty"
     TOO_FEW_RECORDS = "too-few-records"

@@ -211,6 +211,12 @@ class InfrastructureError(WeaklinkError):
         super().__init__(message, code=code, **fields)
 
 
+class FaultError(WeaklinkError):
+    """A fault that a test asked for cannot be injected, or had no effect."""
+
+    code: str = ErrorCode.FAULT_NOT_APPLIED
+
+
 class InvariantViolationError(WeaklinkError):
     """A state machine violated an invariant of its protocol during a simulated run.
 

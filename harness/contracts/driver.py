@@ -167,6 +167,10 @@ class DriverConfig(Struct, frozen=True):
         wrap_client: Wraps each client of the system; see `Workload.wrap_client`.
         hook: The hook that has been applied; see `with_hook`.
         is_smoke: Whether to record all requests, and evaluate each property once at the end.
+        ports: The ports for external programs that share a private loopback interface, in the order
+            of the nodes. If empty, the driver selects them.
+        has_unplanned_faults: Whether faults are chosen during the run. A network fault that the
+            hosts cannot inject is then skipped, instead of preventing the start.
     """
 
     spec: SystemSpec
@@ -187,6 +191,8 @@ class DriverConfig(Struct, frozen=True):
     wrap_client: ClientWrapper | None = None
     hook: DriverConfigHook | None = None
     is_smoke: bool = False
+    ports: Sequence[int] = ()
+    has_unplanned_faults: bool = False
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:
         """Return this configuration with `hook` applied, or unchanged if it is None."""

@@ -47,6 +47,7 @@ from weaklink.harness.plan.yaml_source import (
 
 PlanSource = Path | Mapping[str, Any]
 _DEFAULT_NODES = 3
+_SYSTEM_KEYS = {"name", "system", "nodes", "hosts", "seed", "driver", "driver_options", "overrides"}
 # Fields of properties and workloads that are needed to check a saved run again.
 _NEEDED_TO_CHECK = re.compile(
     r"\.properties\.\d+\.(name|python)$"
@@ -113,6 +114,8 @@ def parse_plan(
     source: PlanSource,
     overrides: Sequence[str | FieldOverride] = (),
     environ: Mapping[str, str] | None = None,
+    *,
+    system_only: bool = False,
 ) -> ParsedPlan:
     """Parse a YAML file or an equivalent mapping, and collect every problem.
 
@@ -120,6 +123,8 @@ def parse_plan(
         source: The file or the mapping.
         overrides: Changes such as "system.bug=x", applied in order.
         environ: The values for `${NAME}`. By default, the environment of this process.
+        system_only: Whether to ignore the workload, faults and checks. The result then has a
+            workload without operations, and its driver is live unless the plan names another.
 
     Raises:
         PlanError: If the file cannot be read as a YAML mapping at all.
@@ -140,12 +145,22 @@ def parse_plan(
     for change in late:
         apply_override(tree, change, environ, issues)
         renamer.apply(SourceLocation(change.flag))
+    if system_only:
+        _keep_only_system(tree)
     plan, errors = _convert_tree(tree, path)
     if plan and any("{" in value for _, value in tree.collect_variables()):
         protect_variables(tree, environ, has_programs=plan.system.name in (PROGRAM, SERVICES))
         plan, errors = _convert_tree(tree, path)
     issues += _locate_errors(tree, errors, issues)
     return ParsedPlan(plan, tree, issues, renamer.warnings)
+
+
+def _keep_only_system(tree: PlanNode) -> None:
+    """Remove the keys that do not affect how the system starts. Unknown keys remain errors."""
+    for key in {*PlanDocument.__struct_fields__} - _SYSTEM_KEYS:
+        tree.value.pop(key, None)
+    tree.value["workload"] = build_tree({"name": OPERATIONS})
+    tree.value.setdefault("driver", build_tree("live"))
 
 
 def _include_system(

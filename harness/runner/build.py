@@ -33,7 +33,7 @@ from weaklink.harness.plan.parser import ParsedPlan, PlanSource, parse_plan
 from weaklink.harness.plan.schema import LogRules, Plan
 from weaklink.harness.plan.yaml_source import FieldOverride
 from weaklink.harness.runner.components import build_driver, build_upgraded_system, system_spec
-from weaklink.harness.runner.plan_builder import BuiltPlan, PlanBuilder
+from weaklink.harness.runner.plan_builder import BuiltPlan, PlanBuilder, SystemBuilder
 from weaklink.harness.runner.seeded_bugs import without_bug
 from weaklink.harness.runner.system_config import log_rules
 from weaklink.nemesis.package import compose_packages
@@ -85,6 +85,23 @@ def load_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ())
 def load_built_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ()) -> BuiltPlan:
     """Load a plan like `load_plan`, and also import and build its components for a run."""
     return _build_parsed(parse_plan(source, overrides).warn(), imports_plugins=True).to_built_plan()
+
+
+def load_system(source: PlanSource, overrides: Sequence[str] = ()) -> tuple[Plan, ExternalSystem]:
+    """Load the system of a plan, which need not have a workload, and import what it names.
+
+    Raises:
+        PlanError: If the system is invalid, or does not consist of programs and databases.
+    """
+    parsed = parse_plan(source, overrides, system_only=True).warn()
+    builder = SystemBuilder(parsed.plan or parsed.require_valid(), imports_plugins=True)
+    parsed.require_valid(builder.errors)
+    if not isinstance(builder.system, ExternalSystem):
+        name = builder.plan.system.name
+        message = f"{name!r} has no URLs; only programs, services and databases can be started"
+        parsed.require_valid([OptionError(("system",), message, OptionCode.UNSUPPORTED)])
+    assert isinstance(builder.system, ExternalSystem)
+    return builder.plan, builder.system
 
 
 def load_saved_plan(path: Path, overrides: Sequence[str | FieldOverride] = ()) -> BuiltPlan:

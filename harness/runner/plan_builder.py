@@ -314,6 +314,14 @@ class PlanBuilder:
             ] + errors
 
 
+class SystemBuilder(PlanBuilder):
+    """A builder that constructs and validates only the system and the driver of a plan."""
+
+    def _build(self) -> None:
+        self.system = self._create_system(components.build_system, None)
+        self._errors += validation.check_driver(self.plan, self.system)
+
+
 def _try_build_system(
     build: _SystemBuilder, plan: Plan, workload: Workload | None
 ) -> tuple[System | None, Sequence[OptionError]]:

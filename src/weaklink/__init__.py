@@ -68,9 +68,11 @@ if TYPE_CHECKING:
     from weaklink.checker.run.thresholds import ThresholdChecker as ThresholdChecker
     from weaklink.checker.transactions import TransactionChecker as TransactionChecker
     from weaklink.checker.zookeeper import ZooKeeperChecker as ZooKeeperChecker
-    from weaklink.harness.api import run as run, simulation as simulation
+    from weaklink.harness.api import run as run, simulation as simulation, start as start
     from weaklink.harness.base.durations import SECOND as SECOND, parse_duration as parse_duration
     from weaklink.harness.base.errors import (
+        FaultError as FaultError,
+        InfrastructureError as InfrastructureError,
         InvariantViolationError as InvariantViolationError,
         PlanDeprecationWarning as PlanDeprecationWarning,
     )
@@ -84,6 +86,7 @@ if TYPE_CHECKING:
         SendAndWait as SendAndWait,
         Sleep as Sleep,
     )
+    from weaklink.harness.cluster.client import Cluster as Cluster
     from weaklink.harness.contracts.checker import CheckResult as CheckResult, Verdict as Verdict
     from weaklink.harness.contracts.external_system import (
         ClientLibrary as ClientLibrary,
@@ -165,11 +168,13 @@ _HOMES = {
     "checker.run.thresholds": "ThresholdChecker",
     "checker.transactions": "TransactionChecker",
     "checker.zookeeper": "ZooKeeperChecker",
-    "harness.api": "run simulation",
+    "harness.api": "run simulation start",
     "harness.base.durations": "SECOND parse_duration",
-    "harness.base.errors": "InvariantViolationError PlanDeprecationWarning",
+    "harness.base.errors": "FaultError InfrastructureError InvariantViolationError"
+    " PlanDeprecationWarning",
     "harness.base.options": "Duration OptionError Options",
     "harness.client.coroutine": "CoroutineClient SendAndWait Sleep",
+    "harness.cluster.client": "Cluster",
     "harness.contracts.checker": "CheckResult Verdict",
     "harness.contracts.external_system": "ClientLibrary ClientSettings ExternalCapabilities"
     " ExternalClient ExternalSystem HostRequirement LaunchSpec NodeAddress NodeSettings"

@@ -10,7 +10,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CUT, LINK_EFFECTS, LOSS, has_request_faults
-from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.hosts.local import LocalHosts, RunReaper
 from weaklink.harness.drivers.live.hosts.namespaces import (
@@ -18,7 +18,7 @@ from weaklink.harness.drivers.live.hosts.namespaces import (
     loopback_nat_unavailable_reason,
 )
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedFabric, SimulatedHosts
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.network.fabric import DirectFabric, NetworkFabric
 from weaklink.harness.drivers.live.network.nftables_fabric import (
     NftablesFabric,
     format_netem_required,
@@ -60,6 +60,14 @@ def select_hosts(
     from weaklink.harness.drivers.live.hosts.ssh import SshHosts
 
     return SshHosts(requested, names, directory, reaper, config.spec.name, options, failed)
+
+
+def replicas_share_addresses(system: System) -> bool:
+    """Return whether the replicas of some service must agree on each other's addresses."""
+    return isinstance(system, ExternalSystem) and any(
+        len(nodes) > 1 and not system.service_of(nodes[0]).capabilities.supports_peer_aliases
+        for nodes in system.services.values()
+    )
 
 
 async def select_fabric(
@@ -104,12 +112,15 @@ async def select_fabric(
         no_netem_reason = (
             await netem_unavailable_reason(hosts) if netem_effects and not reason else ""
         )
-        if can_relay and no_netem_reason and hosts.kind == "namespaces":
+        # Reliable partitions matter more than delays that may never be asked for.
+        keeps_nft = config.has_unplanned_faults and replicas_share_addresses(config.system)
+        if can_relay and no_netem_reason and hosts.kind == "namespaces" and not keeps_nft:
             return TcpRelayFabric(str(config.seed), hosts.controller_host.address)
         # If the nemesis does not declare its effects, an unsupported one is skipped when it occurs.
-        if no_netem_reason and (
+        needs_netem = not config.has_unplanned_faults and (
             hasattr(config.nemesis, "disturbs") or options.network_backend == NetworkBackend.AUTO
-        ):
+        )
+        if no_netem_reason and needs_netem:
             alternative = "" if is_external else ", or `network_backend: proxy`"
             reason = format_netem_required(netem_effects, no_netem_reason) + alternative
         if not reason:
@@ -123,6 +134,8 @@ async def select_fabric(
         if options.network_backend == NetworkBackend.NFT or is_external:
             if isinstance(hosts, LocalHosts) and hosts.fallback_reason:
                 reason = f"cannot create network namespaces for the nodes: {hosts.fallback_reason}"
+            if config.has_unplanned_faults:
+                return DirectFabric(reason)
             raise InfrastructureError(
                 f"hosts: {hosts.kind}: cannot inject network faults: {reason}",
                 code=ErrorCode.NETWORK_FAULTS_UNAVAILABLE,

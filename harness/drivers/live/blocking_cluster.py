@@ -23,6 +23,7 @@ from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, te
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op, invoke
 
@@ -46,6 +47,9 @@ class BlockingCluster:
         on_observation: Called in the background thread for each history entry that is not a
             completion.
         on_error: Called in the background thread for each node failure or infrastructure error.
+
+    Attributes:
+        environment: The running cluster and its clients. Use it only in the cluster's event loop.
     """
 
     def __init__(
@@ -112,16 +116,20 @@ class BlockingCluster:
         """
         thread = THREADS_PER_CLIENT * client_index + 1
         op = invoke(f, value, process=thread, time=self.now())
-        self._loop.call_soon_threadsafe(self._environment.clients.invoke, InvokeCommand(thread, op))
+        self._loop.call_soon_threadsafe(self.environment.clients.invoke, InvokeCommand(thread, op))
 
     def apply_actions(self, *actions: Action) -> list[ActionResult]:
         """Apply actions to the cluster concurrently, and return their results."""
-        return self.run_coroutine(self._environment.apply_actions(*actions))
+        return self.run_coroutine(self.environment.apply_actions(*actions))
+
+    def call_soon(self, callback: Callable[..., object], *args: Any) -> None:
+        """Call a function in the cluster's event loop, without waiting for it."""
+        self._loop.call_soon_threadsafe(callback, *args)
 
     def get_address(self, node: NodeId) -> NodeAddress:
         """Return the address at which clients reach a node of an external system."""
-        assert isinstance(self._environment.cluster, ExternalCluster)
-        return self._environment.cluster.network.routes[CLIENTS][node]
+        assert isinstance(self.environment.cluster, ExternalCluster)
+        return self.environment.cluster.network.routes[CLIENTS][node]
 
     def view(self) -> ClusterView:
         """Return a snapshot of the cluster's state."""
@@ -133,7 +141,7 @@ class BlockingCluster:
 
     def now(self) -> Nanos:
         """Return the time since the cluster started, in nanoseconds."""
-        return self._environment.clock.now()
+        return self.environment.clock.now()
 
     def wait_until(self, predicate: Callable[[ClusterView], bool]) -> None:
         """Wait until the cluster's view satisfies `predicate`.
@@ -159,7 +167,8 @@ class BlockingCluster:
                 ensure_run_directory(self._config.directory) as directory,
                 temporary_event_loop() as loop,
             ):
-                unshare.isolate_ipc(directory)
+                if self._config.hosts != SimulatedHosts.kind:  # The simulator isolates the run.
+                    unshare.isolate_ipc(directory)
                 self._loop = loop
                 self._task = loop.create_task(self._run_cluster(directory))
                 with contextlib.suppress(asyncio.CancelledError):
@@ -177,7 +186,7 @@ class BlockingCluster:
         loop = asyncio.get_running_loop()
         self._loop_error: asyncio.Future[None] = loop.create_future()
         loop.set_exception_handler(self._on_loop_exception)
-        self._environment = environment = LiveEnvironment(
+        self.environment = environment = LiveEnvironment(
             self._config, directory, self._on_completion, self._on_observation
         )
         try:
@@ -219,7 +228,7 @@ class BlockingCluster:
         futures: list[asyncio.Future[Any]] = [
             task,
             self._loop_error,
-            self._environment.cluster.failed,
+            self.environment.cluster.failed,
         ]
         await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
         for future in futures[1:]:
@@ -236,13 +245,13 @@ class BlockingCluster:
 
     async def _get_view(self) -> ClusterView:
         """Return a snapshot of the cluster's state, from within the cluster's event loop."""
-        return self._environment.cluster.view()
+        return self.environment.cluster.view()
 
     async def _invoke(self, op: Op, thread: int) -> Op:
         """Run an operation on the client of a logical thread, and return its completion."""
         completion: asyncio.Future[Op] = asyncio.get_running_loop().create_future()
         self._pending_ops[op.process] = completion
-        self._environment.clients.invoke(InvokeCommand(thread, op))
+        self.environment.clients.invoke(InvokeCommand(thread, op))
         return await completion
 
     def _on_completion(self, op: Op) -> None:
@@ -253,12 +262,12 @@ class BlockingCluster:
 
     async def _fetch_node_states(self) -> dict[NodeId, NodeState]:
         """Query all running nodes concurrently, and return the states of those that respond."""
-        view = self._environment.cluster.view()
+        view = self.environment.cluster.view()
         states: dict[NodeId, NodeState] = {}
 
         async def fetch_state(node: NodeId) -> None:
             with contextlib.suppress(InfrastructureError):
-                state = await self._environment.cluster.fetch_node_state(node, DUMP_TIMEOUT_S)
+                state = await self.environment.cluster.fetch_node_state(node, DUMP_TIMEOUT_S)
                 if state is not None:
                     states[node] = state
 

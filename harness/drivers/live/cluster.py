@@ -319,6 +319,11 @@ class LiveCluster(ABC):
         each such node either stays up or is in a crash loop.
         """
 
+    async def wait_for_exit_reports(self) -> None:
+        """Wait until each node exit that has been noticed is recorded."""
+        if self._supervisor.exit_reports:
+            await asyncio.wait(self._supervisor.exit_reports)
+
     def has_disabling_disk_fault(self, node: NodeId) -> bool:
         """Return whether an injected disk fault explains why a node does not start."""
         is_full = self._nodes[node].out_of_space and (node, DISK_FULL) in self.node_faults.active

@@ -107,6 +107,7 @@ class ExternalCluster(LiveCluster):
             self._nodes,
             base_port=options.base_port,
             is_local=config.hosts == "local",
+            ports=config.ports,
         )
         capabilities = self.hosts.capabilities
         self._clocks = ExternalClocks(config.nemesis, capabilities)
@@ -204,6 +205,31 @@ class ExternalCluster(LiveCluster):
         if wait_until_ready:
             await self._probe.wait_until_serving(member)
         return ActionResult(True, "", await self._launcher.operator.fetch_version(member, "is"))
+
+    async def wait_until_ready(self, node: NodeId, timeout_s: float | None = None) -> None:
+        """Wait until a restarted node passes the readiness checks of its first start.
+
+        Raises:
+            InfrastructureError: If the node exits for good, or is not ready after `timeout_s`
+                seconds. The default is the node's startup timeout.
+        """
+        member = self._nodes[node]
+        timeout_s = timeout_s or self.system.service_of(node).node_settings.startup_timeout_s
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while True:
+                    try:
+                        return await self._probe.wait_until_ready(member)
+                    except InfrastructureError:
+                        if not self.restarts_on_exit(node):
+                            raise
+                    await asyncio.sleep(CRASH_LOOP_POLL_INTERVAL_S)
+        event = f"was not ready within {timeout_s:g} s of its restart"
+        raise await member.make_error(ErrorCode.NODE_START_TIMEOUT, event)
+
+    def restarts_on_exit(self, node: NodeId) -> bool:
+        """Return whether the plan has a node restarted automatically when it exits."""
+        return bool(self.system.service_of(node).node_settings.restart_on_exit)
 
     async def _monitor_start(self, member: ClusterMember, incarnation: int) -> None:
         """Record a failure if a restarted node never accepts connections.

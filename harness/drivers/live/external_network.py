@@ -6,7 +6,7 @@ import asyncio
 import socket
 import sys
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -42,11 +42,13 @@ class ExternalNetwork:
     Args:
         base_port: The first port to assign, or 0 to select ports automatically.
         is_local: Whether the plan says `hosts: local`, even if the nodes get namespaces.
+        ports: See `DriverConfig.ports`.
 
     Attributes:
         addresses: Where each node listens.
         routes: For each node, and for CLIENTS, the addresses through which it reaches the nodes.
         direct_addresses: Addresses that bypass all injected faults.
+        shares_localhost: Whether nodes on separate hosts reach one another at 127.0.0.1.
     """
 
     def __init__(
@@ -57,6 +59,7 @@ class ExternalNetwork:
         *,
         base_port: int,
         is_local: bool,
+        ports: Sequence[int] = (),
     ) -> None:
         """Prepare to assign addresses and ports to the `nodes` of an external system.
 
@@ -66,12 +69,12 @@ class ExternalNetwork:
         self._system = system
         self._hosts = hosts
         self._nodes = nodes
-        self._base_port = base_port
+        self._base_port, self._ports = base_port, ports
         self.addresses: dict[NodeId, NodeAddress] = {}
         self.routes: Mapping[NodeId, NodeAddresses] = {}
         self.direct_addresses: NodeAddresses = {}
         has_namespaces = isinstance(hosts, NamespaceHosts)
-        self._uses_loopback = isinstance(hosts, SimulatedHosts) or (
+        self.shares_localhost = isinstance(hosts, SimulatedHosts) or (
             has_namespaces and is_local and system.node_settings.share_localhost
         )
         self._port_forwarder = HostServiceForwarder(
@@ -91,7 +94,7 @@ class ExternalNetwork:
         Raises:
             InfrastructureError: If a port is unavailable or routing cannot be set up.
         """
-        advertised = LOOPBACK if self._uses_loopback else ""
+        advertised = LOOPBACK if self.shares_localhost else ""
         self.direct_addresses = self.addresses = {
             node: replace(address, advertised_address=advertised)
             for node, address in self._assign_addresses().items()
@@ -113,7 +116,7 @@ class ExternalNetwork:
                 }
             )
         if isinstance(self._hosts, NamespaceHosts):
-            if self._uses_loopback:
+            if self.shares_localhost:
                 self.direct_addresses = {
                     node: replace(address, address=self._hosts.management_addresses[node])
                     for node, address in self.addresses.items()
@@ -144,7 +147,7 @@ class ExternalNetwork:
 
     def to_advertised_address(self, address: NodeAddress) -> NodeAddress:
         """Return the address to tell programs: 127.0.0.1 if NAT redirects it, or else `address`."""
-        return replace(address, address=LOOPBACK) if self._uses_loopback else address
+        return replace(address, address=LOOPBACK) if self.shares_localhost else address
 
     def get_advertised_addresses(self, name: NodeId) -> NodeAddresses:
         """Return the addresses that the caller `name` must use to connect to each node.
@@ -260,14 +263,16 @@ class ExternalNetwork:
         }
         is_shared = hosts.kind == "local"  # Other runs may use the same network.
         have_own_hosts = not is_shared and len(distinct_hosts(hosts)) == len(default_ports)
-        if have_own_hosts and not (self._base_port or self._uses_loopback):
+        if have_own_hosts and not (self._base_port or self.shares_localhost):
             return {
                 node: NodeAddress(node, hosts.by_node[node].address, default_ports[node])
                 for node in default_ports
             }
         count = sum(map(len, default_ports.values()))
         first_port = self._base_port or PORT_RANGE[0] + count
-        port_numbers = iter(range(first_port, first_port + count))
+        port_numbers: Iterator[int] = iter(range(first_port, first_port + count))
+        if self._ports and not self._base_port:
+            port_numbers = iter(self._ports)
         if is_shared and not self._base_port:
             port_numbers = iter(find_free_ports(hosts.controller_host.address, count))
         addresses = {
@@ -302,7 +307,7 @@ class ExternalNetwork:
         Raises:
             InfrastructureError: If nft fails.
         """
-        if not (self._uses_loopback and isinstance(self._hosts, NamespaceHosts)):
+        if not (self.shares_localhost and isinstance(self._hosts, NamespaceHosts)):
             return
         async with self._nat_lock:
             if member.process is None:  # It may have been killed while this task waited.

@@ -80,6 +80,8 @@ class NodeSupervisor:
         self._on_exit = on_exit
         self._tasks: set[asyncio.Task[None]] = set()
         self._closed = False
+        # The tasks that have noticed an exit, and have not yet finished reporting it.
+        self.exit_reports: set[asyncio.Task[Any]] = set()
 
     async def spawn(self, member: ClusterMember, launcher: NodeLauncher) -> None:
         """Start a node's process and monitor it, or raise InfrastructureError."""
@@ -167,6 +169,9 @@ class NodeSupervisor:
         if self._closed or member.killed or member.process is not process:
             return
         crash_error = member.crash_error = asyncio.get_running_loop().create_future()
+        if task := asyncio.current_task():
+            self.exit_reports.add(task)
+            task.add_done_callback(self.exit_reports.discard)
         code = await self.reap(member)
         member.out_of_space = await launcher.ran_out_of_space(member, code)
         status = f"signal {-code}" if code < 0 else f"exit code {code}"

@@ -9,21 +9,35 @@ import os
 import pickle
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-from weaklink.harness.base.durations import MS, Nanos, format_duration, parse_duration
+from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration, parse_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.log import LOGGER, log_command
 from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.contracts.nemesis import DropLinks
-from weaklink.harness.drivers.process_sim.host import GuestProcess, VirtualHost, guest_environment
+from weaklink.harness.contracts.nemesis import (
+    Action,
+    ActionResult,
+    DropLinks,
+    HealLinks,
+    KillNode,
+    PauseNode,
+    ResumeNode,
+    ShapeLinks,
+    StartNode,
+)
+from weaklink.harness.drivers.process_sim.host import GuestProcess, guest_environment
+from weaklink.harness.drivers.process_sim.network import EPHEMERAL_PORTS, STREAM
 from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
+from weaklink.harness.faults.manual import DEGRADED_READY_TIMEOUT_S, FaultInjector
 
 POLL_INTERVAL = 10 * MS  # How often `Simulation.run` evaluates an `until` condition.
+READY_TIMEOUT_S = 60.0  # For killed programs to listen again.
 OUTPUT_TAIL_LINES = 10  # Per program, in a failure summary.
 
 
@@ -35,10 +49,13 @@ class SimulatedProgram:
         host: The name of the host that the program runs on.
     """
 
-    def __init__(self, simulator: ProcessSimulator, process: GuestProcess, log_path: Path) -> None:
-        """Create a handle to the running `process`, whose output goes to `log_path`."""
-        self._simulator, self._process, self._log_path = simulator, process, log_path
-        self.name, self.host = process.name, process.host.name
+    def __init__(
+        self, simulator: ProcessSimulator, launch: Callable[[], GuestProcess], log_path: Path
+    ) -> None:
+        """Start a program by calling `launch`. Its output goes to `log_path`."""
+        self._simulator, self._launch, self._log_path = simulator, launch, log_path
+        self._process = launch()
+        self.name, self.host = self._process.name, self._process.host.name
         self._saved_output: str | None = None  # Set when the simulation is closed.
 
     @property
@@ -59,16 +76,22 @@ class SimulatedProgram:
         """Kill the program and its descendants, as SIGKILL would."""
         self._simulator.kill(self._process)
 
+    def restart(self) -> None:
+        """Kill the program if it is running, and start it again. Its output is appended."""
+        self.kill()
+        self._process = self._launch()
+
     def save_output(self) -> None:
         """Copy the program's log into memory, so that `output` outlives the simulation."""
         self._saved_output = self.output
 
 
-class Simulation:
+class Simulation(FaultInjector):
     """A deterministic simulation of Python programs on a network of hosts.
 
-    Simulated time advances only during `run`. Use the simulation as a context manager, or call
-    `close`. The context manager adds `failure_summary` to any exception as a note.
+    Simulated time advances only during `run`, and while killed programs restart. Use the simulation
+    as a context manager, or call `close`. The context manager adds `failure_summary` to any
+    exception as a note. The methods that inject faults are those of `Cluster`, with hosts as nodes.
 
     Args:
         seed: The seed of all randomness and scheduling choices.
@@ -79,6 +102,7 @@ class Simulation:
 
     Attributes:
         seed: The seed of the simulation.
+        faults: All faults that have been injected, in order.
         is_closed: Whether `close` has been called.
     """
 
@@ -90,14 +114,16 @@ class Simulation:
         schedule_depth: int = 0,
     ) -> None:
         """Create a simulation with no programs. The class docstring lists the arguments."""
+        super().__init__()
         self.seed, self._repro_command = seed, repro_command
         self.is_closed = False
         self._simulator = ProcessSimulator(seed, [], start_time=start_time, depth=schedule_depth)
         self._simulator.scheduler.start_rounds(0)
         self._simulator.on_process_exit = self._on_process_exit
         self._programs: list[SimulatedProgram] = []
-        self._partition_tags: list[str] = []
-        self._paused_hosts: list[VirtualHost] = []
+        self._paused_hosts: set[str] = set()
+        # By killed host: its programs, and the ports on which they listened.
+        self._killed: dict[str, tuple[list[SimulatedProgram], set[int]]] = {}
         self._nondeterminism: list[RunNote] = []  # Set when the simulation is closed.
         self._run_count = 0
         self._awaited_program: SimulatedProgram | None = None
@@ -152,10 +178,16 @@ class Simulation:
         self._simulator.add_host(host)
         log_command(f"simulated {host}", target)
         log_path = Path(self._simulator.directory, f"{len(self._programs) + 1}.log")
-        process = self._simulator.start(
-            host, target, environment, cwd=str(cwd), log_path=str(log_path), name=name
+        launch = partial(
+            self._simulator.start,
+            host,
+            target,
+            environment,
+            cwd=str(cwd),
+            log_path=str(log_path),
+            name=name,
         )
-        self._programs.append(SimulatedProgram(self._simulator, process, log_path))
+        self._programs.append(SimulatedProgram(self._simulator, launch, log_path))
         return self._programs[-1]
 
     def run(
@@ -200,50 +232,17 @@ class Simulation:
                 code=ErrorCode.SIMULATION_WAIT_TIMEOUT,
             )
 
-    def pause(self, *hosts: str) -> None:
-        """Suspend all programs on the given hosts until `heal` is called.
-
-        Args:
-            *hosts: The names of the hosts.
-        """
-        for host in map(self._simulator.add_host, hosts):
-            self._paused_hosts.append(host)
-            self._simulator.call_at(self._simulator.now, self._simulator.pause, host)
-
-    def partition(self, *hosts: str) -> None:
-        """Drop the traffic between the given hosts, in both directions, until `heal` is called.
-
-        Args:
-            *hosts: The hosts to separate from one another. A single host is isolated from all other
-                existing hosts.
-        """
-        names = [self._simulator.add_host(host).name for host in hosts]
-        others = names if len(names) > 1 else list(self._simulator.hosts)
-        links = {(a, b) for a in names for b in others if a != b}
-        both_ways = links | {(b, a) for a, b in links}
-        self._partition_tags.append(f"cut {self._simulator.now} {len(self._partition_tags)}")
-        self._simulator.network.add(DropLinks(self._partition_tags[-1], tuple(sorted(both_ways))))
-
-    def heal(self) -> None:
-        """Remove all partitions, and resume all paused hosts."""
-        while self._partition_tags:
-            self._simulator.network.heal(self._partition_tags.pop())
-        while self._paused_hosts:
-            self._simulator.call_at(
-                self._simulator.now, self._simulator.resume, self._paused_hosts.pop()
-            )
-
     def failure_summary(self) -> str:
         """Describe the state of the simulation for the report of a failed test.
 
         Returns:
-            Several lines with the seed, the command that reproduces the test, and the status and
-                latest output of each program.
+            Several lines with the seed, the command that reproduces the test, the faults, and the
+                status and latest output of each program.
         """
         header = (
             f"after {format_duration(self._simulator.now)} of simulated time with seed {self.seed}"
         )
-        lines = [f"{header}; reproduce: {self._repro_command}"]
+        lines = [f"{header}; reproduce: {self._repro_command}", *self._format_faults()]
         for program in self._programs:
             code = program.exit_code
             status = "is running" if code is None else f"exited with code {code}"
@@ -280,6 +279,78 @@ class Simulation:
         if exc is not None:
             exc.add_note(self.failure_summary())
         self.close()
+
+    def _nodes_by_name(self) -> Mapping[str, Sequence[str]]:
+        return {host: (host,) for host in self._simulator.hosts}
+
+    def _apply(self, actions: Sequence[Action]) -> Sequence[ActionResult]:
+        __tracebackhide__ = True
+        restarted = {a.node: self._killed[a.node] for a in actions if isinstance(a, StartNode)}
+        results = [self._apply_action(action) for action in actions]
+        for host, (programs, ports) in restarted.items():
+            self._await_ports(host, programs, ports)
+        return results
+
+    def _apply_action(self, action: Action) -> ActionResult:
+        """Apply one action to a host or to the network."""
+        simulator = self._simulator
+        match action:
+            case DropLinks() | ShapeLinks():
+                simulator.network.add(action)
+            case HealLinks(tag):
+                return ActionResult(True, "", simulator.network.heal(tag))
+            case KillNode(host) | PauseNode(host) if not self._running_programs(host):
+                return ActionResult(False, f"no program is running on {host}")
+            case KillNode(host):
+                self._killed[host] = self._running_programs(host), self._listening_ports(host)
+                for program in self._running_programs(host):
+                    program.kill()
+                self._apply_action(ResumeNode(host))
+            case StartNode(host):
+                for program in self._killed.pop(host)[0]:
+                    program.restart()
+            case PauseNode(host) if host in self._paused_hosts:
+                return ActionResult(False, f"{host} is paused")
+            case PauseNode(host):
+                self._paused_hosts.add(host)
+                simulator.call_at(simulator.now, simulator.pause, simulator.hosts[host])
+            case ResumeNode(host) if host in self._paused_hosts:
+                self._paused_hosts.remove(host)
+                simulator.call_at(simulator.now, simulator.resume, simulator.hosts[host])
+        return ActionResult(True)
+
+    def _running_programs(self, host: str) -> list[SimulatedProgram]:
+        return [p for p in self._programs if p.host == host and p.exit_code is None]
+
+    def _listening_ports(self, host: str) -> set[int]:
+        """Return the TCP ports on which a host listens, except those that may change on restart."""
+        return {
+            port
+            for (kind, port), bound in self._simulator.hosts[host].ports.items()
+            if kind == STREAM and bound.backlog is not None
+            if port > 0 and port not in EPHEMERAL_PORTS
+        }
+
+    def _await_ports(
+        self, host: str, programs: Sequence[SimulatedProgram], ports: set[int]
+    ) -> None:
+        """Advance time until the restarted `programs` of a host listen on `ports` again."""
+        __tracebackhide__ = True
+
+        def is_ready() -> bool:
+            return ports <= self._listening_ports(host)
+
+        has_other_faults = any(fault.ended is None for fault in self.faults)
+        deadline = self.now + (DEGRADED_READY_TIMEOUT_S if has_other_faults else READY_TIMEOUT_S)
+        while not is_ready() and self.now < deadline and any(p.exit_code is None for p in programs):
+            self.run(POLL_INTERVAL / SECOND)
+        if not (is_ready() or has_other_faults):
+            missing = min(ports - self._listening_ports(host))
+            raise InfrastructureError(
+                f"{host} did not listen on port {missing} again after its restart",
+                code=ErrorCode.NODE_START_FAILED,
+                node=host,
+            )
 
     def _on_process_exit(self, process: GuestProcess) -> None:
         """Stop the current `run` call if the program that it waits for has exited."""

@@ -75,14 +75,19 @@ class _ForwardingHandler(logging.Handler):
         call_simulator("log", record.getMessage())
 
 
-def main() -> None:
-    """Fetch the plan from the simulator, run it with the live driver, and report the result."""
+def enter_controller() -> None:
+    """Set up this process as the controller of a simulation."""
     tune_interpreter()
     # Programs that the controller starts get the user's PYTHONPATH.
     os.environ["PYTHONPATH"] = os.environ.pop(USER_PYTHONPATH_VAR)
     COMMAND_LOGGER.setLevel(logging.DEBUG)
     COMMAND_LOGGER.addHandler(_ForwardingHandler())
     COMMAND_LOGGER.propagate = False
+
+
+def main() -> None:
+    """Fetch the plan from the simulator, run it with the live driver, and report the result."""
+    enter_controller()
     setup, folder, hook = pickle.loads(call_simulator("plan"))
     redactor: Callable[[str], str] = str
     if isinstance(setup, Plan):

@@ -154,6 +154,29 @@ class ProcessSimDriver:
         return msgspec.structs.replace(result, metrics={**result.metrics, **metrics}, notes=notes)
 
 
+def run_custom_controller(
+    config: DriverConfig, plan: Plan, module: str, handlers: Mapping[str, Callable[..., Any]]
+) -> None:
+    """Simulate a plan's nodes under another controller than that of a run, until it finishes.
+
+    Args:
+        config: The system and the options of the simulator.
+        plan: The plan, which the controller can request.
+        module: The module whose `main` function is the controller.
+        handlers: The handlers of that controller's additional requests, by name.
+
+    Raises:
+        WeaklinkError: If the controller reports an error or crashes.
+    """
+    with closing(_create_simulator(config)) as simulator:
+        directory = Path(simulator.view.to_guest_path(str(simulator.view.run_dir)))
+        session = _ControllerSession(simulator, None, lambda _: None, (plan, directory, None), ())
+        simulator.extra_handlers.update(handlers)
+        simulator.scheduler.start_rounds(0)
+        with closing(session):
+            session.drive(_client_modules(config.system), module)
+
+
 def _client_modules(system: System) -> list[str]:
     """Return the names of the installed library modules that the system's clients use."""
     assert isinstance(system, ExternalSystem)
@@ -200,7 +223,7 @@ class _ControllerSession:
     def __init__(
         self,
         simulator: ProcessSimulator,
-        interpreter: InterpreterPort,
+        interpreter: InterpreterPort | None,
         on_status: Callable[[DriverStatus], None],
         run_spec: tuple[Plan | DriverConfig, Path, DriverConfigHook | None],
         triggers: Sequence[str],
@@ -265,10 +288,13 @@ class _ControllerSession:
             "secret": register_captured_secret,
         }
 
-    def drive(self, preloaded_modules: Sequence[str]) -> DriverResult:
+    def drive(
+        self, preloaded_modules: Sequence[str], main: str = CONTROLLER_MODULE
+    ) -> DriverResult:
         """Start the simulated process that drives the test, and return the test's result.
 
-        `preloaded_modules` names further modules that the process imports in advance.
+        `preloaded_modules` names further modules that the process imports in advance. `main` names
+        the module whose `main` function the process runs.
 
         Raises:
             WeaklinkError: If the controller reports an error or crashes.
@@ -280,12 +306,12 @@ class _ControllerSession:
             USER_PYTHONPATH_VAR: user_path,
         }
         log = str(self._simulator.view.run_dir / "controller.log")
-        modules = CONTROLLER_MODULE, *PRELOADED_PACKAGES, *preloaded_modules
+        modules = main, *PRELOADED_PACKAGES, *preloaded_modules
         command = [
             sys.executable,
             "-P",
             "-c",
-            f"import {', '.join(modules)}; {CONTROLLER_MODULE}.main()",
+            f"import {', '.join(modules)}; {main}.main()",
         ]
         self._controller = self._simulator.start(
             CLIENTS, command, environment, log_path=log, name=CONTROLLER_NAME
@@ -366,6 +392,7 @@ class _ControllerSession:
     def _call_interpreter(self, data: bytes) -> bytes:
         """Execute an encoded `InterpreterCall`, and return the encoded commands that result."""
         call, interpreter = decode_call(data), self._interpreter
+        assert interpreter is not None
         if call.method == "start":
             origin, plan = self._simulator.now - call.now, self._run_spec[0]
             self._simulator.scheduler.start_rounds(origin, getattr(plan, "time_limit", 0))

@@ -44,9 +44,8 @@ def run_partition_scenario(seed: int) -> tuple[str, float]:
         world.start(serve, 8000, host="a")
         client = world.start(poll_server, "a", 8000, 6, host="b")
         world.run("1500ms")
-        world.partition("a", "b")
-        world.run("2s")
-        world.heal()
+        with world.partition("a", "b"):
+            world.run("2s")
         world.run(until=client)
         assert client.exit_code == 0
         return client.output, world.now
@@ -70,6 +69,36 @@ def test_paused_host_times_out_and_killed_server_refuses_connections() -> None:
         world.run(until=client)
         assert server.exit_code == -9
         assert client.output.split() == ["1", "TimeoutError", "ConnectionRefusedError"]
+
+
+def test_leaving_kill_restarts_the_programs_and_waits_for_their_ports() -> None:
+    source = (
+        "import socket, time; time.sleep(3); s = socket.create_server(('', 80)); time.sleep(99)"
+    )
+    with weaklink.simulation() as world:
+        server = world.start([sys.executable, "-c", source], host="a")
+        world.run("4s")
+        with world.kill("a"):
+            assert server.exit_code == -9
+            with pytest.raises(weaklink.FaultError, match="no program is running on a"):
+                world.pause("a")
+        assert server.exit_code is None and 7 <= world.now < 7.1
+        assert "fault: kill(a) from 4.000 s to 4.000 s" in world.failure_summary()
+
+
+def test_delay_slows_traffic_and_fault_without_effect_is_an_error() -> None:
+    with weaklink.simulation() as world:
+        world.start(serve, 8000, host="a")
+        client = world.start(poll_server, "a", 8000, 2, host="b")
+        with world.delay("a", by="600ms"):
+            world.run("1500ms")
+        world.run(until=client)
+        assert client.output.split()[0] == "TimeoutError"
+        world.run("5s")
+        with pytest.raises(weaklink.FaultError, match="had no effect"), world.partition("a", "b"):
+            world.run("1s")
+        with pytest.raises(weaklink.FaultError, match="unknown name 'c'"):
+            world.partition("a", "c")
 
 
 def test_host_added_later_becomes_resolvable() -> None:

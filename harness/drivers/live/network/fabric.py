@@ -86,3 +86,16 @@ class NetworkFabric:
     async def collect_traffic(self) -> dict[str, int]:
         """Return named counters of the traffic carried so far, for the run's metrics."""
         return {}
+
+
+class DirectFabric(NetworkFabric):
+    """A network in which nodes connect directly, and link faults are unavailable for `reason`."""
+
+    kind = "direct"
+
+    def __init__(self, reason: str) -> None:
+        self._reason = reason
+
+    def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
+        """Return why no link fault can be applied."""
+        return self._reason

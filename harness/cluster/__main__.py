@@ -1,0 +1,17 @@
+"""The entry point of a cluster's server process. Its arguments are a socket and the test's pid."""
+
+import os
+import sys
+from multiprocessing.connection import Connection
+
+from weaklink.harness.drivers.live.hosts import unshare
+
+if __name__ == "__main__":
+    unshare.enter_user_namespace()  # This must precede any import that starts a thread.
+    os.set_inheritable(int(sys.argv[1]), False)
+    control = Connection(int(sys.argv[1]))
+    sys.path[:] = control.recv()  # The plan may name modules that only the test can import.
+
+    from weaklink.harness.cluster.server import serve
+
+    serve(control, int(sys.argv[2]))

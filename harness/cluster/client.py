@@ -1,0 +1,374 @@
+"""The object through which a test controls a running system."""
+
+from __future__ import annotations
+
+import os
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, suppress
+from itertools import count
+from multiprocessing.connection import Connection
+from types import TracebackType
+from typing import Any
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import MS, SECOND, format_duration, parse_duration
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import (
+    FaultError,
+    InfrastructureError,
+    UserError,
+    WeaklinkError,
+    suggest_spelling,
+)
+from weaklink.harness.base.options import OptionErrors, convert_options
+from weaklink.harness.cluster.protocol import (
+    START_CALL_ID,
+    ClusterSetup,
+    SessionCall,
+    SessionReply,
+)
+from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddresses, node_url
+from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, HealLinks
+from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.faults.manual import FaultInjector, InjectedFault, Side, describe_call
+from weaklink.harness.history.formatting import strip_control_chars
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.redaction import SecretRedactor
+from weaklink.harness.plan.schema import DEFAULT_SERVICE, Plan
+from weaklink.harness.store.node_logs import NODE_LOG_FILE
+
+LOG_TAIL_LINES = 10  # Per node, in a failure summary.
+POLL_INTERVAL = 100 * MS  # How often `Cluster.run` evaluates an `until` condition.
+DEFAULT_UNTIL_TIMEOUT = "60s"
+HTTP_FAULT_OPTIONS = ("effect", "status", "delay", "method", "path", "probability")
+STOP_TIMEOUT_S = 20.0  # After this, the server is killed, and its reaper kills the nodes.
+
+
+class Cluster(FaultInjector):
+    """A running system, live or simulated, into which a test can inject faults.
+
+    `weaklink.start` creates it. Use it as a context manager, or call `close`. The context manager
+    calls `check` on exit, and adds `failure_summary` to any exception as a note.
+
+    Args:
+        plan: The plan, of which only the system and its hosts are used.
+        system: The system that the plan describes.
+
+    Attributes:
+        nodes: The names of all nodes.
+        services: The names of each service's nodes.
+        faults: All faults that have been injected, in order.
+        is_closed: Whether `close` has been called.
+    """
+
+    def __init__(self, plan: Plan, system: ExternalSystem) -> None:
+        """Start the system, and wait until all its nodes are ready."""
+        __tracebackhide__ = True
+        super().__init__()
+        self._plan, self._system = plan, system
+        self.nodes = tuple(all_node_ids(system))
+        self.services = {
+            name: nodes for name, nodes in system.services.items() if name != DEFAULT_SERVICE
+        }
+        self.is_closed = False
+        self._redact = SecretRedactor(plan).redact
+        self._lock, self._call_ids = threading.Lock(), count(START_CALL_ID + 1)
+        self._saved_logs: dict[NodeId, str] = {}  # Set when the cluster is closed.
+        self._server_error: WeaklinkError | None = None
+        with ExitStack() as cleanup:
+            self._directory = cleanup.enter_context(ScratchDirectory())
+            cleanup.callback(self._save_logs)
+            self._control = _start_server(cleanup)
+            with suppress(OSError):  # `_receive` reports that the server has exited.
+                self._control.send(sys.path)
+                self._control.send(ClusterSetup(plan, self._directory))
+            self._addresses: NodeAddresses = self._receive(START_CALL_ID)
+            self._cleanup = cleanup.pop_all()
+
+    def url(self, name: str = "") -> str:
+        """Return the URL of a node, or of a service's first node. It does not change on restart.
+
+        Args:
+            name: The service or node. It may be omitted if only one service has a port.
+
+        Returns:
+            A URL on 127.0.0.1 such as "http://127.0.0.1:20417", with credentials for a database.
+
+        Raises:
+            UserError: If the name is unknown, or the node has no port.
+        """
+        __tracebackhide__ = True
+        if not name:
+            listening = [node for node in self.nodes if self._addresses[node].ports]
+            services = [key for key, nodes in self.services.items() if nodes[0] in listening]
+            if len(services) > 1:
+                raise UserError(f"url() needs the name of a service: {', '.join(services)}")
+            name = (listening or self.nodes)[0]
+        node = self._find_nodes(name)[0]
+        if not self._addresses[node].ports:
+            raise UserError(f"{name} has no URL, because the plan gives it no port")
+        return node_url(self._system.service_of(node), self._addresses[node])
+
+    def logs(self, name: str) -> str:
+        """Return everything that a node, or each node of a service in turn, has logged so far.
+
+        Args:
+            name: The service or node.
+
+        Raises:
+            UserError: If the name is unknown.
+        """
+        __tracebackhide__ = True
+        nodes = self._find_nodes(name)
+        if not isinstance(self._plan.hosts, str):
+            with suppress(WeaklinkError):  # The lines that were copied earlier are still useful.
+                self._call("sync_logs")
+        return "".join(map(self._read_log, nodes))
+
+    def http_fault(
+        self, *sides: Side, require_effect: bool = True, **options: str | float
+    ) -> InjectedFault:
+        """Fail or delay HTTP requests. The default is to respond to all of them with status 503.
+
+        Args:
+            *sides: As for `partition`. With a single side, the requests to it are affected.
+            require_effect: Whether healing raises FaultError if no request was affected.
+            **options: The options of a plan's `http` fault: `effect` ("status", "reset", "delay"
+                or "lose-response"), `status`, `delay`, `method`, `path` and `probability`.
+
+        Returns:
+            The active fault, which is a context manager.
+
+        Raises:
+            FaultError: If a name or option is invalid, or the cluster cannot intercept requests.
+        """
+        __tracebackhide__ = True
+        from weaklink.nemesis.http_requests import HttpFaultOptions, build_request_action
+
+        arguments = [*sides, *(f"{name}={value}" for name, value in options.items())]
+        description, tag = describe_call("http_fault", arguments), next(self._tags)
+        if unknown := sorted(options.keys() - HTTP_FAULT_OPTIONS):
+            hint = suggest_spelling(unknown[0], HTTP_FAULT_OPTIONS)
+            raise FaultError(f"{description}: unknown option {unknown[0]!r}; {hint}")
+        try:  # No checker interprets the test's responses, so it may receive any status.
+            parsed = convert_options(HttpFaultOptions, {**options, "clients": False})
+        except OptionErrors as error:
+            raise FaultError(f"{description}: {error}") from None
+        links = self._links_between(description, sides)
+        if len(sides) == 1:
+            links = tuple(link for link in links if link[1] in self._resolve(description, sides[0]))
+        action = replace(build_request_action(parsed), tag=tag, links=links)
+        return self._inject(description, {action: HealLinks(tag)}, require_effect=require_effect)
+
+    @property
+    def now(self) -> float:
+        """The real or simulated time since the cluster became ready, in seconds."""
+        __tracebackhide__ = True
+        return float(self._call("now") / SECOND)
+
+    def run(
+        self, for_: str | float | None = None, *, until: Callable[[], object] | None = None
+    ) -> None:
+        """Let the system run for a duration, or until a condition holds.
+
+        A simulated cluster takes only as much real time as its programs spend computing.
+
+        Args:
+            for_: A duration such as "2s", or a number of seconds. Together with `until` it is a
+                timeout, which defaults to 60 seconds.
+            until: A function that returns a true value when it is time to stop. It is called every
+                100 ms on the cluster's clock.
+
+        Raises:
+            UserError: If neither argument is given.
+            InfrastructureError: If `until` is not satisfied before the timeout.
+        """
+        __tracebackhide__ = True
+        if for_ is None and until is None:
+            raise UserError("run() requires a duration (`for_`), a condition (`until`), or both")
+        duration = parse_duration(DEFAULT_UNTIL_TIMEOUT if for_ is None else for_)
+        if until is None:
+            self._sleep(duration)
+            return
+        deadline = self.now + duration / SECOND
+        while not until():
+            if self.now >= deadline:
+                raise InfrastructureError(
+                    f"the `until` condition did not become true within {format_duration(duration)}",
+                    code=ErrorCode.CONDITION_TIMEOUT,
+                )
+            self._sleep(POLL_INTERVAL)
+
+    def check(self) -> None:
+        """Raise an error if a node has crashed by itself since the previous check.
+
+        A node with `restart: always` may exit, but must not be in a crash loop.
+
+        Raises:
+            InfrastructureError: For the first failure, with the others as notes.
+        """
+        __tracebackhide__ = True
+        if failures := self._call("take_failures"):
+            error = InfrastructureError.from_info(self._redact(failures[0]))
+            for other in failures[1:]:
+                error.add_note(str(self._redact(other)))
+            raise error
+
+    def failure_summary(self) -> str:
+        """Describe the cluster for the report of a failed test.
+
+        Returns:
+            Several lines with each fault and the last log lines of each node.
+        """
+        mode = "simulated" if self._plan.driver is DriverMode.SIM else "live"
+        lines = [f"{mode} cluster of {self._plan.path or 'a plan'}:"]
+        lines += self._format_faults() or ["  no faults were injected"]
+        for node in self.nodes:
+            tail = self._redact(self.logs(node)).splitlines()[-LOG_TAIL_LINES:]
+            lines.append(f"  last log lines of {node}:" if tail else f"  {node} logged nothing")
+            lines += [f"    {strip_control_chars(line)}" for line in tail]
+        return "\n".join(lines)
+
+    def annotate(self, error: BaseException) -> None:
+        """Add the nodes' crashes and `failure_summary` to an exception, as notes.
+
+        Args:
+            error: The exception that ended the test.
+        """
+        if not (self.is_closed or isinstance(error, KeyboardInterrupt)):
+            try:
+                self.check()
+            except WeaklinkError as failure:
+                for note in (str(failure), *getattr(failure, "__notes__", ())):
+                    error.add_note(note)
+        error.add_note(self.failure_summary())
+
+    def close(self) -> None:
+        """Stop all nodes, and remove their files. Further calls do nothing."""
+        self._cleanup.close()
+
+    def __enter__(self) -> Cluster:
+        return self
+
+    def __exit__(
+        self,
+        exc_type: type[BaseException] | None,
+        exc: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        """Close the cluster, and raise an error if a node crashed by itself."""
+        __tracebackhide__ = True
+        with self._cleanup:
+            if exc is not None:
+                self.annotate(exc)
+            elif not self.is_closed:
+                try:
+                    self.check()
+                except WeaklinkError as error:
+                    error.add_note(self.failure_summary())
+                    raise
+
+    def _nodes_by_name(self) -> Mapping[str, Sequence[NodeId]]:
+        return {**self.services, **{node: (node,) for node in (*self.nodes, CLIENTS)}}
+
+    def _apply(self, actions: Sequence[Action]) -> Sequence[ActionResult]:
+        __tracebackhide__ = True
+        results: Sequence[ActionResult] = self._call("apply", actions)
+        return results
+
+    def _find_nodes(self, name: str) -> Sequence[NodeId]:
+        """Return the nodes of a service, or the named node, or raise UserError."""
+        __tracebackhide__ = True
+        if name in self.services or name in self.nodes:
+            return self.services.get(name, (name,))
+        hint = suggest_spelling(name, [*self.services, *self.nodes])
+        raise UserError(f"unknown service or node {name!r}; {hint}")
+
+    def _sleep(self, duration: int) -> None:
+        __tracebackhide__ = True
+        if self._plan.driver is DriverMode.SIM:
+            self._call("sleep", duration)
+        else:
+            time.sleep(duration / SECOND)  # Other threads can use the cluster meanwhile.
+
+    def _read_log(self, node: NodeId) -> str:
+        if self.is_closed:
+            return self._saved_logs[node]
+        path = self._directory / node / NODE_LOG_FILE
+        return path.read_text(errors="replace") if path.exists() else ""
+
+    def _save_logs(self) -> None:
+        """Copy the logs into memory, so that `logs` works after the directory is removed."""
+        self._saved_logs = {node: self._read_log(node) for node in self.nodes}
+        self.is_closed = True
+
+    def _call(self, method: str, *args: object) -> Any:
+        """Call a method of the `ClusterSession`, and return its result or raise its error."""
+        __tracebackhide__ = True
+        if self.is_closed:
+            raise UserError("the cluster is closed")
+        with self._lock:
+            call_id = next(self._call_ids)
+            with suppress(OSError):  # `_receive` reports that the server has exited.
+                self._control.send(SessionCall(call_id, method, args))
+            return self._receive(call_id)
+
+    def _receive(self, call_id: int) -> Any:
+        """Wait for the reply to a call. Replies to earlier, interrupted calls are discarded."""
+        __tracebackhide__ = True
+        while self._server_error is None:
+            try:
+                reply: SessionReply = self._control.recv()
+            except (EOFError, OSError):
+                self._server_error = InfrastructureError(
+                    "the cluster's server process exited unexpectedly",
+                    code=ErrorCode.CONTROLLER_CRASHED,
+                )
+                break
+            if not isinstance(reply.value, WeaklinkError):
+                if reply.call_id == call_id:
+                    return reply.value
+            elif reply.call_id == START_CALL_ID:  # The server has given up.
+                self._server_error = reply.value
+            elif reply.call_id == call_id:
+                raise self._redacted(reply.value)
+        raise self._redacted(self._server_error)
+
+    def _redacted(self, error: WeaklinkError) -> WeaklinkError:
+        kind = UserError if isinstance(error, UserError) else InfrastructureError
+        return kind.from_info(self._redact(error.info))
+
+
+def _start_server(cleanup: ExitStack) -> Connection:
+    """Start a server process that `cleanup` stops, and return the connection to it."""
+    ours, theirs = socket.socketpair()
+    cleanup.enter_context(ours)
+    ours.setblocking(True)  # The test may have set a default timeout.
+    theirs.setblocking(True)
+    with theirs:
+        server = subprocess.Popen(
+            [sys.executable, "-P", "-m", __package__, str(theirs.fileno()), str(os.getpid())],
+            stdin=subprocess.DEVNULL,
+            pass_fds=[theirs.fileno()],
+            start_new_session=True,  # The test handles Ctrl-C, and then closes the cluster.
+        )
+
+    def stop() -> None:
+        with suppress(OSError):
+            ours.shutdown(socket.SHUT_RDWR)
+        try:
+            server.wait(STOP_TIMEOUT_S)
+        except subprocess.TimeoutExpired:
+            server.kill()
+            server.wait()
+
+    cleanup.callback(stop)
+    return cleanup.enter_context(Connection(os.dup(ours.fileno())))

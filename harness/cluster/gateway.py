@@ -1,0 +1,119 @@
+"""The ports on the machine's loopback interface through which a test reaches the nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from itertools import count
+
+from weaklink.harness.cluster.protocol import (
+    NodeAvailability,
+    PortAliases,
+    SessionInput,
+    SessionOutput,
+    SessionReply,
+    TunnelData,
+    TunnelEnd,
+    TunnelOpen,
+)
+from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.drivers.live.network.connections import LOOPBACK
+from weaklink.harness.drivers.live.port_reservation import find_free_ports
+from weaklink.harness.history.node_state import NodeId
+
+
+class Gateway:
+    """Accepts the test's connections, and tunnels them to the session. It lives until exit.
+
+    Create it in the machine's network namespace, and run `loop` in a thread there.
+
+    Args:
+        port_names: The names of the ports of each node.
+        to_session: Sends a message to the session.
+        to_test: Sends a reply to the test.
+
+    Attributes:
+        addresses: The ports that lead to each node.
+    """
+
+    def __init__(
+        self,
+        port_names: Mapping[NodeId, Mapping[str, int]],
+        to_session: Callable[[SessionInput], None],
+        to_test: Callable[[SessionReply], None],
+    ) -> None:
+        """Reserve a port for each port of each node. Connections are refused until it is up."""
+        self.loop = asyncio.new_event_loop()
+        self._to_session, self._to_test = to_session, to_test
+        self._listeners: dict[socket.socket, tuple[NodeId, str]] = {}
+        self._ends: dict[int, TunnelEnd] = {}
+        self._tunnel_ids = count()
+        self._tasks: set[asyncio.Task[object]] = set()
+        self.addresses = {
+            node: NodeAddress(node, LOOPBACK, {name: self._reserve(node, name) for name in names})
+            for node, names in port_names.items()
+        }
+
+    def post(self, message: SessionOutput) -> None:
+        """Queue a message from the session. Any thread may call this."""
+        self.loop.call_soon_threadsafe(self._handle, message)
+
+    def _handle(self, message: SessionOutput) -> None:
+        match message:
+            case TunnelData(tunnel_id, data) if tunnel_id in self._ends:
+                self._ends[tunnel_id].deliver(data)
+            case PortAliases(targets):
+                for port, target in targets.items():
+                    self._try_bind(port, *target)
+            case NodeAvailability(node, is_up):
+                for listener in [s for s, target in self._listeners.items() if target[0] == node]:
+                    self._set_listening(listener, is_up)
+            case SessionReply():
+                self._to_test(message)
+
+    def _reserve(self, node: NodeId, port_name: str) -> int:
+        """Bind a free port for a port of a node, and return its number."""
+        while True:
+            (port,) = find_free_ports(LOOPBACK, 1)
+            if self._try_bind(port, node, port_name):  # Another process may have been faster.
+                return port
+
+    def _try_bind(self, port: int, node: NodeId, port_name: str) -> bool:
+        """Bind `port` for a port of a node, and return whether it was free."""
+        listener = socket.socket()
+        try:
+            listener.bind((LOOPBACK, port))
+        except OSError:
+            listener.close()
+            return False
+        # This allows listening again while old connections exist. Before `bind`, it would also let
+        # two gateways share the port.
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.setblocking(False)
+        self._listeners[listener] = node, port_name
+        return True
+
+    def _set_listening(self, listener: socket.socket, is_listening: bool) -> None:
+        """Accept or refuse connections to a port, which stays bound."""
+        if is_listening:
+            listener.listen(socket.SOMAXCONN)
+            self.loop.add_reader(listener, self._accept, listener)
+        elif self.loop.remove_reader(listener):
+            with suppress(OSError):  # Only Linux can do this. Elsewhere, connections time out.
+                listener.shutdown(socket.SHUT_RD)
+
+    def _accept(self, listener: socket.socket) -> None:
+        """Accept one connection, and open a tunnel for it."""
+        try:
+            sock, _ = listener.accept()
+        except OSError:  # The client has already disconnected.
+            return
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        tunnel_id = next(self._tunnel_ids)
+        end = TunnelEnd(tunnel_id, self._ends, self._to_session)
+        self._to_session(TunnelOpen(tunnel_id, *self._listeners[listener]))
+        task = self.loop.create_task(self.loop.connect_accepted_socket(lambda: end, sock))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)

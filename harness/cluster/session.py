@@ -1,0 +1,269 @@
+"""Serve a test's calls and connections in the event loop of a live or simulated cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Coroutine, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import (
+    ErrorInfo,
+    InfrastructureError,
+    WeaklinkError,
+    describe_exception,
+)
+from weaklink.harness.cluster.protocol import (
+    START_CALL_ID,
+    ClusterSetup,
+    NodeAvailability,
+    PortAliases,
+    SessionCall,
+    SessionInput,
+    SessionOutput,
+    SessionReply,
+    TunnelData,
+    TunnelEnd,
+    TunnelOpen,
+)
+from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    CUT,
+    DELAY,
+    HTTP_REQUESTS,
+    Action,
+    ActionResult,
+    DisruptRequests,
+    KillNode,
+    StartNode,
+    has_request_faults,
+)
+from weaklink.harness.contracts.system import System
+from weaklink.harness.drivers.live.backend_selection import replicas_share_addresses
+from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
+from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.drivers.live.options import NetworkBackend
+from weaklink.harness.faults.manual import DEGRADED_READY_TIMEOUT_S
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
+from weaklink.harness.runner import components
+
+# A node's connections close slightly before the kernel reports its exit.
+EXIT_NOTICE_DELAY_S = 0.05
+NO_RELAYS_REASON = (
+    "HTTP faults need TCP relays, which are not used with SSH hosts, with `network_backend: nft`, "
+    "or for replicas that must know each other by the same addresses"
+)
+
+
+def build_config(setup: ClusterSetup, hosts: str = "") -> DriverConfig:
+    """Return the configuration of a cluster without a workload. `hosts` replaces the plan's."""
+    plan = setup.plan
+    spec = components.system_spec(plan)
+    system = components.build_system(spec)
+    effects = {CUT, DELAY, HTTP_REQUESTS} if _can_intercept_http(plan, system) else {CUT, DELAY}
+    return DriverConfig(
+        spec=spec,
+        system=system,
+        nemesis=components.build_noop_nemesis(frozenset(effects)),
+        has_unplanned_faults=True,
+        seed=plan.seed,
+        concurrency=0,
+        directory=setup.directory,
+        options=plan.driver_options,
+        pipeline=THREADS_PER_CLIENT,
+        hosts=hosts or plan.hosts,
+        # With the gateway's port numbers, the addresses that nodes announce work for the test too.
+        ports=[port for address in setup.addresses.values() for port in address.ports.values()],
+    )
+
+
+def _can_intercept_http(plan: Plan, system: System) -> bool:
+    """Return whether all connections can pass through the simulator or through TCP relays."""
+    return plan.driver is DriverMode.SIM or (
+        plan.hosts in LOCAL_HOST_KINDS
+        and plan.driver_options.get("network_backend") != NetworkBackend.NFT
+        and system.capabilities.supports_relays
+        and not replicas_share_addresses(system)
+    )
+
+
+@contextmanager
+def open_session(
+    config: DriverConfig, setup: ClusterSetup, send: Callable[[SessionOutput], None]
+) -> Iterator[ClusterSession]:
+    """Start a cluster, report that to the test with `send`, and stop the cluster on exit."""
+    events: list[Op] = []
+    errors: list[ErrorInfo] = []
+    with BlockingCluster(config, events.append, errors.append) as cluster:
+        session = ClusterSession(config, cluster, send, events, errors)
+        cluster.run_coroutine(session.announce_start(setup))
+        yield session
+
+
+class ClusterSession:
+    """Handles the messages from the gateway. All methods run in the cluster's event loop.
+
+    Args:
+        config: The cluster's configuration.
+        blocking: The running cluster.
+        send: Sends a message to the gateway.
+        events: The list to which the cluster appends history events.
+        errors: The list to which the cluster appends failures.
+    """
+
+    def __init__(
+        self,
+        config: DriverConfig,
+        blocking: BlockingCluster,
+        send: Callable[[SessionOutput], None],
+        events: list[Op],
+        errors: list[ErrorInfo],
+    ) -> None:
+        """Create a session without connections."""
+        self.blocking, self._send, self._events, self._errors = blocking, send, events, errors
+        self._environment = blocking.environment
+        assert isinstance(self._environment.cluster, ExternalCluster)
+        self._cluster = self._environment.cluster
+        self._intercepts_http = has_request_faults(config.nemesis)
+        self._ends: dict[int, TunnelEnd] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._killed: set[NodeId] = set()
+        self._unready: set[NodeId] = set()  # Restarted, but not yet seen to be ready.
+
+    async def announce_start(self, setup: ClusterSetup) -> None:
+        """Open the gateway's ports, and send the nodes' URLs to the test."""
+        network = self._cluster.network
+        aliases = {
+            port: (node, name)
+            for routes in network.routes.values()
+            for node, address in routes.items()
+            for name, port in address.ports.items()
+            if network.shares_localhost
+        }
+        self._send(PortAliases(aliases))
+        for node in setup.addresses:
+            self._send(NodeAvailability(node, is_up=True))
+        self._send(SessionReply(START_CALL_ID, setup.addresses))
+
+    def handle(self, message: SessionInput) -> asyncio.Task[None] | None:
+        """Handle a message. For a call, return the task that executes it."""
+        match message:
+            case SessionCall():
+                return self._spawn(self._execute(message))
+            case TunnelOpen(tunnel_id):
+                self._spawn(self._connect(message, TunnelEnd(tunnel_id, self._ends, self._send)))
+            case TunnelData(tunnel_id, data) if tunnel_id in self._ends:
+                self._ends[tunnel_id].deliver(data)
+        return None
+
+    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(coroutine)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def _connect(self, request: TunnelOpen, end: TunnelEnd) -> None:
+        """Connect a tunnel to its node, over the link that the workload's clients would use."""
+        address = self._cluster.network.routes[CLIENTS][request.node]
+        try:
+            await asyncio.get_running_loop().create_connection(
+                lambda: end, address.address, address.ports[request.port_name]
+            )
+        except OSError as error:
+            end.connection_lost(error)
+
+    async def _execute(self, call: SessionCall) -> None:
+        """Call one of the methods below, and send its result or its error to the test."""
+        try:
+            value = await getattr(self, call.method)(*call.args)
+        except WeaklinkError as error:
+            value = error
+        except Exception as error:
+            value = WeaklinkError.from_info(describe_exception(error))
+        self._send(SessionReply(call.call_id, value))
+
+    # The methods that a test calls
+
+    async def now(self) -> Nanos:
+        """Return the time since the cluster became ready."""
+        return self.blocking.now()
+
+    async def sleep(self, duration: Nanos) -> None:
+        """Let time pass on the cluster's clock."""
+        await asyncio.sleep(duration / SECOND)
+
+    async def sync_logs(self) -> None:
+        """Copy the logs of remote nodes to the cluster's directory."""
+        await self._cluster.sync_remote_logs()
+
+    async def take_failures(self) -> list[ErrorInfo]:
+        """Return the crashes and other failures since the previous call."""
+        cluster = self._cluster
+        await asyncio.sleep(EXIT_NOTICE_DELAY_S)
+        await cluster.wait_for_exit_reports()
+        await cluster.wait_until_stable()
+        if cluster.failed.done():
+            cluster.failed.result()
+        failures: list[ErrorInfo] = []
+        for errors in (self._errors, cluster.node_failures, cluster.infrastructure_errors):
+            failures += errors
+            errors.clear()
+        return failures
+
+    async def apply(self, actions: Sequence[Action]) -> list[ActionResult]:
+        """Apply actions of one type, and return their results. Wait for restarted nodes."""
+        if not self._intercepts_http and any(isinstance(a, DisruptRequests) for a in actions):
+            return [ActionResult(False, NO_RELAYS_REASON)] * len(actions)
+        if starts := [action.node for action in actions if isinstance(action, StartNode)]:
+            await self._restart(starts)
+            results = [ActionResult(True)] * len(starts)
+        else:
+            results = await self._environment.apply_actions(*actions)
+        for action, result in zip(actions, results, strict=True):
+            if isinstance(action, KillNode) and result.applied:
+                self._killed.add(action.node)
+                self._unready.discard(action.node)
+                self._send(NodeAvailability(action.node, is_up=False))
+        if not self._has_faults():
+            await self._await_ready([*self._unready])
+        return results
+
+    async def _restart(self, nodes: Collection[NodeId]) -> None:
+        """Start killed nodes in dependency order, each stage when the previous one is ready."""
+        self._killed.difference_update(nodes)
+        for stage in self._cluster.system.startup_stages():
+            names = [node for node in stage if node in nodes]
+            results = await self._environment.apply_actions(*map(StartNode, names))
+            for node, result in zip(names, results, strict=True):
+                self._send(NodeAvailability(node, is_up=True))
+                if not (result.applied or self._cluster.restarts_on_exit(node)):
+                    raise InfrastructureError(
+                        f"cannot restart {node}: {result.reason}",
+                        code=ErrorCode.NODE_START_FAILED,
+                        node=node,
+                    )
+            self._unready.update(names)
+            await self._await_ready(names)
+
+    def _has_faults(self) -> bool:
+        return bool(self._killed or self._cluster.link_fault_tags or self._cluster.view().paused)
+
+    async def _await_ready(self, nodes: Collection[NodeId]) -> None:
+        """Wait until restarted nodes are ready, or only briefly if other faults are active."""
+
+        async def wait(node: NodeId) -> None:
+            if self._has_faults():
+                with suppress(InfrastructureError):  # It is awaited again after the last fault.
+                    await self._cluster.wait_until_ready(node, DEGRADED_READY_TIMEOUT_S)
+                    self._unready.discard(node)
+            else:
+                self._unready.discard(node)
+                await self._cluster.wait_until_ready(node)
+
+        await asyncio.gather(*map(wait, nodes))

@@ -1,0 +1,173 @@
+"""Tests of how a cluster starts, reports failures and is cleaned up."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import uuid
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx
+import pytest
+
+import weaklink
+from tests.support.cluster_plans import two_tier_plan
+from tests.support.live.leaked_processes import find_processes, wait_for_leaked_processes
+from tests.support.paths import ROOT
+from weaklink import FaultError, InfrastructureError
+from weaklink.harness.base.errors import PlanError, UserError
+
+pytestmark = pytest.mark.live
+PYTEST = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider"]
+
+FAILING_TESTS = """
+import contextlib, urllib.request
+import pytest, weaklink
+
+@pytest.fixture(scope="module")
+def shared():
+    with weaklink.start("plan.yaml") as cluster:
+        yield cluster
+
+def test_assertion(weaklink):
+    cluster = weaklink.start("plan.yaml")
+    with cluster.pause("db"):
+        urllib.request.urlopen(cluster.url("api") + "/marker").close()
+        assert 1 == 2
+
+def test_crash(shared):
+    with contextlib.suppress(OSError):
+        urllib.request.urlopen(shared.url("db") + "/crash")
+
+def test_after_the_crash(shared):
+    pass
+"""
+BLOCKED_TEST = """
+import pathlib, time
+
+def test_blocked(weaklink):
+    cluster = weaklink.start("plan.yaml")
+    with cluster.pause("db"), cluster.kill("api"):
+        pathlib.Path("blocked").touch()
+        time.sleep(600)
+"""
+
+
+@pytest.fixture
+def token() -> Iterator[str]:
+    """Return a text that marks the processes of a test, and kill those that remain."""
+    token = uuid.uuid4().hex
+    yield token
+    for pid in find_processes(token):
+        os.kill(pid, signal.SIGKILL)
+
+
+def write_project(directory: Path, source: str, token: str, driver: str = "live") -> None:
+    plan = two_tier_plan()
+    for service in plan["system"]["services"].values():
+        service["environment"] = {"MARK": token}
+    (directory / "plan.yaml").write_text(json.dumps({**plan, "driver": driver}))
+    (directory / "test_it.py").write_text(source)
+
+
+def test_pytest_reports_faults_logs_and_crashes(tmp_path: Path, token: str) -> None:
+    write_project(tmp_path, FAILING_TESTS, token)
+    output = subprocess.run(PYTEST, cwd=tmp_path, capture_output=True, text=True).stdout
+    assertion, crash = re.split(r"_ test_\w+ _", output)[1:]
+    assert "fault: pause(db) from " in assertion and "GET /marker" in assertion
+    assert "node db1 exited unexpectedly (exit code 3)" in crash and "crashing on purpose" in crash
+    assert "2 failed, 1 passed in" in output
+    assert find_processes(token) == []
+
+
+@pytest.mark.parametrize(
+    ("driver", "signum"),
+    [
+        ("live", signal.SIGKILL),
+        pytest.param("live", signal.SIGINT, marks=pytest.mark.real),
+        pytest.param("sim", signal.SIGINT, marks=pytest.mark.real),
+        pytest.param("sim", signal.SIGKILL, marks=pytest.mark.real),
+    ],
+)
+def test_nothing_outlives_pytest(tmp_path: Path, token: str, driver: str, signum: int) -> None:
+    write_project(tmp_path, BLOCKED_TEST, token, driver)
+    # Unlike tmp_path, short enough for a Unix socket path.
+    with tempfile.TemporaryDirectory() as temp_dir:
+        environment = {**os.environ, "MARK": token, "TMPDIR": temp_dir}
+        command = [*PYTEST, f"--basetemp={tmp_path / 'base'}"]
+        with subprocess.Popen(command, cwd=tmp_path, env=environment) as process:
+            try:
+                while not (tmp_path / "blocked").exists():
+                    assert process.poll() is None
+                    time.sleep(0.02)
+                assert len(find_processes(token)) >= 3  # pytest, the server and the database.
+            finally:
+                process.send_signal(signum)
+        assert wait_for_leaked_processes(token, 60) == []
+        deadline = time.monotonic() + 60
+        while os.listdir(temp_dir) and time.monotonic() < deadline:
+            time.sleep(0.05)
+        assert os.listdir(temp_dir) == []
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("driver", ["live", "sim"])
+def test_context_manager_raises_for_a_crash_and_keeps_the_logs(driver: str) -> None:
+    with (
+        pytest.raises(InfrastructureError) as raised,
+        weaklink.start(two_tier_plan(), f"driver={driver}") as cluster,
+        pytest.raises(httpx.TransportError),
+    ):
+        httpx.get(cluster.url("db") + "/crash", timeout=60)
+    assert raised.value.code == "node-crashed"
+    assert "no faults were injected" in raised.value.__notes__[0]
+    assert "crashing on purpose" in cluster.logs("db")
+    with pytest.raises(UserError, match="closed"):
+        cluster.kill("api")
+
+
+@pytest.mark.parametrize("driver", ["live", pytest.param("sim", marks=pytest.mark.real)])
+def test_failed_start_shows_the_log(driver: str) -> None:
+    command = [sys.executable, "-c", "raise SystemExit('no configuration')", "{client}"]
+    with pytest.raises(InfrastructureError, match="no configuration") as raised:
+        weaklink.start({"system": {"command": command}, "nodes": 1, "driver": driver})
+    assert raised.value.code == "node-start-failed"
+
+
+@pytest.mark.real
+@pytest.mark.needs("hosts: namespaces")
+def test_packet_filter_partitions_but_cannot_disrupt_requests() -> None:
+    with weaklink.start(two_tier_plan(), "driver_options.network_backend=nft") as cluster:
+        with cluster.partition("api", "db"):
+            assert httpx.get(cluster.url("api") + "/backend/0.2", timeout=60).status_code == 502
+        with pytest.raises(FaultError, match="need TCP relays"):
+            cluster.http_fault("db")
+
+
+def test_invalid_plans_are_rejected_with_their_location(tmp_path: Path) -> None:
+    plan = tmp_path / "plan.yaml"
+    plan.write_text("system:\n  services:\n    api: {command: [x], replics: 2}\nnodse: 1\n")
+    with pytest.raises(PlanError) as raised:
+        weaklink.start(plan)
+    assert [issue.location.line for issue in raised.value.issues] == [3, 4]
+    with pytest.raises(PlanError, match="'raft' has no URLs"):
+        weaklink.start({"system": "raft"})
+
+
+@pytest.mark.real
+def test_documented_tests_pass_under_xdist(tmp_path: Path) -> None:
+    page = (ROOT / "docs/how-to/pytest.md").read_text()
+    for name, text in re.findall(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", page, re.M | re.S):
+        (tmp_path / name).write_text(text)
+    environment = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    result = subprocess.run(
+        [*PYTEST, "-n", "2"], cwd=tmp_path, env=environment, capture_output=True, text=True
+    )
+    assert "6 passed" in result.stdout and result.returncode == 0, result.stdout
