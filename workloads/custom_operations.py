@@ -7,7 +7,7 @@ define which results are correct.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from random import Random
 
 from weaklink.harness import generator as gen
@@ -52,7 +52,7 @@ class SmokeOpGenerator(CustomOpGenerator):
         remaining = [t for t in self._sampler.list_eligible() if t.name not in self._finished]
         if not remaining:
             return None
-        template = min(remaining, key=lambda t: any(request.delete for request in t.requests))
+        template = min(remaining, key=lambda t: t.is_deletion)
         self._attempts[template.name] += 1
         return invoke(template.name, self._sampler.generate_values(template))
 
@@ -72,7 +72,13 @@ def build_custom_workload(
     Raises:
         OptionErrors: If an operation template is invalid.
     """
-    templates = parse_operations(options)
+    return build_sampled_workload(parse_operations(options), rng)
+
+
+def build_sampled_workload(
+    templates: Mapping[str, op_templates.SampledOperation], rng: Random
+) -> Workload:
+    """Build a workload that samples operations from `templates`, for YAML and Python alike."""
     source = CustomOpGenerator(op_templates.OperationSampler(templates, rng))
     smoke = SmokeOpGenerator(op_templates.OperationSampler(templates, rng))
     return Workload(

@@ -5,7 +5,7 @@ Their semantics are in `harness/properties/`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Hashable, Sequence
 from typing import Any
 
 from weaklink.checker.base.op_queries import filter_calls
@@ -18,13 +18,20 @@ from weaklink.harness.analysis.fault_intervals import (
 from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.properties import Emptiness, PropertyKind, QueryProperty
+from weaklink.harness.contracts.properties import (
+    Emptiness,
+    Property,
+    PropertyKind,
+    PythonProperty,
+    QueryProperty,
+)
 from weaklink.harness.contracts.requests import RequestKind
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
 from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase, decode_evaluation
 from weaklink.harness.properties.expectations import assess_evaluation
+from weaklink.harness.properties.functions import decode_report, to_query_property
 from weaklink.harness.properties.operations import OperationLog, get_fields
 from weaklink.harness.properties.result_shapes import mentions_absence, show_value
 from weaklink.harness.properties.timing import AlwaysMonitor, EventuallyMonitor, PropertyMonitor
@@ -37,12 +44,13 @@ FAULT_AFTERMATH = 10 * SECOND  # A fault explains a query that fails this soon a
 # An `always` property is unknown if this many queries, and this fraction, fail without a fault.
 MIN_UNEXPLAINED_FAILURES = 3
 MIN_UNEXPLAINED_FRACTION = 1 / 3
+_CAPTURE_REMEDY = "correct the operation's `capture`, or classify these responses as failures"
 
 
-class QueryPropertyChecker:
-    """Checks one property that is defined by a query and an expected result."""
+class PropertyChecker:
+    """Checks one property: a query with an expected result, or a Python function."""
 
-    def __init__(self, prop: QueryProperty) -> None:
+    def __init__(self, prop: Property) -> None:
         self.name = prop.name
         self._property = prop
 
@@ -67,15 +75,20 @@ class QueryPropertyChecker:
         data: dict[str, Any] = {"evaluated": monitor.evaluated, "failed_queries": monitor.failed}
         if last and assessment.status is AssessmentStatus.WRONG:
             return self._explain_violation(history, last, assessment, data)
-        gap = self._find_missing_evidence(log, monitor.compared) if last else None
-        if gap and (not assessment.code or gap.code == FindingCode.PROPERTY_SHAPE_MISMATCH):
+        gap = _find_missing_evidence(prop, last, log, monitor.compared) if last else None
+        is_shape_gap = (
+            isinstance(prop, QueryProperty)
+            and gap
+            and gap.code == FindingCode.PROPERTY_SHAPE_MISMATCH
+        )
+        if gap and (not assessment.code or is_shape_gap):
             return CheckResult.unknown(gap, data)
         if assessment.code:
             return CheckResult.unknown(assessment.code.finding(assessment.message), data)
         has_failures = prop.kind is PropertyKind.ALWAYS and last and monitor.failed
         if has_failures and (gap := _find_unreliable_query(history, evaluations)):
             return CheckResult.unknown(gap, data)
-        if _is_never_found(prop, evaluations):
+        if isinstance(prop, QueryProperty) and _is_never_found(prop, evaluations):
             url_exists = any(
                 call.is_ok and call.invoke.f in prop.operations_on_url for call in history.calls
             )
@@ -87,41 +100,13 @@ class QueryPropertyChecker:
                 return CheckResult.unknown(finding, data)
             data["all_not_found"] = True
             data["warning"] = "no lookup found anything, as with a misspelled URL; check the URL"
-        elif last and (warning := _warn_about_records(prop, last)):
+        elif (
+            isinstance(prop, QueryProperty)
+            and last
+            and (warning := _warn_about_records(prop, last))
+        ):
             data["warning"] = warning
         return CheckResult(Verdict.VALID, None, data | self._summarize_evidence(monitor, last))
-
-    def _find_missing_evidence(self, log: OperationLog, compared: int) -> Finding | None:
-        """Return the reason why a property could not really be tested, or None if it was.
-
-        Some properties compare a query's results with values from client operations. Such a
-        property is untested if successful operations in `log` lack a required field. It is also
-        untested if `compared`, the number of values that were compared, is 0.
-        """
-        name = self._property.counted_operation or self._property.for_each
-        succeeded = [call for call in log.calls(name) if call.is_ok]
-        for field in self._property.required_fields:
-            lacking = [call for call in succeeded if get_fields(call).get(field) is None]
-            if not lacking:
-                continue
-            error = lacking[0].last_op.error
-            reason = f": {error[-1]}" if isinstance(error, (list, tuple)) else ""
-            message = (
-                f"{len(lacking):,} of {len(succeeded):,} successful {name} operations have no "
-                f"`{field}`{reason}; correct the operation's `capture`, or classify these "
-                "responses as failures"
-            )
-            if len(lacking) == len(succeeded):
-                return FindingCode.PROPERTY_SHAPE_MISMATCH.finding(message)
-            return FindingCode.MISSING_FIELD.finding(message, field=field)
-        if not name or compared:
-            return None
-        reason = (
-            f"no result contained a value that the {name} operations sent; check the query"
-            if succeeded
-            else f"no {name} operation succeeded; check its request, and the errors in the history"
-        )
-        return FindingCode.PROPERTY_NOTHING_COMPARED.finding(f"nothing was compared: {reason}")
 
     def _summarize_evidence(
         self, monitor: PropertyMonitor, last: Evaluation | None
@@ -167,11 +152,12 @@ class QueryPropertyChecker:
             headline = f'{failure.summary}, which breaks "{self.name}"'
         rule, related = (
             ConsistencyRule(failure.code, failure.label, headline),
-            _find_related_calls(history.calls, failure.related_values),
+            _find_related_calls(history.calls, failure),
         )
         if failure.related_values:
             data = data | {"offending_values": [*failure.related_values[:MAX_OFFENDING_VALUES]]}
         fields = {
+            "message": normalize_summary(failure.condition) if failure.condition else None,
             "found": failure.found and normalize_message(failure.found),
             "missing": failure.missing_count or None,
             "time_ns": time,
@@ -194,30 +180,59 @@ class QueryPropertyChecker:
         return result_from_violations(history, [violation], data)
 
 
-class FunctionPropertyChecker:
-    """Checks a property that is defined by a Python function.
+def _find_missing_evidence(
+    prop: Property, last: Evaluation, log: OperationLog, compared: int
+) -> Finding | None:
+    """Return why a property was not really tested, or None. `last` is its deciding evaluation."""
+    if not isinstance(prop, PythonProperty):
+        return _find_missing_query_evidence(prop, log, compared)
+    report = decode_report(last.answer)
+    for comparison in report.comparisons:
+        query = to_query_property(prop, comparison, log)
+        if gap := _find_missing_query_evidence(query, log, compared, "record or return the field"):
+            return gap
+    if compared:
+        return None
+    reason = (
+        f"no `assert` statement was executed after reading {report.observed[0]}"
+        if report.observed
+        else "the function read nothing from `run`"
+    )
+    return FindingCode.PROPERTY_NOTHING_COMPARED.finding(f"nothing was compared: {reason}")
 
-    Args:
-        function: Takes the history, and returns a description of the violation or a false value.
-            None if importing user code is not allowed, which makes the verdict unknown.
+
+def _find_missing_query_evidence(
+    prop: QueryProperty, log: OperationLog, compared: int, remedy: str = _CAPTURE_REMEDY
+) -> Finding | None:
+    """Return the reason why a property could not really be tested, or None if it was.
+
+    Some properties compare a query's results with values from client operations. Such a
+    property is untested if successful operations in `log` lack a required field. It is also
+    untested if `compared`, the number of values that were compared, is 0.
     """
-
-    def __init__(self, name: str, function: Callable[[History], Any] | None) -> None:
-        self.name, self._function = name, function
-
-    def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Call the user's function on the history, and report any problem that it returns."""
-        if self._function is None:
-            message = "the property is a user-defined function, which is imported only during a run"
-            return CheckResult.unknown(FindingCode.PROPERTY_NOT_EVALUATED.finding(message))
-        problem = self._function(history)
-        if not problem:
-            return CheckResult(Verdict.VALID)
-        rule = ConsistencyRule(
-            FindingCode.PROPERTY_FUNCTION_FAILED, self.name, f'"{self.name}" is broken: {problem}'
+    name = prop.counted_operation or prop.for_each
+    succeeded = [call for call in log.calls(name) if call.is_ok]
+    for field in prop.required_fields:
+        lacking = [call for call in succeeded if get_fields(call).get(field) is None]
+        if not lacking:
+            continue
+        error = lacking[0].last_op.error
+        reason = f": {error[-1]}" if isinstance(error, (list, tuple)) else ""
+        message = (
+            f"{len(lacking):,} of {len(succeeded):,} successful {name} operations have no "
+            f"`{field}`{reason}; {remedy}"
         )
-        fields = {"message": normalize_summary(str(problem))}
-        return result_from_violations(history, [Violation(rule, str(problem), fields=fields)], {})
+        if len(lacking) == len(succeeded):
+            return FindingCode.PROPERTY_SHAPE_MISMATCH.finding(message)
+        return FindingCode.MISSING_FIELD.finding(message, field=field)
+    if not name or compared:
+        return None
+    reason = (
+        f"no result contained a value that the {name} operations sent; check the query"
+        if succeeded
+        else f"no {name} operation succeeded; check its request, and the errors in the history"
+    )
+    return FindingCode.PROPERTY_NOTHING_COMPARED.finding(f"nothing was compared: {reason}")
 
 
 def _is_never_found(prop: QueryProperty, evaluations: Sequence[Evaluation]) -> bool:
@@ -274,9 +289,11 @@ def _find_unreliable_query(history: History, evaluations: Sequence[Evaluation]) 
     )
 
 
-def _find_related_calls(calls: Sequence[Call], values: Sequence[Any]) -> list[Call]:
-    """Return the calls that contain one of `values`, ignoring values that many calls share."""
-    wanted = {equality_key(value) for value in values if value is not None}
+def _find_related_calls(calls: Sequence[Call], failure: Assessment) -> list[Call]:
+    """Return the calls that a failure names, or else the few that have an offending value."""
+    if indexes := set(failure.related_ops):
+        return [call for call in calls if call.invoke.index in indexes]
+    wanted = {equality_key(value) for value in failure.related_values if value is not None}
     by_value: dict[Hashable, list[Call]] = {}
     for call in calls:
         for key in wanted.intersection(map(equality_key, get_fields(call).values())):

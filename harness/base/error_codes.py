@@ -15,6 +15,7 @@ class ErrorCode(StrEnum):
     INVALID_HISTORY = "invalid-history"
     INVALID_SHELL_COMMAND = "invalid-shell-command"
     IMPORT_FAILED = "import-failed"
+    WORKLOAD_CODE_ERROR = "workload-code-error"
     RESULTS_UNREADABLE = "results-unreadable"
     RESULTS_UNWRITABLE = "results-unwritable"
     FOREIGN_FILE = "foreign-file"

@@ -3,6 +3,7 @@
     WeaklinkError
     ├── UserError                invalid plan, argument or file: exit code 254
     │   ├── PlanError            all errors in a plan
+    │   ├── WorkloadCodeError    a bug in a Python workload or property
     │   └── HistoryError         a history that cannot be read
     ├── InfrastructureError      a host, process or node failed: exit code 255
     └── InvariantViolationError  a state machine violated an invariant
@@ -185,6 +186,12 @@ class PlanError(UserError):
         return cls([ValidationIssue(location, "", message, code)])
 
 
+class WorkloadCodeError(UserError):
+    """A Python workload or property has a bug. The message names the file and the line."""
+
+    code: str = ErrorCode.WORKLOAD_CODE_ERROR
+
+
 class PlanDeprecationWarning(FutureWarning):
     """A plan or an override uses a deprecated spelling."""
 
@@ -267,8 +274,14 @@ def stable_exception_name(error: BaseException) -> str:
 
 def format_user_code_location(error: BaseException) -> str:
     """Return the innermost line of user code in a traceback, as " (file.py:12)", or ""."""
+    location = find_user_code_location(error)
+    return f" ({location})" if location else ""
+
+
+def find_user_code_location(error: BaseException) -> SourceLocation | None:
+    """Return the innermost line of user code in a traceback, or None if there is none."""
     library_prefixes = (sysconfig.get_path("stdlib"), "<")
-    location = ""
+    location = None
     for frame, line in walk_tb(error.__traceback__):
         frame_globals, file = frame.f_globals, frame.f_code.co_filename
         # The frames of compiled modules, such as uvloop, have relative file names.
@@ -282,7 +295,7 @@ def format_user_code_location(error: BaseException) -> str:
             or file.startswith(library_prefixes)
             or file.endswith(".pyx")
         ):
-            location = f" ({file}:{line})"
+            location = SourceLocation(file, line)
     return location
 
 

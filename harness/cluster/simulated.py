@@ -50,7 +50,7 @@ def simulate_cluster(
 def main() -> None:
     """Serve the test from the simulation's controller process."""
     enter_controller()
-    _, directory, _ = pickle.loads(call_simulator("plan"))
+    _, directory, *_ = pickle.loads(call_simulator("plan"))
     setup: ClusterSetup = replace(pickle.loads(call_simulator("cluster")), directory=directory)
 
     def send(message: SessionOutput) -> None:

@@ -21,7 +21,7 @@ from weaklink.harness.base.renamed_members import (
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.nemesis import ClusterView, Nemesis
-from weaklink.harness.contracts.properties import QueryProperty
+from weaklink.harness.contracts.properties import Property
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.system import System
@@ -183,7 +183,7 @@ class DriverConfig(Struct, frozen=True):
     pipeline: int = 1
     service_times: ServiceTimes = ServiceTimes()
     hosts: str | tuple[str, ...] = "local"
-    properties: Sequence[QueryProperty] = ()
+    properties: Sequence[Property] = ()
     reconfigure: Callable[[NodeId, Mapping[str, Any]], System] = reject_reconfiguration
     upgrades: Sequence[tuple[NodeId, Mapping[str, Any]]] = ()
     fault_programs: Sequence[str] = ()

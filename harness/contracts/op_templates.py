@@ -18,7 +18,7 @@ from base64 import b64encode
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from random import Random
-from typing import Annotated, Any
+from typing import Annotated, Any, Protocol
 
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
@@ -44,6 +44,7 @@ GENERATED_PLACEHOLDER = re.compile(
 _DECIMAL_ALTERNATIVES = re.compile(r"(?=.*\.)-?\d+(\.\d+)?(\|-?\d+(\.\d+)?)+")
 MAX_REMEMBERED_OPS = 1_000  # Per operation name: how many recent operations can be referenced.
 COUNT_FIELD = "count"  # `{order.count}` is the number of `order` operations.
+ALL_FIELDS = "*"  # The expression `order.*` copies each field, such as `id` to `order.id`.
 RESULT_FIELD = "result"  # The field that an operation's `value_path` captures.
 _NAMED_PLACEHOLDER = re.compile(r"(?!(?<=\{)\{\w+\}\})\{([^\W\d]\w*)(:text|:base64)?\}")
 LOGIN = "login"
@@ -155,6 +156,11 @@ class OperationTemplate(Struct, frozen=True):
         return self.requests[0].min_ok_ops
 
     @property
+    def is_deletion(self) -> bool:
+        """Whether one of the requests has the method DELETE."""
+        return any(request.delete for request in self.requests)
+
+    @property
     def dependencies(self) -> frozenset[str]:
         """The operations that must have succeeded before this one can be invoked."""
         return frozenset(
@@ -168,6 +174,16 @@ class OperationTemplate(Struct, frozen=True):
         """The names of the values generated for this operation or captured from its response."""
         captured = (name for request in self.requests for name in request.capture)
         return frozenset((*self.expressions, *self.composed_fields, *captured))
+
+
+def extract_input(values: Mapping[str, Any], source: str) -> dict[str, Any]:
+    """Return the fields that an invocation copied from an earlier operation named `source`.
+
+    >>> extract_input({"order.id": 7, "amount": 5}, "order")
+    {'id': 7}
+    """
+    prefix = f"{source}."
+    return {key.removeprefix(prefix): it for key, it in values.items() if key.startswith(prefix)}
 
 
 def is_field_reference(expression: str) -> bool:
@@ -420,13 +436,30 @@ def _name_placeholders(
     return GENERATED_PLACEHOLDER.sub(name, template)
 
 
+class SampledOperation(Protocol):
+    """An `OperationTemplate` or a `PythonOperation`, as the sampler sees it."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def weight(self) -> float: ...
+    @property
+    def dependencies(self) -> frozenset[str]: ...
+    @property
+    def expressions(self) -> Mapping[str, str]: ...
+    @property
+    def composed_fields(self) -> Mapping[str, str]: ...
+    @property
+    def is_deletion(self) -> bool: ...
+
+
 class OperationSampler:
     """Generates random invocations from weighted templates.
 
     It remembers the values of acknowledged operations, so that later operations can refer to them.
     """
 
-    def __init__(self, templates: Mapping[str, OperationTemplate], rng: Random) -> None:
+    def __init__(self, templates: Mapping[str, SampledOperation], rng: Random) -> None:
         """Create a random generator of the custom operations that `templates` defines by name."""
         self._templates, self._rng = templates, rng
         dependencies = frozenset().union(
@@ -439,7 +472,7 @@ class OperationSampler:
             expression
             for template in templates.values()
             for expression in template.expressions.values()
-            if is_field_reference(expression)
+            if is_field_reference(expression) and not expression.endswith(ALL_FIELDS)
         }
         self._unique_counter = 0
 
@@ -453,7 +486,7 @@ class OperationSampler:
         template = self._rng.choices(eligible, [candidate.weight for candidate in eligible])[0]
         return template.name, self.generate_values(template)
 
-    def list_eligible(self) -> Sequence[OperationTemplate]:
+    def list_eligible(self) -> Sequence[SampledOperation]:
         """Return the operations whose dependencies have succeeded, in the order of the plan."""
         return [
             template
@@ -461,7 +494,7 @@ class OperationSampler:
             if all(self._acknowledged[name] for name in template.dependencies)
         ]
 
-    def generate_values(self, template: OperationTemplate) -> dict[str, Any]:
+    def generate_values(self, template: SampledOperation) -> dict[str, Any]:
         """Return the placeholder values for one invocation of an eligible operation."""
         referenced = {
             source: self._rng.choice(self._acknowledged[source])
@@ -471,7 +504,11 @@ class OperationSampler:
         values = {
             name: self._evaluate(expression, referenced)
             for name, expression in template.expressions.items()
+            if not expression.endswith(ALL_FIELDS)
         }
+        for source, fields in referenced.items():
+            if f"{source}.{ALL_FIELDS}" in template.expressions.values():
+                values |= {f"{source}.{key}": it for key, it in fields.items() if "." not in key}
         for name, text in template.composed_fields.items():
             values[name] = _compose_field(text, values)
         return values

@@ -245,7 +245,7 @@ class PropertyOptions(Options):
         always: A safety property. The query is evaluated during the run, and once at the end.
         eventually: A liveness property. The query is polled after the last fault, until it has
             held for the settling period.
-        python: A `module:function` that takes the history and describes a violation, if any.
+        python: A `module:function` with the decorator `weaklink.always` or `weaklink.eventually`.
     """
 
     ALTERNATIVE_KEYS = tuple(kind.value for kind in PropertyKind)
@@ -266,10 +266,17 @@ class PropertyOptions(Options):
 
 
 class PythonProperty(Struct, frozen=True):
-    """A property that a user's `function` ("module:name") checks against the history."""
+    """A property that is a Python function. `function` is its "module:name".
+
+    The other attributes are those of `QueryProperty`.
+    """
 
     name: str
     function: str
+    kind: PropertyKind = PropertyKind.ALWAYS
+    within: Nanos = 30 * SECOND
+    every: Nanos = SECOND
+    settle: Nanos = LIVE_SETTLE
 
 
 class QueryProperty(Struct, frozen=True):
@@ -348,6 +355,11 @@ class QueryProperty(Struct, frozen=True):
 Property = QueryProperty | PythonProperty
 
 
+def default_settle(*, is_simulated: bool) -> Nanos:
+    """Return the settling period of an `eventually` property that sets none."""
+    return SIMULATED_SETTLE if is_simulated else LIVE_SETTLE
+
+
 def parse_properties(
     entries: Sequence[Mapping[str, Any]],
     operations: Mapping[str, OperationTemplate] | None,
@@ -368,11 +380,11 @@ def parse_properties(
         OptionErrors: With paths that start with the index of the property.
     """
     properties, errors = list[Property](), list[OptionError]()
-    default_settle = SIMULATED_SETTLE if is_simulated else LIVE_SETTLE
+    settle = default_settle(is_simulated=is_simulated)
     for index, entry in enumerate(entries):
         with collect_errors(errors, index):
             options = convert_options(PropertyOptions, entry)
-            properties.append(_parse_property(options, operations, default_settle, has_login))
+            properties.append(_parse_property(options, operations, settle, has_login))
         if "name" in entry and entry["name"] in [other.get("name") for other in entries[:index]]:
             message = "another property has the same name"
             errors.append(OptionError((index, "name"), message, OptionCode.DUPLICATE_KEY))
@@ -387,6 +399,8 @@ def _parse_property(
     has_login: bool,
 ) -> Property:
     """Convert one entry of a plan's `properties` to a query property or a Python property.
+
+    A Python property has only its name and function until its decorator is known.
 
     Raises:
         OptionErrors: If it refers to the custom `operations` incorrectly.

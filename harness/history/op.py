@@ -21,6 +21,7 @@ NEMESIS = "nemesis"
 WATCH = "watch"
 PROPERTY_F = "promise"  # The `f` of events that record the result of a property's query.
 LOGGED_F, ASSERTION_F = "logged", "assertion"  # The `f` of events read from nodes' files.
+DECLARATIONS_F = "declarations"  # The `f` of the event that lists Python operations and properties.
 STUB_CALL_F = "stub-call"  # The `f` of events that record a request to a stub service.
 NO_TERM = "no term"  # In a role event: the epoch is not an election term.
 
@@ -172,6 +173,7 @@ def observation(f: str, value: Any, **fields: Any) -> Op:
     - "role": a node's role and epoch, such as `["leader", 3]`.
     - "state": a state such as "joining", or another trigger. Generators see it; it is not recorded.
     - `PROPERTY_F`: an evaluation of a property, in the format of docs/reference/properties.md.
+    - `DECLARATIONS_F`: see harness/contracts/python_workload.py.
     - `STUB_CALL_F`: a request to a stub service; see harness/contracts/stub_calls.py.
     - "logged" and "assertion": see harness/runner/log_monitor.py.
 

@@ -5,6 +5,7 @@ An operation that is not listed here, such as a user-defined one, is assumed to 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -27,6 +28,10 @@ NON_REPEATABLE_OPS = frozenset(
 READ, WRITE, APPEND = "r", "w", "append"  # Micro-operations of a transaction.
 
 QueryKey = Hashable
+_UNREACHED_OFFSET = 1_000_000  # No counter advances this far during a run.
+_MIN_RANDOM_ID_LENGTH, _CHANGED_CHARACTERS = 10, 6
+# Keeps digits and hexadecimal letters in their class, so that the format of an ID stays valid.
+_ROTATED = str.maketrans("0123456789abcdefABCDEF", "5678901234defabcDEFABC")
 
 
 def find_custom_read_ops(operations: Mapping[str, Any]) -> frozenset[str]:
@@ -206,6 +211,47 @@ def fake_response(op: Op, previous_op: Op, previous_response: Any) -> Any:
         previous_response,
         dict(zip(_iter_leaves(previous_op.value), _iter_leaves(op.value), strict=False)),
     )
+
+
+def fake_fields(
+    op: Op, response: Mapping[str, Any], earlier: Sequence[Mapping[str, Any]]
+) -> dict[str, Any]:
+    """Return the fields of a custom operation that is acknowledged without being sent.
+
+    `response` is modeled on the last of the `earlier` completions. A field that has never had the
+    same value twice is an identifier, and gets a new value, as it would from the system.
+
+    >>> from weaklink.harness.history.op import invoke
+    >>> earlier = [{"id": 1, "state": "new"}, {"id": 2, "state": "new"}]
+    >>> fake_fields(invoke("order", {}), earlier[-1], earlier)
+    {'id': 1000002, 'state': 'new'}
+    """
+    fields = {**response, **op.value}
+    for name in fields.keys() - op.value.keys():
+        values = [other[name] for other in earlier if name in other]
+        is_identifier = len(set(map(repr, values))) == len(values)
+        if is_identifier and fields[name] in values:
+            fields[name] = _invent_identifier(values)
+    return fields
+
+
+def _invent_identifier(values: Sequence[Any]) -> Any:
+    """Return a value in the format of the last of `values` that the system will not generate.
+
+    >>> _invent_identifier(["order-9", "order-10"]), _invent_identifier(["65a1f0c29e77"])
+    ('order-1000010', '65a1f0f74b22')
+    """
+    last = values[-1]
+    if type(last) in (int, float):
+        return last + _UNREACHED_OFFSET
+    if not isinstance(last, str):
+        return last
+    has_fixed_length = {len(str(value)) for value in values} == {len(last)}
+    if has_fixed_length and len(last) >= _MIN_RANDOM_ID_LENGTH:
+        tail = re.sub("[g-zG-Z]", "0", last[-_CHANGED_CHARACTERS:]).translate(_ROTATED)
+        return last[:-_CHANGED_CHARACTERS] + tail
+    changed = re.sub(r"\d+(?=\D*$)", lambda it: str(int(it[0]) + _UNREACHED_OFFSET), last)
+    return changed if changed != last else f"{last}0"
 
 
 def _iter_leaves(value: Any) -> Iterator[Any]:

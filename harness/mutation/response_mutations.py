@@ -96,6 +96,8 @@ class DroppedWrite(WriteMutation):
         # The last ok (invocation, completion), by `f` and by `(f, key)`.
         self._last_calls: dict[Any, tuple[Op, Op]] = {}
         self._last_completions: dict[Any, Op] = {}  # The last ok completion of each process.
+        self._has_custom_operations = plan.has_custom_operations
+        self._fields: dict[str, list[Mapping[str, Any]]] = {}  # Of ok custom operations, by `f`.
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
         """Acknowledge the first suitable write after `start_time` without sending it.
@@ -107,6 +109,8 @@ class DroppedWrite(WriteMutation):
             if completion.type == OK:
                 self._last_calls[op.f] = self._last_calls[op.f, op.key] = op, completion
                 self._last_completions[op.process] = completion
+                if self._has_custom_operations:
+                    self._fields.setdefault(op.f, []).append(completion.value)
             return completion
         if read_micro_ops := op_semantics.get_read_micro_ops(op):
             completion = yield replace(op, value=read_micro_ops)
@@ -137,6 +141,8 @@ class DroppedWrite(WriteMutation):
                 self._last_calls.get((op.f, op.key)) or self._last_calls[op.f]
             )
             value = op_semantics.fake_response(op, previous_op, previous_completion.value)
+        if self._has_custom_operations:
+            value = op_semantics.fake_fields(op, value, self._fields[op.f])
         if op.process not in self._last_completions:
             return ok(op, value)
         last = self._last_completions[op.process]

@@ -12,6 +12,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from weaklink.harness.base.errors import (
     PlanDeprecationWarning,
     PlanError,
@@ -19,7 +21,7 @@ from weaklink.harness.base.errors import (
     ValidationIssue,
 )
 from weaklink.harness.base.options import OptionCode, OptionError, convert_fields
-from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.contracts.system import is_import_path, is_user_class
 from weaklink.harness.plan.application_renames import is_movable_service_key
 from weaklink.harness.plan.rename_rules import PlanRenamer, RenamedKey
 from weaklink.harness.plan.renames import RENAMES
@@ -152,6 +154,8 @@ def parse_plan(
         protect_variables(tree, environ, has_programs=plan.system.name in (PROGRAM, SERVICES))
         plan, errors = _convert_tree(tree, path)
     issues += _locate_errors(tree, errors, issues)
+    if plan and path and not plan.python_path:
+        plan = replace(plan, python_path=_find_python_path(plan, path.parent))
     return ParsedPlan(plan, tree, issues, renamer.warnings)
 
 
@@ -161,6 +165,16 @@ def _keep_only_system(tree: PlanNode) -> None:
         tree.value.pop(key, None)
     tree.value["workload"] = build_tree({"name": OPERATIONS})
     tree.value.setdefault("driver", build_tree("live"))
+
+
+def _find_python_path(plan: Plan, directory: Path) -> str:
+    """Return the plan's `directory` if its Python code is there, so that a saved plan finds it."""
+    references = [plan.workload.name] * plan.has_user_class + [*plan.python_properties.values()]
+    packages = {re.split("[.:]", reference)[0] for reference in references}
+    if not any((directory / f"{it}.py").is_file() or (directory / it).is_dir() for it in packages):
+        return ""
+    real, cwd = directory.resolve(), Path.cwd()
+    return "" if real == cwd else str(real.relative_to(cwd) if real.is_relative_to(cwd) else real)
 
 
 def _include_system(
@@ -341,6 +355,7 @@ def _find_secret_variables(tree: PlanNode, values: Mapping[str, Any]) -> dict[tu
         is_import_path(system)
         or system in (PROGRAM, SERVICES)
         or has_operations
+        or is_user_class(values["workload"].name)
         or values.get("properties")
     ):
         patterns += [r"\.system\.(?!name$)", r"\.nemesis\.to\b"]

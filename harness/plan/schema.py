@@ -30,6 +30,7 @@ from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.nemesis import fault_history_name
 from weaklink.harness.contracts.service_time import ServiceTimes
+from weaklink.harness.contracts.system import is_import_path, is_user_class
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.plan.ssh_target import has_password, parse_ssh_target
 
@@ -367,6 +368,8 @@ class PlanDocument(Options, kw_only=False):
         logs: What nodes must not log.
         service_times: How long a simulated node takes to handle each kind of message.
         properties: Named queries with expected results.
+        python_path: A directory with the modules of a Python workload and Python properties. By
+            default, they are beside the plan or in the current directory.
         driver_options: Options of the driver, such as `latency` or `base_port`.
         overrides: Other values for numeric settings of the system, by name.
     """
@@ -399,6 +402,7 @@ class PlanDocument(Options, kw_only=False):
     properties: tuple[Mapping[str, Any], ...] = ()
     driver_options: Mapping[str, Any] = {}
     overrides: Mapping[str, _Setting] = {}
+    python_path: str = ""
 
 
 class Plan(PlanDocument):
@@ -421,6 +425,22 @@ class Plan(PlanDocument):
     def final_read_delay(self) -> Nanos:
         """The time between healing the last fault and the final reads."""
         return 5 * SECOND if self.recovery_time is None else self.recovery_time
+
+    @property
+    def has_user_class(self) -> bool:
+        """Whether the workload is a Python class."""
+        return is_user_class(self.workload.name)
+
+    @property
+    def has_custom_operations(self) -> bool:
+        """Whether the user defines the operations, in YAML or in Python."""
+        return self.workload.name == OPERATIONS or self.has_user_class
+
+    @property
+    def python_properties(self) -> dict[int, str]:
+        """The "module:function" of each entry of `properties` that has one, by its index."""
+        references = (str(entry.get("python")) for entry in self.properties)
+        return {index: name for index, name in enumerate(references) if is_import_path(name)}
 
     @property
     def property_names(self) -> set[str]:
@@ -473,7 +493,7 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
     document = dump_options(plan, PlanDocument, omit_defaults=compact)
     if not compact:
         document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
-    unused = ("burst_on_role_change", "pinned_clients", "overrides")
+    unused = ("burst_on_role_change", "pinned_clients", "overrides", "python_path")
     omitted = [key for key in unused if not getattr(plan, key)]
     omitted += ["recovery_time"] * (plan.recovery_time is None)
     for key in (*omitted, *(("title", "description") if compact else ())):

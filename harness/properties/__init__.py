@@ -8,5 +8,6 @@ Everything here is pure. The poller and the checker share it, so both reach the 
 - `result_shapes` decides which results can be compared with an expectation.
 - `counting` has the rules for lost, duplicated, rejected and invented values.
 - `expectations` combines these into the `assessment` of one evaluation.
+- `functions` does the same for a property that is a Python function.
 - `timing` turns a series of assessments into a verdict.
 """

@@ -34,11 +34,13 @@ class Assessment(Struct, frozen=True):
         has_shape: Whether the result shows that the query can return the expected shape.
         if_shape_known: Replaces this shape error if another evaluation has the expected shape.
         related_values: Values that identify the operations involved.
+        related_ops: The history indexes of these operations, if they are known exactly.
         label: A word or two that says what is wrong with these operations.
         missing_count: The number of expected values that are missing.
         summary: A headline in the user's terms, such as "19 of 336 acknowledged jobs lost".
         hint: The change to the plan that would allow this result.
         found: The result, if it is a single wrong value.
+        condition: The source of the assertion that failed, if any.
     """
 
     status: AssessmentStatus
@@ -49,11 +51,13 @@ class Assessment(Struct, frozen=True):
     has_shape: bool = False
     if_shape_known: Assessment | None = None
     related_values: Sequence[Any] = ()
+    related_ops: Sequence[int] = ()
     label: str = "found"
     missing_count: int = 0
     summary: str = ""
     hint: str = ""
     found: str | None = None
+    condition: str = ""
 
     def resolve(self, *, is_shape_known: bool) -> Assessment:
         """Return the final assessment of a query result that may have the wrong structure.

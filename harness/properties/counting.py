@@ -26,8 +26,9 @@ from weaklink.harness.properties.operations import OperationStates, select_field
 from weaklink.harness.properties.values import equality_key, format_query_value, format_sample
 
 Multiset = Counter[Hashable]
-_DISTINCT_HINT = "if operations with the same value share one element, set `distinct: true`"
-_OTHERS_HINT = "if the result may contain other values, set `ignore_others: true`"
+DISTINCT_HINT = "if operations with the same value share one element, set `distinct: true`"
+REPEATS_HINT = "to allow repeats, set `occurs: at_least_once`"
+OTHERS_HINT = "if the result may contain other values, set `ignore_others: true`"
 
 
 class ValueTally(Struct, frozen=True):
@@ -274,7 +275,7 @@ def _describe_lost(
         label="missing",
         missing_count=lost.total(),
         summary=f"{fraction} acknowledged {pluralize_name(prop.counted_operation)} {status}",
-        hint=_DISTINCT_HINT if all(tally.result[key] == 1 for key in lost) else "",
+        hint=DISTINCT_HINT if all(tally.result[key] == 1 for key in lost) else "",
     )
 
 
@@ -288,7 +289,7 @@ def _describe_duplicated(prop: QueryProperty, tally: ValueTally, values: list[An
         related_values=values,
         label=f"found {how}",
         summary=f"{len(values):,} of {sent.total():,} {names} duplicated",
-        hint="to allow repeats, set `occurs: at_least_once`" if tally.distinct else "",
+        hint=REPEATS_HINT if tally.distinct else "",
     )
 
 
@@ -301,7 +302,7 @@ def _describe_applied(prop: QueryProperty, tally: ValueTally, values: list[Any])
         related_values=values,
         label="rejected, but applied",
         summary=f"{len(values):,} of {tally.rejected.total():,} rejected {names} took effect",
-        hint=_OTHERS_HINT,
+        hint=OTHERS_HINT,
     )
 
 
@@ -312,5 +313,5 @@ def _describe_invented(prop: QueryProperty, tally: ValueTally, values: list[Any]
     return wrong_result(
         FindingCode.PROPERTY_ITEMS_INVENTED,
         f"{len(values):,} found that belong to no {name}{explained}: {format_sample(values)}",
-        hint=_OTHERS_HINT,
+        hint=OTHERS_HINT,
     )

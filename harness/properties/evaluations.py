@@ -9,7 +9,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.properties import ExpectEach, QueryProperty
+from weaklink.harness.contracts.properties import ExpectEach, Property, QueryProperty
 from weaklink.harness.history.op import PROPERTY_F, Op, observation
 
 _FLAGS = ("is_text", "not_found", "path_missing")
@@ -71,7 +71,7 @@ class Evaluation(Struct, frozen=True):
     failed: int = 0
 
 
-def encode_evaluation(prop: QueryProperty, evaluation: Evaluation) -> Op:
+def encode_evaluation(prop: Property, evaluation: Evaluation) -> Op:
     """Return the history event that records an evaluation."""
     record: dict[str, Any] = {
         "promise": prop.name,
@@ -81,7 +81,7 @@ def encode_evaluation(prop: QueryProperty, evaluation: Evaluation) -> Op:
         "evaluated": evaluation.evaluated,
         "failed": evaluation.failed,
     }
-    if prop.for_each:
+    if isinstance(prop, QueryProperty) and prop.for_each:
         record["lookups"] = [
             {"fields": item.fields, **_encode_answer(item.answer)} for item in evaluation.lookups
         ]
@@ -90,12 +90,12 @@ def encode_evaluation(prop: QueryProperty, evaluation: Evaluation) -> Op:
     return observation(PROPERTY_F, record)
 
 
-def decode_evaluation(prop: QueryProperty, op: Op) -> Evaluation | None:
+def decode_evaluation(prop: Property, op: Op) -> Evaluation | None:
     """Return the evaluation of `prop` that an event records, or None for any other event."""
     record = op.value
     if op.f != PROPERTY_F or not isinstance(record, dict) or record.get("promise") != prop.name:
         return None
-    if "phase" not in record:
+    if "phase" not in record and isinstance(prop, QueryProperty):
         record = _upgrade_record(prop, record)
     return Evaluation(
         EvaluationPhase(record.get("phase", "")),

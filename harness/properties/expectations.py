@@ -18,6 +18,8 @@ from weaklink.harness.contracts.properties import (
     ExpectEach,
     ExpectEqual,
     ExpectRange,
+    Property,
+    PythonProperty,
     QueryProperty,
 )
 from weaklink.harness.contracts.requests import COMMON_PAGE_SIZES, RequestKind, ServiceRequest
@@ -31,6 +33,7 @@ from weaklink.harness.properties.assessment import (
     wrong_result,
 )
 from weaklink.harness.properties.evaluations import Evaluation, QueryAnswer, QueryLookup
+from weaklink.harness.properties.functions import assess_function
 from weaklink.harness.properties.operations import (
     Fields,
     OperationLog,
@@ -59,16 +62,18 @@ _SAYS_NOT_FOUND = 'if this response means "not found", set `not_found_if`, and o
 
 
 def assess_evaluation(
-    prop: QueryProperty, evaluation: Evaluation, log: OperationLog, baseline: QueryAnswer | None
+    prop: Property, evaluation: Evaluation, log: OperationLog, baseline: QueryAnswer | None
 ) -> Assessment:
     """Assess whether one execution of a property's query gave the expected result.
 
     Args:
-        prop: The property, which is a query with an expected result.
+        prop: The property, which is a query with an expected result, or a Python function.
         evaluation: The result of the query, with the times when it was sent and returned.
         log: The client operations, at least up to the time when the query returned.
         baseline: The query's result before the workload began, or None if there is none.
     """
+    if isinstance(prop, PythonProperty):
+        return assess_function(prop, evaluation, log, baseline)
     answer = _normalize_answer(prop, evaluation.answer)
     if answer.error is not None:
         return failed_query(answer.error)

@@ -75,13 +75,13 @@ class OperationLog:
 
 
 def get_fields(call: Call) -> Fields:
-    """Return an operation's request fields, merged with its result fields.
+    """Return the fields of an operation's invocation, merged with those of its completion.
 
-    The result fields are the values captured from the response. They are included only if the
-    operation succeeded.
+    A completion adds the values that were captured from the response, and those that a Python
+    operation recorded.
     """
     sent = call.invoke.value if isinstance(call.invoke.value, dict) else {}
-    return sent | call.result if call.is_ok and isinstance(call.result, dict) else sent
+    return sent | call.result if isinstance(call.result, dict) else sent
 
 
 def select_field(operations: list[Fields], field: str) -> list[Any]:

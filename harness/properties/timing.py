@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.properties import PropertyKind, QueryProperty
+from weaklink.harness.contracts.properties import Property, PropertyKind
 from weaklink.harness.properties.assessment import (
     Assessment,
     AssessmentStatus,
@@ -30,7 +30,7 @@ _BACKOFF_DIVISOR = 5
 _RECORDED_PROBLEMS = 4  # Of each kind. After these, the intervals between records double.
 
 
-def max_polling_time(prop: QueryProperty) -> Nanos:
+def max_polling_time(prop: Property) -> Nanos:
     """Return roughly the longest time for which `prop` is polled after the workload."""
     if prop.kind is PropertyKind.ALWAYS:
         return prop.within
@@ -53,7 +53,7 @@ class PropertyMonitor:
         compared: The highest number of operations that an evaluation compared.
     """
 
-    def __init__(self, prop: QueryProperty) -> None:
+    def __init__(self, prop: Property) -> None:
         """Create a monitor, which derives the verdict of `prop` from its query's results."""
         self.evaluated = self.failed = self.compared = 0
         self._property = prop
@@ -110,7 +110,7 @@ class PropertyMonitor:
 class AlwaysMonitor(PropertyMonitor):
     """Decides an `always` property: no result may be wrong, and the final query must succeed."""
 
-    def __init__(self, prop: QueryProperty) -> None:
+    def __init__(self, prop: Property) -> None:
         """Create a monitor for the `always` property `prop`, with no evaluations yet."""
         super().__init__(prop)
         self._problems: list[PropertyConclusion] = []
@@ -170,7 +170,7 @@ class EventuallyMonitor(PropertyMonitor):
         conclusion: None while more evaluations are needed.
     """
 
-    def __init__(self, prop: QueryProperty) -> None:
+    def __init__(self, prop: Property) -> None:
         """Create a monitor for the `eventually` property `prop`, with no evaluations yet."""
         super().__init__(prop)
         self.conclusion: PropertyConclusion | None = None

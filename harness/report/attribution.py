@@ -101,6 +101,8 @@ def attribute_error(error: ErrorInfo) -> FailureAttribution:
         return FailureAttribution(
             SYSTEM, "Your code raised an exception. The traceback is in weaklink.log."
         )
+    if error.code == ErrorCode.WORKLOAD_CODE_ERROR:
+        return FailureAttribution(PLAN, "The workload or a property has a bug in its Python code.")
     if error.code == ErrorCode.INVALID_RETURN_VALUE:
         return FailureAttribution(
             SYSTEM, "A method of your adapter returned a value of the wrong type."

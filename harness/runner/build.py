@@ -24,7 +24,7 @@ from weaklink.harness.contracts.checker import Checker, OnlineChecker
 from weaklink.harness.contracts.driver import Driver, DriverConfig
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.properties import QueryProperty
+from weaklink.harness.contracts.python_workload import PythonDeclarations, find_declarations
 from weaklink.harness.contracts.system import System, all_node_ids, is_import_path
 from weaklink.harness.faults.triggers import parse_triggers
 from weaklink.harness.history.history import History
@@ -51,6 +51,7 @@ class RunnableTest(Struct, frozen=True):
         online_checker: Checks during the run and can stop it, if the plan has `stop_on`.
         log_rules: What each node must not log.
         exports: See `Workload.exports`.
+        python: What the plan's Python code defines. It is recorded in the history.
     """
 
     driver: Driver
@@ -60,6 +61,7 @@ class RunnableTest(Struct, frozen=True):
     online_checker: OnlineChecker | None = None
     log_rules: Mapping[NodeId, LogRules] = {}
     exports: Mapping[str, Callable[[History, Path], None]] = {}
+    python: PythonDeclarations = PythonDeclarations()
 
     @property
     def capabilities(self) -> DriverCapabilities:
@@ -183,6 +185,7 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
         online_checker=online,
         log_rules=_log_rules_by_node(plan, system),
         exports=workload.exports,
+        python=built.python,
     )
 
 
@@ -200,7 +203,7 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
         pipeline=workload.pipeline,
         service_times=plan.service_times,
         hosts=plan.hosts,
-        properties=[prop for prop in built.properties if isinstance(prop, QueryProperty)],
+        properties=built.properties,
         reconfigure=partial(build_upgraded_system, spec),
         upgrades=[
             (node, fault.options["to"])
@@ -240,12 +243,14 @@ def build_recheck_checkers(plan: Plan, history: History) -> dict[str, Checker]:
     """
     from weaklink.harness.runner.checkers import build_checkers
 
-    if plugins := [name for name in (plan.workload.name, *plan.checkers) if is_import_path(name)]:
+    recorded = find_declarations(history)
+    names = plan.checkers if recorded.operations else (plan.workload.name, *plan.checkers)
+    if plugins := [*filter(is_import_path, names)]:
         message = f"{plugins[0]!r} is user code, which is imported only when the plan is run"
         _raise_errors(plan, [OptionError((), message, OptionCode.UNSUPPORTED)])
     system, workload = without_bug(plan.system), without_bug(plan.workload)
     plan = replace(plan, driver_options={}, system=system, workload=workload)
-    builder = PlanBuilder(plan, imports_plugins=False)
+    builder = PlanBuilder(plan, imports_plugins=False, recorded=recorded)
     _raise_errors(plan, builder.errors)
     reports_state = builder.system.reports_state if builder.system else bool(history.node_states)
     return build_checkers(builder.to_checkable_plan(), reports_state=reports_state)

@@ -10,13 +10,13 @@ from weaklink.checker.run.backup_restore import RestoreAwareChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
 from weaklink.checker.run.evidence import DeclaredOperation, EvidenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
-from weaklink.checker.run.properties import FunctionPropertyChecker, QueryPropertyChecker
+from weaklink.checker.run.operation_assertions import OperationAssertionChecker
+from weaklink.checker.run.properties import PropertyChecker
 from weaklink.checker.run.recovery import ClientPlacement
 from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.checker import Checker, OnlineChecker, Verdict
 from weaklink.harness.contracts.op_templates import parse_custom_operations
-from weaklink.harness.contracts.properties import PythonProperty
 from weaklink.harness.contracts.system import is_import_path, short_name
 from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops
 from weaklink.harness.plan.schema import OPERATIONS, Plan
@@ -45,20 +45,16 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
     }
     if not workload_checkers:
         checkers[EvidenceChecker.name] = EvidenceChecker(
-            list_declared_operations(plan, required_ops),
+            list_declared_operations(built, required_ops),
             plan.thresholds,
             nodes,
-            has_checks=_names_any_check(plan),
+            has_checks=bool(built.properties) or _names_any_check(plan),
         )
     if reports_state:
         checkers["convergence"] = ConvergenceChecker(nodes)
-    for item in built.properties:
-        if isinstance(item, PythonProperty):
-            checkers[item.name] = FunctionPropertyChecker(
-                item.name, built.property_functions.get(item.name)
-            )
-        else:
-            checkers[item.name] = QueryPropertyChecker(item)
+    if plan.has_user_class:
+        checkers[OperationAssertionChecker.name] = OperationAssertionChecker()
+    checkers |= {prop.name: PropertyChecker(prop) for prop in built.properties}
     kinds = [fault_kind(fault.name) for fault in plan.nemesis]
     checkers["faults-applied"] = FaultsAppliedChecker(
         kinds, required=plan.thresholds.all_faults_applied, requires_overlap=True
@@ -80,12 +76,20 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
     return checkers
 
 
-def list_declared_operations(plan: Plan, names: Sequence[str]) -> dict[str, DeclaredOperation]:
+def list_declared_operations(
+    built: CheckablePlan, names: Sequence[str]
+) -> dict[str, DeclaredOperation]:
     """Return the plan's facts about each operation type, such as whether it is a read.
 
     The result is keyed by operation name. If the plan defines its own operations, the result
     describes those. Otherwise it describes `names`, the operations of a built-in workload.
     """
+    plan = built.plan
+    if plan.has_user_class:
+        return {
+            it.name: DeclaredOperation(it.min_ok_ops, it.dependencies, it.read_only)
+            for it in built.python.operations
+        }
     if plan.workload.name != OPERATIONS:
         return {name: DeclaredOperation(is_read=name in READ_OPS) for name in names}
     reads = find_custom_read_ops(plan.workload.options["operations"])
@@ -96,14 +100,13 @@ def list_declared_operations(plan: Plan, names: Sequence[str]) -> dict[str, Decl
 
 
 def _names_any_check(plan: Plan) -> bool:
-    """Return whether a plan explicitly asks for any check that could find a violation.
+    """Return whether a plan asks for a check other than a property that could find a violation.
 
-    That can be a property, a checker, a forbidden log pattern, or an expected `invalid` verdict.
+    That can be a checker, a forbidden log pattern, or an expected `invalid` verdict.
     """
     logs = log_rules(plan)
     return bool(
-        plan.properties
-        or set(plan.checkers) - {"stats", "faults-applied"}  # These cannot find a violation.
+        set(plan.checkers) - {"stats", "faults-applied"}  # These cannot find a violation.
         or any(rules.forbid for rules in (logs, *logs.services.values()))
         or Verdict.INVALID in plan.expect.values()
     )

@@ -35,6 +35,7 @@ from weaklink.harness.contracts.driver import Driver, SystemSpec, select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsCustomOperations
 from weaklink.harness.contracts.nemesis import Nemesis
+from weaklink.harness.contracts.python_workload import PythonOperation
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import (
     StateMachineSystem,
@@ -43,16 +44,25 @@ from weaklink.harness.contracts.system import (
     is_plugin,
     node_names,
 )
-from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import override_settings
+from weaklink.harness.runner.python_code import import_operations
 from weaklink.harness.runner.seeded_bugs import inject_workload_bug, select_bug, system_bugs
 from weaklink.harness.runner.system_config import effective_system, effective_traits
 from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SEEDED_BUG_MODULES
 
 if TYPE_CHECKING:
     from weaklink.nemesis.package import NemesisPackage
+
+# The simulated controller preloads these for a plan with Python code.
+PYTHON_WORKLOAD_MODULES = (
+    "weaklink.workloads.custom_operations",
+    "weaklink.systems.external.users.loader",
+    "weaklink.systems.external.users.runtime",
+    "httpcore",
+)
 
 
 def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
@@ -223,6 +233,8 @@ def system_spec(plan: Plan, workload: Workload | None = None) -> SystemSpec:
             )
         }
     workload_options = plan.workload.options if effective_traits(plan).has_services else {}
+    if plan.has_user_class:
+        workload_options = {**workload_options, "name": plan.workload.name}
     return SystemSpec(system.name, plan.nodes, options, workload_options)
 
 
@@ -296,6 +308,8 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
 
     `nodes` are the nodes that clients send requests to. By default they are derived from the plan.
     """
+    if plan.has_user_class:
+        return build_python_workload(plan, import_operations(plan))
     name, options = plan.workload.name, plan.workload.options
     factories = workload_factories(effective_system(plan).name)
     if not is_import_path(name) and name not in factories:
@@ -310,6 +324,15 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
     if not is_import_path(name) and options.get("bug") is not None:  # Only recipes declare it.
         return inject_workload_bug(workload, name, options["bug"])
     return workload
+
+
+def build_python_workload(plan: Plan, operations: Sequence[PythonOperation]) -> Workload:
+    """Construct the workload that invokes the `operations` of the plan's `User` class."""
+    from weaklink.workloads.custom_operations import build_sampled_workload
+
+    convert_options(WorkloadOptions, plan.workload.options)
+    templates = {operation.name: operation for operation in operations}
+    return build_sampled_workload(templates, random_stream(plan.seed, "workload"))
 
 
 def client_nodes(plan: Plan) -> tuple[NodeId, ...]:
@@ -375,7 +398,10 @@ def build_driver(plan: Plan, system: System | None) -> Driver:
         factory = workload_factories(effective_system(plan).name).import_paths.get(
             plan.workload.name
         )
-        return ProcessSimDriver(plan, [factory.partition(":")[0]] if factory else [])
+        modules = [factory.partition(":")[0]] if factory else []
+        if plan.has_user_class or plan.python_properties:
+            modules += PYTHON_WORKLOAD_MODULES
+        return ProcessSimDriver(plan, modules)
     if kind is DriverKind.SIM:
         from weaklink.harness.drivers.sim.driver import SimDriver
 

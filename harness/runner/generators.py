@@ -69,7 +69,9 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         first_reader = first_writer - plan.pinned_clients.readers
         is_read_op = partial(
             is_read,
-            read_ops=READ_OPS | find_custom_read_ops(plan.workload.options.get("operations", {})),
+            read_ops=READ_OPS
+            | find_custom_read_ops(plan.workload.options.get("operations", {}))
+            | {it.name for it in built.python.operations if it.read_only},
         )
         threads = range(first_reader, first_writer), range(first_writer, plan.concurrency)
         main[0] = gen.with_pinned_clients(main[0], *threads, built.nodes, is_read_op)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
@@ -26,7 +26,8 @@ from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.op_templates import has_login, parse_custom_operations
-from weaklink.harness.contracts.properties import Property, PythonProperty, parse_properties
+from weaklink.harness.contracts.properties import Property, parse_properties
+from weaklink.harness.contracts.python_workload import PythonDeclarations
 from weaklink.harness.contracts.system import System, is_import_path, node_names
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
@@ -34,6 +35,7 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
 from weaklink.harness.plan.tunables import strip_service_prefix
 from weaklink.harness.runner import components, validation
 from weaklink.harness.runner.plan_info import tunable_settings
+from weaklink.harness.runner.python_code import import_python_code
 from weaklink.harness.runner.seeded_bugs import without_bug
 from weaklink.harness.runner.system_config import (
     effective_system,
@@ -43,6 +45,10 @@ from weaklink.harness.runner.system_config import (
 )
 from weaklink.nemesis.package import NemesisPackage
 from weaklink.nemesis.target import expand_services, find_first_node
+
+if TYPE_CHECKING:
+    from weaklink.systems.external.services import ServicesSystem
+    from weaklink.systems.external.users.runtime import UserCode
 
 T = TypeVar("T")
 _SystemBuilder = Callable[[SystemSpec], System]
@@ -56,7 +62,7 @@ class CheckablePlan(Struct, frozen=True):
         workload: Its workload.
         nodes: The nodes that clients send requests to.
         properties: Its properties.
-        property_functions: The function of each Python property, by name, if it was imported.
+        python: The operations and properties that its Python code defines.
         custom_checkers: The user-defined checkers, by their "module:factory" reference.
     """
 
@@ -64,7 +70,7 @@ class CheckablePlan(Struct, frozen=True):
     workload: Workload
     nodes: tuple[NodeId, ...]
     properties: Sequence[Property]
-    property_functions: Mapping[str, Any]
+    python: PythonDeclarations
     custom_checkers: Mapping[str, Checker]
 
 
@@ -87,9 +93,12 @@ class PlanBuilder:
         plan: The plan.
         imports_plugins: Whether to import and construct `module:factory` components. That executes
             code which the plan names. Without it, these components are not validated.
+        recorded: What the plan's Python code declared in a saved run, to use without importing it.
     """
 
-    def __init__(self, plan: Plan, *, imports_plugins: bool) -> None:
+    def __init__(
+        self, plan: Plan, *, imports_plugins: bool, recorded: PythonDeclarations | None = None
+    ) -> None:
         """Prepare to construct and validate the system, workload and faults of `plan`.
 
         If `imports_plugins` is false, user code that the plan names is neither imported nor
@@ -103,7 +112,7 @@ class PlanBuilder:
         self._nodes: tuple[NodeId, ...] = ()
         self._faults: list[NemesisPackage] = []
         self._properties: Sequence[Property] = ()
-        self._property_functions: dict[str, Any] = {}
+        self._python = recorded or PythonDeclarations()
         self._checkers: dict[str, Checker] = {}
         # The plan without the parts that keep its system from being built.
         self._buildable_plan = plan
@@ -124,7 +133,7 @@ class PlanBuilder:
             self._workload,
             self._nodes,
             self._properties,
-            self._property_functions,
+            self._python,
             self._checkers,
         )
 
@@ -160,6 +169,9 @@ class PlanBuilder:
             unbound = self._build_services()
         else:
             self._nodes = components.client_nodes(plan)
+            if plan.has_user_class:
+                message = "a `User` class needs a system that is a program, a database or services"
+                self._errors.append(OptionError(("workload",), message, OptionCode.UNSUPPORTED))
             self._build_workload()
             unbound = self._build_system()
         if unbound:
@@ -173,7 +185,9 @@ class PlanBuilder:
                 if checker := self._try_build(("checkers", index), components.build_checker, name):
                     self._checkers[name] = checker
         self._errors += validation.check_driver(plan, self.system)
-        self._errors += validation.check_checkers(plan, self._workload, self.system)
+        self._errors += validation.check_checkers(
+            plan, self._workload, self.system, [prop.name for prop in self._properties]
+        )
 
     def _build_services(self) -> System | None:
         """Construct a system that consists of several services, and then its workload.
@@ -186,13 +200,28 @@ class PlanBuilder:
         if services:
             self.system = self._try_build(("workload",), components.bind_workload, services, spec)
         self._nodes = self.system.nodes if self.system else node_names(self.plan.nodes)
+        code = self._import_python_code()
         self._build_workload()
         if self.system and components.system_spec(self._buildable_plan, self._workload) != spec:
             self._build_system()
+        if self.system and (code or self._python):
+            cast("ServicesSystem", self.system).bind_python_code(self._python.operations, code)
         return services
 
+    def _import_python_code(self) -> UserCode | None:
+        """Import the plan's `User` class and Python properties, if that is allowed."""
+        plan = self.plan
+        if not (self._imports_plugins and (plan.has_user_class or plan.python_properties)):
+            return None
+        self._python, code = self._try_build((), import_python_code, plan) or (self._python, None)
+        return code
+
     def _build_workload(self) -> None:
-        if self._may_build(self.plan.workload.name) and not _workload_awaits_system(self.plan):
+        if self.plan.has_user_class:
+            build_python, operations = components.build_python_workload, self._python.operations
+            workload = self._try_build(("workload",), build_python, self.plan, operations)
+            self._workload = workload if operations else None
+        elif self._may_build(self.plan.workload.name) and not _workload_awaits_system(self.plan):
             build = components.build_workload
             self._workload = self._try_build(("workload",), build, self.plan, self._nodes)
 
@@ -282,7 +311,7 @@ class PlanBuilder:
             self._errors.append(OptionError(path, message, OptionCode.UNSUPPORTED))
 
     def _build_properties(self, system: System | None) -> None:
-        """Parse and validate the plan's `properties`, and import those written in Python."""
+        """Parse and validate the plan's `properties`, and add those written in Python."""
         operations = None
         with suppress(OptionErrors):  # They are reported for the workload.
             operations = parse_custom_operations(self.plan.workload.options)
@@ -297,11 +326,8 @@ class PlanBuilder:
         if system and operations is not None:
             check = validation.check_queries
             self._try_build(("properties",), check, self._properties, operations, system)
-        for index, prop in enumerate(self._properties):
-            if isinstance(prop, PythonProperty) and self._imports_plugins:
-                path = ("properties", index, "python")
-                function = self._try_build(path, components.import_plugin, prop.function)
-                self._property_functions[prop.name] = function
+        declared = {prop.name: prop for prop in self._python.properties}
+        self._properties = [*({prop.name: prop for prop in self._properties} | declared).values()]
 
     def _check_overrides(self) -> None:
         """Record errors for unknown settings or wrong types in the plan's `overrides` section."""

@@ -84,7 +84,8 @@ def simulates_user_code(plan: Plan, system: System) -> bool:
 
     If so, the run is deterministic only with a fixed hash seed.
     """
-    names = [component.name for component in (plan.workload, *plan.nemesis)]
+    names = [fault.name for fault in plan.nemesis]
+    names += [] if plan.has_user_class else [plan.workload.name]  # The class runs in a guest.
     names += [] if isinstance(system, ExternalSystem) else [plan.system.name]
     return plan.driver.deterministic and any(map(is_import_path, names))
 

@@ -37,6 +37,7 @@ from weaklink.harness.contracts.driver import DriverConfigHook, DriverResult, Dr
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.python_workload import encode_declarations
 from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
@@ -258,6 +259,8 @@ def _run_and_record(
     recorder = OpRecorder(run_dir, test.online_checker, secrets if may_have_secrets else None)
     log = run_dir.log if run_dir else None
     interpreter = Interpreter(test.generator, plan.concurrency, recorder, log=log)
+    if test.python:
+        interpreter.on_observation(encode_declarations(test.python), 0)
     try:
         with ExitStack() as stack:
             stack.enter_context(redacting(secrets.redact))
@@ -530,7 +533,7 @@ def _collect_notes(
         yield RunNote(NoteCode.HASH_SEED_NOT_FIXED, hash_seed.RANDOM_HASH_SEED_WARNING)
     traits = get_system_traits(plan.system.name)
     lacks_states = run.lacks_node_states or not system.reports_state
-    if lacks_states and traits.can_report_state and not plan.properties:
+    if lacks_states and traits.can_report_state and not run.test.driver_config.properties:
         hint = "; set the system's `dump` to enable the check" if traits.plan_defines_client else ""
         message = f"convergence was not checked, because the nodes do not report their state{hint}"
         yield RunNote(NoteCode.CONVERGENCE_NOT_CHECKED, message)

@@ -33,7 +33,7 @@ from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INVOKE, OK, Op
 from weaklink.harness.plan.redaction import SecretRedactor
-from weaklink.harness.plan.schema import OPERATIONS, PinnedClients, Plan
+from weaklink.harness.plan.schema import PinnedClients, Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.check_suite import CheckSuite
 from weaklink.harness.runner.checkers import build_checkers, list_declared_operations
@@ -192,7 +192,7 @@ def _list_steps(
     """Yield the steps that the events of a smoke run show. Each operation appears once."""
     plan, workload = built.plan, built.workload
     names = sorted(workload.workload_operations or workload.required_operations)
-    declared = list_declared_operations(plan, names)
+    declared = list_declared_operations(built, names)
     operations: dict[str, tuple[int, SmokeStep]] = {}
     properties: dict[str, SmokeStep] = {}
     for op, trace in _attach_traces(events):
@@ -228,7 +228,7 @@ def _list_steps(
     checkers = build_checkers(built, reports_state=False)
     for name in (prop.name for prop in built.properties if prop.name not in properties):
         yield _check_history("property", name, checkers[name], history)
-    for name, checker in workload.checkers.items() if plan.workload.name != OPERATIONS else ():
+    for name, checker in workload.checkers.items() if not plan.has_custom_operations else ():
         step = _check_history("check", name, checker, history)
         if step.outcome == Verdict.INVALID:  # So few operations may not be enough for a verdict.
             yield step

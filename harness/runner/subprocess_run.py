@@ -10,12 +10,13 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.options import OptionErrors
 from weaklink.harness.contracts.op_templates import has_login
-from weaklink.harness.contracts.properties import QueryProperty, parse_properties
+from weaklink.harness.contracts.properties import Property, parse_properties
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.timing import max_polling_time
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.process_pool import imap_unordered
+from weaklink.harness.runner.python_code import import_python_code
 from weaklink.systems import REGISTRY
 
 R = TypeVar("R")
@@ -29,13 +30,14 @@ def run_timeout(plan: Plan) -> float:
     timeout_s = 300 + 5 * (plan.time_limit + plan.final_read_delay) / SECOND
     if plan.driver.deterministic:
         return 2 * timeout_s
-    queries = []
+    properties: list[Property] = []
     with suppress(OptionErrors):  # The run reports them.
         properties = parse_properties(
             plan.properties, None, has_login=has_login(plan.workload.options)
         )
-        queries = [prop for prop in properties if isinstance(prop, QueryProperty)]
-    return timeout_s + max(map(max_polling_time, queries), default=0) / SECOND
+        if plan.has_user_class or plan.python_properties:
+            properties += import_python_code(plan)[0].properties
+    return timeout_s + max(map(max_polling_time, properties), default=0) / SECOND
 
 
 def run_in_user_namespace(fn: Callable[[Plan | BuiltPlan], R], runnable: Plan | BuiltPlan) -> R:

@@ -20,7 +20,6 @@ from weaklink.harness.base.options import (
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import (
     DEFAULT_SERVICE,
-    OPERATIONS,
     PROGRAM,
     SERVICES,
     ComponentSpec,
@@ -40,7 +39,7 @@ def runs_as_service(plan: Plan) -> bool:
         plan.system.name in EXTERNAL_SYSTEMS
         and not get_system_traits(plan.system.name).has_services
     )
-    return is_single and bool(plan.properties or plan.workload.name == OPERATIONS)
+    return is_single and bool(plan.properties or plan.has_custom_operations)
 
 
 def effective_system(plan: Plan) -> ComponentSpec:

@@ -51,6 +51,7 @@ from weaklink.harness.contracts.system import (
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.faults.triggers import check_triggers
 from weaklink.harness.plan.schema import OPERATIONS, ComponentSpec, Plan, ScheduledOp
+from weaklink.harness.properties.functions import SupportsPropertyFunctions
 from weaklink.harness.runner.system_config import check_log_services
 from weaklink.systems import get_system_traits
 
@@ -333,16 +334,17 @@ def check_queries(
     """Raise OptionErrors for the properties whose queries the system cannot answer."""
     errors: list[OptionError] = []
     for index, prop in enumerate(properties):
-        if not isinstance(prop, QueryProperty):
-            continue
-        if isinstance(system, SupportsQueries):
+        if not isinstance(
+            system,
+            SupportsQueries if isinstance(prop, QueryProperty) else SupportsPropertyFunctions,
+        ):
+            message = f"{system.name} cannot answer queries; only programs and databases can"
+            errors.append(OptionError((index,), message, OptionCode.UNSUPPORTED))
+        elif isinstance(prop, QueryProperty) and isinstance(system, SupportsQueries):
             with collect_errors(errors, index, prop.kind.value):
                 system.validate_query(
                     prop.query, operations[prop.for_each].fields if prop.for_each else ()
                 )
-        else:
-            message = f"{system.name} cannot answer queries; only programs and databases can"
-            errors.append(OptionError((index,), message, OptionCode.UNSUPPORTED))
     raise_errors(errors)
 
 
@@ -461,7 +463,7 @@ def _known_faults(plan: Plan) -> Iterator[tuple[OptionPath, ComponentSpec, str]]
 
 
 def check_checkers(
-    plan: Plan, workload: Workload | None, system: System | None
+    plan: Plan, workload: Workload | None, system: System | None, properties: Sequence[str]
 ) -> Iterator[OptionError]:
     """Yield an error for each unknown name in a plan's `checkers`, `expect` or `logs.services`.
 
@@ -488,7 +490,8 @@ def check_checkers(
         *workload_checkers,
     }
     running |= {short_name(name) for name in plan.checkers}
-    running |= plan.property_names
+    running |= {*plan.property_names, *properties}
+    running |= {"operation-assertions"} if plan.has_user_class else set()
     running |= {"convergence"} if system is None or system.reports_state else set()
     for name, verdict in plan.expect.items():
         path = ("expect", name)

@@ -17,7 +17,7 @@ from functools import partial
 from graphlib import CycleError, TopologicalSorter
 from itertools import chain
 from random import Random
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
@@ -63,7 +63,7 @@ from weaklink.harness.contracts.op_templates import (
 )
 from weaklink.harness.contracts.requests import QueryResult, RequestKind, ServiceRequest, StubQuery
 from weaklink.harness.contracts.server_settings import DatabaseSettings
-from weaklink.harness.contracts.system import all_node_ids, check_node, node_names
+from weaklink.harness.contracts.system import all_node_ids, check_node, is_user_class, node_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, invoke
 from weaklink.harness.plan.renames import RENAMED_TARGETS
@@ -96,6 +96,14 @@ from weaklink.systems.external.service_request import (
 from weaklink.systems.external.sql import PERMANENT_ERRORS, make_setup_error
 from weaklink.systems.external.stub import StubSystem
 
+if TYPE_CHECKING:
+    from weaklink.harness.contracts.properties import PythonProperty
+    from weaklink.harness.contracts.python_workload import PythonOperation
+    from weaklink.harness.properties.evaluations import QueryAnswer
+    from weaklink.harness.properties.functions import EvaluationContext
+    from weaklink.systems.external.users.runtime import PythonRuntime, UserCode
+
+MAX_IDLE_SQL_SESSIONS = 16  # A Python property may build a different statement for each query.
 # Names that are already used as placeholders or fault targets.
 RESERVED_NAMES = frozenset(
     {"node", "number", "data", "address", "clients", "client", "members", "peers", "member", "peer",
@@ -180,6 +188,8 @@ class ServicesSystem(ExternalSystem):
         self._login_requests: Sequence[ServiceRequest] = ()
         self._login_sampler = OperationSampler({}, Random(0))
         self._query_sessions: SessionKeeper | None = None
+        self._has_user_class = False
+        self._python: PythonRuntime | None = None
         self._assign_clients(self._default_client_service())
 
     def bind_workload(self, options: Mapping[str, Any], /) -> None:
@@ -190,6 +200,7 @@ class ServicesSystem(ExternalSystem):
         """
         errors: list[OptionError] = []
         service = options.get("service")
+        self._has_user_class = is_user_class(options.get("name", ""))
         if service and service not in [*self.services]:
             errors.append(_unknown_service_error(("service",), str(service), self.services))
         with collect_errors(errors):
@@ -205,8 +216,32 @@ class ServicesSystem(ExternalSystem):
         client_service = service or self._default_client_service()
         for name, adapter in self._adapters.items():
             if isinstance(adapter, BuiltInDatabase):  # Otherwise the application owns the schema.
-                adapter.serves_workload = name == client_service and not self._requests
+                adapter.serves_workload = name == client_service and not self._has_custom_operations
         self._assign_clients(client_service)
+
+    def bind_python_code(
+        self, operations: Sequence[PythonOperation], code: UserCode | None
+    ) -> None:
+        """Use the plan's Python workload and properties. Call `bind_workload` first.
+
+        `code` is None if the system is only needed to check a saved run.
+        """
+        self.supports = frozenset(operation.name for operation in operations) or self.supports
+        if code is not None:
+            from weaklink.systems.external.users.runtime import PythonRuntime
+
+            self._python = PythonRuntime(self, code)
+            if operations:
+                self.client_settings = self._python.users.client_settings
+
+    @property
+    def stub_names(self) -> frozenset[str]:
+        """The names of the stub services."""
+        return frozenset(self._stubs)
+
+    @property
+    def _has_custom_operations(self) -> bool:
+        return bool(self._requests) or self._has_user_class
 
     def changed_settings(self) -> Sequence[DatabaseSettings]:
         """Return the settings of each service that is a built-in database."""
@@ -225,6 +260,16 @@ class ServicesSystem(ExternalSystem):
         programs = [
             name for name in self.services if isinstance(self._adapters[name], ProgramSystem)
         ]
+        if self._has_user_class:  # An application starts after the services that it uses.
+            latest_first = [name for group in self._start_groups[::-1] for name in group]
+            listening = [
+                name
+                for name in latest_first
+                if name in self.services.keys() - self._stubs.keys()
+                and self._adapters[name].node_settings.ports
+            ]
+            applications = [name for name in listening if name in programs]
+            return [*applications, *listening, *self.services][0]
         with_clients = [name for name in programs if self._adapters[name].supports]
         return [*with_clients, *programs, *self.services][0]
 
@@ -249,7 +294,7 @@ class ServicesSystem(ExternalSystem):
             supports_peer_aliases=True,
         )
         self._has_dumps = service.reports_state and (
-            isinstance(service, ProgramSystem) or not self._requests
+            isinstance(service, ProgramSystem) or not self._has_custom_operations
         )
 
     def implements(self, protocol: type) -> bool:
@@ -450,6 +495,8 @@ class ServicesSystem(ExternalSystem):
         handles it. If that service is a program with several replicas, the position of `node` in
         `self.nodes` selects the replica.
         """
+        if self._python and self._has_user_class:
+            return await self._python.open_client(node, addresses)
         if not self._requests:
             service_addresses = {
                 name: addresses[name] for name in all_node_ids(self.service_of(node))
@@ -504,6 +551,8 @@ class ServicesSystem(ExternalSystem):
         placeholders = {**self.url_placeholders(addresses), **placeholders}
         sessions = self._query_sessions or self._make_session_keeper(addresses)
         self._query_sessions = sessions
+        while len(self._idle_sessions) > MAX_IDLE_SQL_SESSIONS:
+            self._idle_sessions.pop(next(iter(self._idle_sessions))).close()
         return await send_query(query, target, placeholders, self._idle_sessions, sessions)
 
     def _find_stub(self, query: StubQuery) -> StubSystem:
@@ -531,8 +580,17 @@ class ServicesSystem(ExternalSystem):
             raise OptionError(("service",), message, OptionCode.MISSING_KEY)
         return matching[0]
 
+    async def evaluate_function(
+        self, prop: PythonProperty, addresses: NodeAddresses, context: EvaluationContext
+    ) -> QueryAnswer:
+        """Call the function of a Python property. See `SupportsPropertyFunctions`."""
+        assert self._python is not None
+        return await self._python.evaluate(prop, addresses, context)
+
     def close_query_connections(self) -> None:
-        """Close the connections that `run_query` has left open."""
+        """Close the connections that `run_query` and `evaluate_function` have left open."""
+        if self._python:
+            self._python.close_evaluators()
         if self._query_sessions:
             self._query_sessions.close()
             self._query_sessions = None

@@ -34,7 +34,7 @@ from weaklink.harness.mutation import MUTATIONS
 from weaklink.harness.mutation.op_semantics import find_custom_read_ops
 from weaklink.harness.mutation.permitted_anomalies import explain_why_permitted
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner import build, components, plan_info, plan_loader as load
+from weaklink.harness.runner import build, components, plan_loader as load
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.repro_command import format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
@@ -362,7 +362,7 @@ def _execute_task(overrides: PlanOverrides, task: MutationTask) -> MutationOutco
     """Run a plan with the task's anomaly injected, if it has one, without saving any files."""
     plan, hook = task.plan, None
     if task.mutation:
-        system = plan_info.build_plan_system(plan)
+        system = build.build_plan(plan).system
         builtin_reads = (
             system.client_settings.read_operations if isinstance(system, ExternalSystem) else ()
         )

@@ -13,7 +13,7 @@ from functools import partial
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.errors import InfrastructureError, WorkloadCodeError
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import ClientFactory, DriverConfig, InvokeCommand
 from weaklink.harness.contracts.external_system import (
@@ -456,6 +456,8 @@ class ExternalClientGateway:
         """Run an operation, and return its completion. An exception becomes a `fail` or `info`."""
         try:
             completion = await client.invoke(op)
+        except WorkloadCodeError:
+            raise
         except Exception as error:  # For example, an unexpected response.
             return complete_from_exception(op, error, self._system.client_settings.read_operations)
         return check_return_type(completion, client, "invoke", Op)

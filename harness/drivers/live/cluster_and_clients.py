@@ -106,7 +106,12 @@ class LiveEnvironment:
                 )
                 assert isinstance(system, SupportsQueries)  # Checked with the plan.
                 self.property_poller = PropertyPoller(
-                    self._properties, system, direct_addresses, self.clock, self._on_observation
+                    self._properties,
+                    system,
+                    direct_addresses,
+                    self.clock,
+                    self._on_observation,
+                    self.cluster.stubs.calls,
                 )
         elif isinstance(self.cluster, StdioCluster):
             self.clients.connect_stdio(self.cluster)
@@ -130,7 +135,7 @@ class LiveEnvironment:
         """Start the run's clock at the monotonic time `origin`, and record the calls to stubs."""
         self.clock.start(origin)
         if isinstance(self.cluster, ExternalCluster):
-            self.cluster.stubs.start_recording(self._on_observation)
+            self.cluster.stubs.start_recording(self._on_observation, self.clock.now)
 
     async def close(self) -> None:
         """Close the clients and stop all processes. Cancellation does not interrupt this."""

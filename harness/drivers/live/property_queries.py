@@ -17,7 +17,13 @@ from weaklink.harness.contracts.external_system import (
     SupportsQueries,
     format_client_error,
 )
-from weaklink.harness.contracts.properties import PropertyKind, QueryProperty
+from weaklink.harness.contracts.properties import (
+    Property,
+    PropertyKind,
+    PythonProperty,
+    QueryProperty,
+)
+from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.drivers.live.clocks_and_timers import MonotonicClock
 from weaklink.harness.history.op import Op, observation
 from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
@@ -29,6 +35,7 @@ from weaklink.harness.properties.evaluations import (
     encode_evaluation,
 )
 from weaklink.harness.properties.expectations import assess_evaluation
+from weaklink.harness.properties.functions import EvaluationContext, SupportsPropertyFunctions
 from weaklink.harness.properties.operations import OperationLog, get_fields
 from weaklink.harness.properties.timing import (
     MIN_POLL_INTERVAL,
@@ -58,11 +65,12 @@ class PropertyPoller:
 
     def __init__(
         self,
-        properties: Sequence[QueryProperty],
+        properties: Sequence[Property],
         system: SupportsQueries,
         addresses: NodeAddresses,
         clock: MonotonicClock,
         on_observation: Callable[[Op], None],
+        stub_calls: Sequence[StubCall] = (),
     ) -> None:
         """Prepare to evaluate a plan's `properties` by querying `system` during the run.
 
@@ -72,19 +80,20 @@ class PropertyPoller:
         self._properties, self._system, self._addresses = properties, system, addresses
         self._clock, self._on_observation = clock, on_observation
         self.operations = OperationLog()
+        self._stub_calls = stub_calls  # The driver appends to it.
         self._baselines: dict[str, QueryAnswer] = {}
         self._always = [
             (prop, AlwaysMonitor(prop)) for prop in properties if prop.kind is PropertyKind.ALWAYS
         ]
 
     async def query_baselines(self) -> None:
-        """Query the initial value of each property that counts operations.
+        """Query the initial value of each property that may count operations.
 
         Call this before the workload starts. Later results are compared with these baselines, which
         `poll_during` records in the history.
         """
 
-        async def query_baseline(prop: QueryProperty) -> None:
+        async def query_baseline(prop: Property) -> None:
             answer = await self._run_query(prop, {})
             for _ in range(BASELINE_ATTEMPTS - 1):
                 if answer.error is not None:
@@ -92,7 +101,13 @@ class PropertyPoller:
                     answer = await self._run_query(prop, {})
             self._baselines[prop.name] = answer
 
-        await asyncio.gather(*(query_baseline(p) for p in self._properties if p.counted_operation))
+        await asyncio.gather(
+            *(
+                query_baseline(prop)
+                for prop in self._properties
+                if isinstance(prop, PythonProperty) or prop.counted_operation
+            )
+        )
 
     async def poll_during(self, run_workload: Callable[[], Awaitable[None]]) -> None:
         """Run the workload, and evaluate the plan's properties during and after it.
@@ -126,7 +141,10 @@ class PropertyPoller:
         An `eventually` property is repeated until it holds, for at most the duration `within`.
         """
         for prop in self._properties:
-            started, name = self._clock.now(), prop.for_each or prop.counted_operation
+            started = self._clock.now()
+            name = (
+                (prop.for_each or prop.counted_operation) if isinstance(prop, QueryProperty) else ""
+            )
             if name and not any(call.is_ok for call in self.operations.calls(name)):
                 result = [prop.name, Verdict.UNKNOWN.value, f"no `{name}` operation succeeded"]
                 self._on_observation(observation(SMOKE_RESULT_F, result))
@@ -157,7 +175,7 @@ class PropertyPoller:
             self._clock.now()
             await asyncio.sleep(_RETRY_INTERVAL_S)
 
-    async def _poll_always(self, prop: QueryProperty, monitor: AlwaysMonitor) -> None:
+    async def _poll_always(self, prop: Property, monitor: AlwaysMonitor) -> None:
         """Evaluate an `always` property at regular intervals until this task is cancelled.
 
         `monitor` accumulates the evaluations and decides whether the property holds.
@@ -167,7 +185,7 @@ class PropertyPoller:
             await self._evaluate(prop, monitor)
             await asyncio.sleep(prop.every / SECOND)
 
-    async def _evaluate_finally(self, prop: QueryProperty, monitor: AlwaysMonitor) -> None:
+    async def _evaluate_finally(self, prop: Property, monitor: AlwaysMonitor) -> None:
         """Evaluate an `always` property one last time, at the end of the run.
 
         A failed evaluation is retried until the duration `prop.within` has passed. `monitor`
@@ -186,7 +204,7 @@ class PropertyPoller:
                 return
             await asyncio.sleep(_RETRY_INTERVAL_S)
 
-    async def _poll_eventually(self, prop: QueryProperty) -> None:
+    async def _poll_eventually(self, prop: Property) -> None:
         """Evaluate an `eventually` property repeatedly, until it has passed or failed."""
         monitor = EventuallyMonitor(prop)
         last = await self._evaluate(prop, monitor)
@@ -196,7 +214,7 @@ class PropertyPoller:
             if is_due or not await self._is_still_wrong(prop, last):
                 last = await self._evaluate(prop, monitor)
 
-    async def _is_still_wrong(self, prop: QueryProperty, last: Evaluation) -> bool:
+    async def _is_still_wrong(self, prop: Property, last: Evaluation) -> bool:
         """Repeat one lookup that was wrong in `last`, and return whether it is wrong again.
 
         The newest one is chosen, because a system that is catching up usually corrects it last.
@@ -211,7 +229,7 @@ class PropertyPoller:
             QueryLookup(wrong.fields, await self._run_query(prop, wrong.fields))
         )
 
-    async def _evaluate(self, prop: QueryProperty, monitor: PropertyMonitor) -> Evaluation:
+    async def _evaluate(self, prop: Property, monitor: PropertyMonitor) -> Evaluation:
         """Query a property once, and pass the result to `monitor`, which decides the verdict.
 
         The evaluation is recorded in the history only if the verdict may depend on it.
@@ -221,13 +239,11 @@ class PropertyPoller:
             self._record(prop, monitor, evaluation)
         return evaluation
 
-    def _assess(self, prop: QueryProperty, evaluation: Evaluation) -> Assessment:
+    def _assess(self, prop: Property, evaluation: Evaluation) -> Assessment:
         """Compare the query results in `evaluation` with what the property expects."""
         return assess_evaluation(prop, evaluation, self.operations, self._baselines.get(prop.name))
 
-    def _record(
-        self, prop: QueryProperty, monitor: PropertyMonitor, evaluation: Evaluation
-    ) -> None:
+    def _record(self, prop: Property, monitor: PropertyMonitor, evaluation: Evaluation) -> None:
         """Record one evaluation of a property in the run's history.
 
         The entry includes the total and failed evaluation counts that `monitor` has accumulated.
@@ -235,7 +251,7 @@ class PropertyPoller:
         counted = replace(evaluation, evaluated=monitor.evaluated, failed=monitor.failed)
         self._on_observation(encode_evaluation(prop, counted))
 
-    async def _run_queries(self, prop: QueryProperty, phase: EvaluationPhase) -> Evaluation:
+    async def _run_queries(self, prop: Property, phase: EvaluationPhase) -> Evaluation:
         """Query the system for a property, and return the answers with their timing.
 
         Most properties need one query. A property with `for_each` needs one query for each
@@ -243,7 +259,7 @@ class PropertyPoller:
         result.
         """
         asked = self._clock.now()
-        if not prop.for_each:
+        if isinstance(prop, PythonProperty) or not prop.for_each:
             answer = await self._run_query(prop, {})
             return Evaluation(phase, asked, self._clock.now(), answer)
         semaphore, failures = asyncio.Semaphore(MAX_CONCURRENT_QUERIES), list[QueryAnswer]()
@@ -264,12 +280,19 @@ class PropertyPoller:
         lookups = await asyncio.gather(*map(look_up, complete))
         return Evaluation(phase, asked, self._clock.now(), lookups=tuple(lookups))
 
-    async def _run_query(self, prop: QueryProperty, fields: Mapping[str, Any]) -> QueryAnswer:
+    async def _run_query(self, prop: Property, fields: Mapping[str, Any]) -> QueryAnswer:
         """Send a property's query to the system once, and return the answer.
 
         `fields` has the values for the query's placeholders. An error or a timeout is returned as
         part of the answer, and is not raised.
+
+        Raises:
+            WorkloadCodeError: If the function of a Python property has a bug.
         """
+        if isinstance(prop, PythonProperty):
+            assert isinstance(self._system, SupportsPropertyFunctions)  # Checked with the plan.
+            context = EvaluationContext(self._clock.now(), self.operations, self._stub_calls)
+            return await self._system.evaluate_function(prop, self._addresses, context)
         try:
             async with asyncio.timeout(QUERY_TIMEOUT_S):
                 result = await self._system.run_query(prop.query, self._addresses, fields)

@@ -16,6 +16,9 @@ from collections.abc import Callable, Iterator
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.stub_calls import (
     StubCall,
@@ -45,7 +48,11 @@ _REASONS = {status.value: status.phrase for status in HTTPStatus}
 
 
 class StubServers:
-    """Starts the nodes of a run's stubs, and records their calls."""
+    """Starts the nodes of a run's stubs, and records their calls.
+
+    Attributes:
+        calls: The calls to all stubs so far, in order.
+    """
 
     def __init__(self, network: ExternalNetwork, triggers: TriggerSet) -> None:
         """Prepare to serve stubs in `network`. `triggers` receives the lines of their logs."""
@@ -55,10 +62,14 @@ class StubServers:
         self._malformed_requests = Counter[NodeId]()
         self._early_events: list[Op] = []
         self._record: Callable[[Op], None] = self._early_events.append
+        self._now: Callable[[], Nanos] = lambda: 0
+        self.calls: list[StubCall] = []
 
-    def start_recording(self, on_observation: Callable[[Op], None]) -> None:
+    def start_recording(
+        self, on_observation: Callable[[Op], None], now: Callable[[], Nanos]
+    ) -> None:
         """Pass each call to `on_observation`, beginning with those made during start-up."""
-        self._record = on_observation
+        self._record, self._now = on_observation, now
         for event in self._early_events:
             on_observation(event)
         self._early_events.clear()
@@ -69,6 +80,7 @@ class StubServers:
 
         def respond(request: StubRequest) -> StubResponse:
             call, response = stub.respond(request)
+            self.calls.append(replace(call, time=self._now()))
             self._record(encode_stub_call(call))
             self._log(member, _format_log_line(call))
             return response

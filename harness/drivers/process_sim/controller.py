@@ -22,8 +22,6 @@ from weaklink.harness.base.interpreter import skip_httpx_command_line, tune_inte
 from weaklink.harness.base.log import COMMAND_LOGGER, redacting
 from weaklink.harness.contracts.driver import DriverCommand, DriverStatus
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.op_templates import has_login
-from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.hosts.simulated import call_simulator
 from weaklink.harness.drivers.process_sim.controller_protocol import (
@@ -88,18 +86,14 @@ def enter_controller() -> None:
 def main() -> None:
     """Fetch the plan from the simulator, run it with the live driver, and report the result."""
     enter_controller()
-    setup, folder, hook = pickle.loads(call_simulator("plan"))
+    setup, folder, hook, properties = pickle.loads(call_simulator("plan"))
     redactor: Callable[[str], str] = str
     if isinstance(setup, Plan):
         redactor = SecretRedactor(setup).redact
-        # The properties keep the settling period of a simulation.
-        properties = parse_properties(
-            setup.properties, None, is_simulated=True, has_login=has_login(setup.workload.options)
-        )
         built = build.build_plan(replace(setup, driver=DriverMode.LIVE, hosts="local"))
         config = build.build_driver_config(built)
-        queries = [prop for prop in properties if isinstance(prop, QueryProperty)]
-        setup = replace(config.with_hook(hook), properties=queries)
+        # The properties keep the settling period of a simulation.
+        setup = replace(config.with_hook(hook), properties=properties)
     setup = replace(setup, hosts="simulated", directory=folder)
 
     def on_status(status: DriverStatus) -> None:

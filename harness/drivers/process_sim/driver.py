@@ -39,6 +39,7 @@ from weaklink.harness.contracts.nemesis import (
     DropLinks,
     ShapeLinks,
 )
+from weaklink.harness.contracts.properties import Property
 from weaklink.harness.contracts.request_faults import AffectedRequest
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live import host_files
@@ -111,7 +112,8 @@ class ProcessSimDriver:
         """Run the test in a new simulator. See `Driver.drive`."""
         with pin_to_one_cpu(), closing(_create_simulator(config)) as simulator:
             view, run_dir = simulator.view, simulator.view.run_dir
-            run_spec = self._plan or config, Path(view.to_guest_path(str(run_dir))), config.hook
+            directory = Path(view.to_guest_path(str(run_dir)))
+            run_spec = self._plan or config, directory, config.hook, config.properties
             session = _ControllerSession(
                 simulator, interpreter, on_status, run_spec, config.triggers
             )
@@ -170,7 +172,9 @@ def run_custom_controller(
     """
     with closing(_create_simulator(config)) as simulator:
         directory = Path(simulator.view.to_guest_path(str(simulator.view.run_dir)))
-        session = _ControllerSession(simulator, None, lambda _: None, (plan, directory, None), ())
+        session = _ControllerSession(
+            simulator, None, lambda _: None, (plan, directory, None, ()), ()
+        )
         simulator.extra_handlers.update(handlers)
         simulator.scheduler.start_rounds(0)
         with closing(session):
@@ -225,7 +229,7 @@ class _ControllerSession:
         simulator: ProcessSimulator,
         interpreter: InterpreterPort | None,
         on_status: Callable[[DriverStatus], None],
-        run_spec: tuple[Plan | DriverConfig, Path, DriverConfigHook | None],
+        run_spec: tuple[Plan | DriverConfig, Path, DriverConfigHook | None, Sequence[Property]],
         triggers: Sequence[str],
     ) -> None:
         """Prepare the simulator to serve the controller, the process that drives the test.
@@ -237,8 +241,8 @@ class _ControllerSession:
             simulator: The simulator in which the controller and the nodes run.
             interpreter: Decides which operations and faults the controller executes.
             on_status: Receives progress updates.
-            run_spec: The plan or driver configuration, a directory and an optional configuration
-                hook. The controller requests these when it starts.
+            run_spec: The plan or driver configuration, a directory, an optional configuration
+                hook and the properties. The controller requests these when it starts.
             triggers: The node events, such as log lines or file writes, that start faults.
         """
         self._simulator, self._interpreter, self._on_status = simulator, interpreter, on_status

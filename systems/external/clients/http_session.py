@@ -19,7 +19,7 @@ from weaklink.systems.external.clients.response import ServiceResponse
 UNAUTHORIZED, FORBIDDEN = 401, 403
 
 
-class _AnyOriginPolicy(DefaultCookiePolicy):
+class AnyOriginPolicy(DefaultCookiePolicy):
     """Ignores `Domain` and `Secure`, which describe a deployment and not the nodes of a run."""
 
     def _accept(self, *_: object) -> bool:
@@ -48,7 +48,7 @@ class HttpSession:
         self.placeholders: Mapping[str, Any] = {}
         self.is_rejected = False
         self._login_paths = {urlsplit(path).path.rstrip("/") for path in login_paths}
-        self._jar = CookieJar(_AnyOriginPolicy())
+        self._jar = CookieJar(AnyOriginPolicy())
         self._cookie_values: Mapping[str, str] = {}
 
     async def send(

@@ -441,10 +441,10 @@ def _result_from_rows(op: Op, rows: Sequence[Sequence[Any]] | None) -> Any:
     if rows is None:
         return None if op.f in READ_OPERATIONS | TAKE_OPERATIONS else op.value
     if op.f in ("elements", "drain"):
-        return [_to_json_value(row[0]) for row in rows]
+        return [to_json_value(row[0]) for row in rows]
     if op.f == "read" and op.key is UNSET:
-        return {str(_to_json_value(row[0])): _to_json_value(row[-1]) for row in rows}
-    value = _to_json_value(rows[0][0]) if rows else None
+        return {str(to_json_value(row[0])): to_json_value(row[-1]) for row in rows}
+    value = to_json_value(rows[0][0]) if rows else None
     raise_if_rejected(op, value)
     return value if op.f in READ_OPERATIONS | TAKE_OPERATIONS else op.value
 
@@ -463,13 +463,13 @@ def _convert_cell(column: sql.SqlColumn, cell: Any) -> Any:
         # Use the shortest numeral that identifies the single-precision number, as psql does.
         candidates = (float(f"{cell:.{digits}g}") for digits in range(6, 10))
         return next(it for it in candidates if array("f", [it]) == array("f", [cell]))
-    return _to_json_value(cell)
+    return to_json_value(cell)
 
 
-def _to_json_value(cell: Any) -> Any:
+def to_json_value(cell: Any) -> Any:
     """Convert a column value to JSON data.
 
-    >>> _to_json_value([Decimal("5.00"), Decimal("0.10"), b"a", bytes([255]), date(2024, 1, 31)])
+    >>> to_json_value([Decimal("5.00"), Decimal("0.10"), b"a", bytes([255]), date(2024, 1, 31)])
     [5, 0.1, 'a', 'ff', '2024-01-31']
     """
     if cell is None or isinstance(cell, (bool, int, str)):
@@ -484,7 +484,7 @@ def _to_json_value(cell: Any) -> Any:
         except UnicodeDecodeError:  # Replacement characters would make different values equal.
             return cell.hex()
     if isinstance(cell, (list, tuple)):
-        return [_to_json_value(item) for item in cell]
+        return [to_json_value(item) for item in cell]
     return _format_temporal(cell) if isinstance(cell, (date, time)) else str(cell)
 
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from tests.support.fakes.virtual_time import VirtualTimeSelector
 from weaklink.checker.base.budget import default_budget
-from weaklink.checker.run.properties import QueryPropertyChecker
+from weaklink.checker.run.properties import PropertyChecker
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.properties import QueryProperty, parse_properties
@@ -74,7 +74,7 @@ def poll(timeline: Timeline, *specs: dict[str, Any], workload_s: float = 0) -> P
         clock.start(0)
         runner.run(poller.poll_during(run_workload))
     assert not clock.stalled_time
-    result = QueryPropertyChecker(properties[0]).check(History(history), default_budget())
+    result = PropertyChecker(properties[0]).check(History(history), default_budget())
     records = sum(op.f == PROPERTY_F for op in history)
     return PolledRun(result, selector.now, len(query_times), records)
 

@@ -25,7 +25,7 @@ from tests.support.generators.order_store import Request, Scenario, draw_scenari
 from tests.support.oracles.order_store import VALID, QueryTimes, describe_outcome, predict_outcomes
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import default_budget
-from weaklink.checker.run.properties import QueryPropertyChecker
+from weaklink.checker.run.properties import PropertyChecker
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.json_path import parse_body, select_path
 from weaklink.harness.contracts.op_templates import parse_custom_operations
@@ -101,7 +101,7 @@ class InMemoryRun:
         finally:
             loop.close()
         history = load_line_by_line(b"".join(self._lines), "history.jsonl")
-        return describe_outcome(QueryPropertyChecker(self.prop).check(history, default_budget()))
+        return describe_outcome(PropertyChecker(self.prop).check(history, default_budget()))
 
     async def run_query(
         self, query: ServiceRequest, addresses: object, fields: Mapping[str, Any]
@@ -298,13 +298,13 @@ MUTANTS = {
         expectations._assess_lookup, "return assessment", "return HOLDS", "reuses ids"
     ),
     "a lookup that never finds anything proves nothing": Mutant(
-        QueryPropertyChecker.check, "_is_never_found(prop, evaluations)", "False", "correct"
+        PropertyChecker.check, "_is_never_found(prop, evaluations)", "False", "correct"
     ),
     "a not-found message is not a record": Mutant(
         result_shapes.is_absence_message, "not has_data(value)", "False", "correct"
     ),
     "a pass needs compared values": Mutant(
-        QueryPropertyChecker._find_missing_evidence, "not name or compared", "True", "rejects all"
+        PropertyChecker._find_missing_evidence, "not name or compared", "True", "rejects all"
     ),
     # Time
     "always covers every evaluation": Mutant(

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tests.support.builders import histories
 from weaklink.checker.base.budget import default_budget
-from weaklink.checker.run.properties import FunctionPropertyChecker, QueryPropertyChecker
+from weaklink.checker.run.properties import PropertyChecker
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_ERROR
 from weaklink.harness.contracts.checker import CheckResult
@@ -58,7 +58,7 @@ def query_result(at: int, rows: Any, sent_at: int | None = None, **fields: Any) 
 def check_property(spec: dict[str, Any], *ops: Op) -> CheckResult:
     (prop,) = parse_properties([spec], OPERATIONS)
     assert isinstance(prop, QueryProperty)
-    return QueryPropertyChecker(prop).check(build_history(*ops), default_budget())
+    return PropertyChecker(prop).check(build_history(*ops), default_budget())
 
 
 def build_history(*ops: Op) -> History:
@@ -120,19 +120,6 @@ def test_failed_query_is_ignored_unless_it_is_the_last() -> None:
     result = check_property(ALWAYS_PROPERTY, *orders, failed_query)
     assert result.verdict == "unknown" and "every query failed: connection" in result.message
     assert check_property(ALWAYS_PROPERTY, *orders).message == "the query never ran"
-
-
-def test_function_property_checks_the_whole_history() -> None:
-    history = History([])
-    assert (
-        FunctionPropertyChecker("p", lambda h: None).check(history, default_budget()).verdict
-        == "valid"
-    )
-    result = FunctionPropertyChecker("p", lambda h: f"{len(h.ops)} ops").check(
-        history, default_budget()
-    )
-    assert (result.verdict, result.message) == ("invalid", "0 ops")
-    assert FunctionPropertyChecker("p", None).check(history, default_budget()).verdict == "unknown"
 
 
 def test_headline_counts_in_the_users_own_nouns() -> None:

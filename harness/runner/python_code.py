@@ -1,0 +1,66 @@
+"""Import the Python workload and the Python properties that a plan names."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    collect_errors,
+    raise_errors,
+)
+from weaklink.harness.contracts.properties import PythonProperty, default_settle
+from weaklink.harness.contracts.python_workload import PythonDeclarations, PythonOperation
+from weaklink.harness.plan.schema import Plan
+
+if TYPE_CHECKING:
+    from weaklink.systems.external.users.runtime import UserCode
+
+
+def import_operations(plan: Plan) -> Sequence[PythonOperation]:
+    """Import a plan's `User` class, and return its operations. Raise OptionErrors on failure."""
+    from weaklink.systems.external.users import loader
+
+    user_class, _ = loader.load_user_class(plan.workload.name, plan.python_path)
+    return loader.describe_operations(user_class)
+
+
+def import_python_code(plan: Plan) -> tuple[PythonDeclarations, UserCode]:
+    """Import a plan's `User` class with the properties in its module, and its `python` properties.
+
+    Raises:
+        OptionErrors: With paths relative to the plan.
+    """
+    from weaklink.systems.external.users import loader
+    from weaklink.systems.external.users.runtime import UserCode
+
+    code, errors = UserCode(seed=plan.seed), list[OptionError]()
+    settle = default_settle(is_simulated=plan.driver.deterministic)
+    properties: list[PythonProperty] = []
+    if plan.has_user_class:
+        with collect_errors(errors, "workload"):
+            user_class, module = loader.load_user_class(plan.workload.name, plan.python_path)
+            operations = loader.describe_operations(user_class)
+            code = replace(code, user_class=user_class, operations=operations)
+            module_name = plan.workload.name.partition(":")[0]
+            properties += loader.describe_module_properties(module, module_name, settle)
+    for index, reference in plan.python_properties.items():
+        with collect_errors(errors, "properties", index, "python"):
+            function = loader.load_property_function(reference, plan.python_path)
+            prop = loader.describe_property(function, reference, settle)
+            properties = [other for other in properties if other.function != reference]
+            properties.append(replace(prop, name=str(plan.properties[index].get("name"))))
+    raise_errors(errors)
+    functions: dict[str, Callable[..., Any]] = {}
+    in_yaml = {entry.get("name") for entry in plan.properties if "python" not in entry}
+    for prop in properties:
+        if prop.name in functions or prop.name in in_yaml:
+            message = f"{prop.function}: another property has the name {prop.name!r}"
+            raise OptionError(("workload",), message, OptionCode.DUPLICATE_KEY)
+        functions[prop.name] = loader.load_property_function(prop.function, plan.python_path)
+    declarations = PythonDeclarations(code.operations, tuple(properties))
+    return declarations, replace(code, functions=functions)
