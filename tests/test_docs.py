@@ -111,7 +111,6 @@ def matches_command(pattern: str, command: DocumentedCommand) -> bool:
 @pytest.fixture
 def docs_workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Change to a temporary directory that resembles a reader's checkout."""
-    # Copied, because `weaklink init` writes there.
     shutil.copytree(ROOT / "plans", tmp_path / "plans")
     (tmp_path / "docs").symlink_to(ROOT / "docs")
     (tmp_path / ".venv").symlink_to(sys.prefix)

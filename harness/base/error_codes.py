@@ -32,7 +32,6 @@ class ErrorCode(StrEnum):
     DUMP_FAILED = "dump-failed"
     CONDITION_TIMEOUT = "condition-timeout"
     NO_LEADER = "no-leader"
-    NODES_NOT_REPLICATING = "nodes-not-replicating"
     JOB_FAILED = "job-failed"
     JOB_TIMEOUT = "job-timeout"
     SETUP_REQUEST_FAILED = "setup-request-failed"

@@ -650,31 +650,36 @@ def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
 
 
 @register_command(
+    "weaklink init --openapi openapi.json uvicorn app:app --port {client}",
     "weaklink init ./kvd --port {client} --data {data} --peers {peers}",
     context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False},
 )
 @argument(
     "command",
     nargs=-1,
-    required=True,
-    metavar="COMMAND [ARG]...",
-    help="The command that starts one node.",
+    required=False,
+    metavar="[COMMAND]...",
+    help="The command that starts your server. If omitted, the plan has a blank for it.",
 )
-@results_dir_option
-def init(command: tuple[str, ...], results_dir: Path) -> int:
-    """Generate a plan for your own program, and try it.
+@click.option(
+    "--openapi",
+    metavar="FILE",
+    help="Take operations, properties and credentials from this OpenAPI or Swagger document.",
+)
+@click.option(
+    "-o", "--output", type=Path, default="plan.yaml", metavar="FILE", help="The plan to create."
+)
+def init(command: tuple[str, ...], openapi: str | None, output: Path) -> int:
+    """Write a starter plan from an OpenAPI document, or a template.
 
     The command can contain these placeholders: {client} is the port for clients, {address} the
-    address to listen on, {data} a directory that survives restarts, {node} the node's name (n1),
-    {number} its number (1), and {peers} the other nodes. Any other placeholder, such as {raft},
-    allocates an additional port. Options for Weaklink must come before the command.
+    address to listen on, {data} a directory that survives restarts, {node} the node's name, and
+    {peers} the other nodes. Any other placeholder, such as {raft}, allocates an additional port.
+    Options for Weaklink must come before the command.
     """
-    from weaklink.harness.drivers.live.hosts import unshare
-
-    unshare.enter_user_namespace()  # This must happen before any thread starts.
     from weaklink.harness.cli.commands import init as commands
 
-    return commands.init_plan(command, results_dir)
+    return commands.init_plan(command, openapi, output)
 
 
 @register_command("weaklink demo", "weaklink demo redis-failover")

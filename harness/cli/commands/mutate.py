@@ -11,7 +11,6 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import (
     EXIT_FAILED,
@@ -20,7 +19,6 @@ from weaklink.harness.base.exit_codes import (
     combine_run_exit_codes,
 )
 from weaklink.harness.cli.execution import (
-    LOCAL_EXECUTOR,
     ExecutorConfig,
     as_run_result,
     run_catching_errors,
@@ -43,8 +41,6 @@ from weaklink.harness.store.run_result import RunResult
 
 TRIAL_RUNS = 3  # The number of runs that test a suggested change to the plan.
 SLOW_WARNING_S = 120.0  # Warn if the estimated duration is longer.
-QUICK_TEST_TIMEOUT_S = 45.0  # A quick test starts no run after this time.
-QUICK_FAULT_INTERVAL = "1s"
 
 
 class MutationTask(Struct, frozen=True):
@@ -147,22 +143,6 @@ def run_mutation_tests(
     )
 
 
-def run_quick_mutation_test(name: str, overrides: PlanOverrides) -> None:
-    """Inject each kind of anomaly into one short run of a plan, and print which are detected.
-
-    This takes about a minute at most.
-    """
-    (plan,) = load.load_runnable_plans([name], overrides)
-    faults = [
-        fault
-        if fault.options.keys() & {"at", "trigger"}
-        else ComponentSpec(fault.name, {**fault.options, "interval": QUICK_FAULT_INTERVAL})
-        for fault in plan.nemesis
-    ]
-    plan = replace(plan, nemesis=tuple(faults), time_limit=4 * SECOND, recovery_time=0)
-    _MutationTester(plan, overrides, LOCAL_EXECUTOR).run_quick()
-
-
 class _MutationTester:
     """Mutation testing of one plan."""
 
@@ -209,30 +189,6 @@ class _MutationTester:
         return combine_run_exit_codes(
             [self._test_mutation(mutation, passing) for mutation in MUTATIONS]
         )
-
-    def run_quick(self) -> None:
-        """Inject each kind of anomaly into one run, and print whether the plan detects it.
-
-        The plan's faults are enabled only for anomalies that need them. No run starts after
-        QUICK_TEST_TIMEOUT_S.
-        """
-        start = time.monotonic()
-        for mutation, mutation_type in MUTATIONS.items():
-            if time.monotonic() - start > QUICK_TEST_TIMEOUT_S:
-                return
-            needs_faults = not mutation_type.is_applicable(
-                self._operations, ()
-            ) and mutation_type.is_applicable(self._operations, self._actions)
-            plan = self._plan if needs_faults else replace(self._plan, nemesis=())
-            if needs_faults and not self._passing_baselines([plan]):
-                _print_mutation_line(
-                    mutation,
-                    f"unknown: the plan fails under faults alone: {self._baseline_failure}",
-                )
-            else:
-                _print_mutation_line(
-                    mutation, self._summarize(mutation, self._run_mutation(mutation, [plan])).text
-                )
 
     def _run_mutation(self, mutation: str, plans: Sequence[Plan]) -> list[MutationOutcome]:
         """Run each plan with the named anomaly injected.

@@ -24,7 +24,7 @@ from weaklink.harness.store.triage import _safe_repro_command
             "run p --set --junit --results-dir --cluster",
             1,
         ),
-        ("new --results r ./kvd --results x", "init --results-dir r ./kvd --results x", 2),
+        ("new -o r ./kvd --results x", "init -o r ./kvd --results x", 1),
         (
             "maelstrom test --results r -- --results",
             "maelstrom test --results-dir r -- --results",

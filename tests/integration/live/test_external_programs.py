@@ -20,7 +20,6 @@ from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import DropLinks, HealLinks, KillNode, StartNode
 from weaklink.harness.drivers.live import backend_selection
@@ -161,23 +160,6 @@ def test_third_party_program_has_expected_verdict(name: str, tmp_path: Path) -> 
         run_until_conclusive(load_plan(ROOT / f"plans/programs/{name}.yaml"), tmp_path).exit_code
         == 0
     )
-
-
-def test_init_creates_plan_from_command_alone(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.chdir(tmp_path)
-    shutil.copy(PLAN.with_suffix(".py"), tmp_path)
-    start = ["init", "python3", "kvd.py", "--id={node}", "--data={data}"]
-    assert main(start) == 254
-    assert "put {client} where the program takes its port" in capsys.readouterr().err
-    assert main([*start, "--listen={address}:{client}", "--peers={peers}"]) == 0
-    output = capsys.readouterr().out
-    assert "write: {put: '/kv/{key}', json: {value: '{value}'}}" in output
-    assert "Next, run the plan with faults: weaklink run plans/kvd.yaml --test-count 5" in output
-    plan = load_plan(tmp_path / "plans/kvd.yaml")  # Its system is in a separate file.
-    assert plan.nodes == 3 and plan.system.options["client"]["http"]["read"]["not_found_on"] == 404
-    assert plan.driver == "sim" and "an old value is read                 detected" in output
 
 
 def test_wrong_port_and_missing_script_are_diagnosed(

@@ -7,17 +7,14 @@ import contextlib
 import json
 import os
 import re
-import socket
 import sys
 import venv
-from base64 import b64encode
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
 from typing import Any, get_args, get_type_hints
 
 import msgspec
 import pytest
-import yaml
 
 from tests.support.builders.programs import client_options, make_program, option_errors
 from tests.support.paths import ROOT
@@ -26,7 +23,6 @@ from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
 from weaklink.harness.history.op import invoke
-from weaklink.systems.external import protocol_detection
 from weaklink.systems.external.client_config import ClientOptions, make_client_factory
 from weaklink.systems.external.clients.http_transport import NodeHttpConnection
 from weaklink.systems.external.program import ProgramSystem
@@ -290,126 +286,6 @@ def test_program_name_ignores_shell_wrapper() -> None:
     assert make_program(command=command, client=READ_CLIENT).name == "kvd"
 
 
-def detect_rest_client(
-    path: str,
-    method: str,
-    wrap: Callable[[Any], str],
-    *,
-    by_query: bool = False,
-    stumble: Callable[[str, str], str | None] = lambda verb, url: None,
-) -> Any:
-    """Return the client options that `weaklink init` detects for a fake REST store.
-
-    Args:
-        path: The URL prefix of the keys.
-        method: The HTTP method of writes.
-        wrap: Formats a value as the body of a read's response.
-        by_query: Whether writes pass the value in the query string instead of the body.
-        stumble: Given a request's method and URL, returns "hang" to leave it unanswered, "busy" to
-            respond with status 503, or None to serve it.
-    """
-    store: dict[str, int] = {}
-    handlers: list[Any] = []
-
-    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        handlers.append(asyncio.current_task())
-        while head := await reader.readline():
-            if not head.startswith((b"GET", b"P")):  # A Redis probe.
-                break
-            verb, url, _ = head.decode().split()
-            size = 0
-            while (line := await reader.readline()) != b"\r\n":
-                if line.lower().startswith(b"content-length:"):
-                    size = int(line.split(b":")[1])
-            body = (await reader.readexactly(size)).decode()
-            if mishap := stumble(verb, url):
-                writer.write(http_response(503) if mishap == "busy" else b"")
-                continue
-            if url == "/":  # Simulate a handler that crashes.
-                break
-            target, _, query = url.partition("?")
-            key = target.removeprefix(path) if target.startswith(path) else ""
-            if verb == method and key and (query if by_query else body):
-                store[key] = int(re.sub(r"\D", "", query if by_query else body))
-                writer.write(http_response(200))
-            elif verb == "GET" and key in store:
-                writer.write(http_response(200, wrap(store[key])))
-            else:
-                writer.write(http_response(404))
-        writer.close()
-
-    async def main() -> Any:
-        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
-            port = server.sockets[0].getsockname()[1]
-            detected = await protocol_detection.detect_protocol(
-                NodeAddress("n1", "127.0.0.1", {"client": port})
-            )
-            await asyncio.gather(*handlers)
-            return detected and detected.options["client"]
-
-    return asyncio.run(main())
-
-
-def test_no_protocol_is_detected_if_the_port_refuses_connections(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(protocol_detection, "MAX_ROUNDS", 0)
-    with socket.socket() as not_listening:
-        not_listening.bind(("127.0.0.1", 0))
-        node = NodeAddress("n1", "127.0.0.1", {"client": not_listening.getsockname()[1]})
-        assert asyncio.run(protocol_detection.detect_protocol(node)) is None
-
-
-def test_common_rest_protocols_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(protocol_detection, "MAX_ROUNDS", 1)
-    monkeypatch.setattr(protocol_detection, "TCP_PROTOCOLS_YAML", "[]")  # They would time out.
-    monkeypatch.setattr(protocol_detection, "REQUEST_TIMEOUT_S", 60.0)
-    monkeypatch.setattr(protocol_detection, "RETRY_DELAY_S", 0.0)
-    nested = lambda value: json.dumps({"node": {"value": str(value)}})  # noqa: E731
-    assert detect_rest_client("/kv/", "PUT", str) == {
-        "http": {
-            "read": {"get": "/kv/{key}", "not_found_on": 404},
-            "write": {"put": "/kv/{key}", "json": {"value": "{value}"}},
-        }
-    }
-    assert detect_rest_client("/v2/keys/", "PUT", nested, by_query=True) == {
-        "http": {
-            "read": {"get": "/v2/keys/k{key}", "value_path": "node.value", "not_found_on": 404},
-            "write": {"put": "/v2/keys/k{key}?value={value}"},
-        }
-    }
-    encoded = lambda value: json.dumps([{"Value": b64encode(b"%d" % value).decode()}])  # noqa: E731
-    assert (
-        detect_rest_client("/v1/kv/k", "PUT", encoded)["http"]["read"]["value_path"]
-        == "0.Value:base64"
-    )
-    assert detect_rest_client("/strange/", "POST", str) is None
-
-
-@pytest.mark.parametrize(
-    ("request_line", "mishap"),
-    [
-        ("GET /", "hang"),
-        ("PUT /kv/1", "hang"),
-        ("PUT /kv/1", "busy"),
-        (f"GET /kv/{protocol_detection.ABSENT_KEY}", "busy"),
-    ],
-)
-def test_transient_failure_does_not_change_the_detected_protocol(
-    request_line: str, mishap: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(protocol_detection, "TCP_PROTOCOLS_YAML", "[]")
-    mishaps = {request_line: mishap}
-    client = detect_rest_client(
-        "/kv/", "PUT", str, stumble=lambda verb, url: mishaps.pop(f"{verb} {url}", None)
-    )
-    assert not mishaps
-    assert client["http"] == {
-        "read": {"get": "/kv/{key}", "not_found_on": 404},
-        "write": {"put": "/kv/{key}", "json": {"value": "{value}"}},
-    }
-
-
 def test_subprocess_client_is_restarted_after_exit() -> None:
     code = (
         "import json, sys\n"
@@ -646,15 +522,6 @@ def test_module_named_in_command_is_found_in_working_directory(
         "PYTHONPATH": "",
         "UV_PROJECT": str(tmp_path),
     }
-
-
-@pytest.mark.parametrize(
-    "table", [protocol_detection.TCP_PROTOCOLS_YAML, protocol_detection.HTTP_APIS_YAML]
-)
-def test_detected_protocols_are_valid_program_options(table: str) -> None:
-    for entry in yaml.safe_load(table):
-        options = {key: value for key, value in entry.items() if key not in ("speaks", "workload")}
-        assert make_program(command=["x", "{client}"], **options).supports
 
 
 @pytest.mark.parametrize(

@@ -157,18 +157,6 @@ def _has_uv(args: Sequence[str]) -> bool:
     return "uv" in map(os.path.basename, args)
 
 
-def is_python_command(command: Sequence[str]) -> bool:
-    """Return whether a command runs Python, `uv` or a Python script, directly or via a shell."""
-    args = " ".join(command).split()
-    for file in filter(None, map(which, args)):
-        with open(file, "rb") as script:
-            if PYTHON_NAME_PATTERN.fullmatch(Path(file).name) or re.match(
-                rb"#!.*\n?.*python", script.read(300)
-            ):
-                return True
-    return _has_uv(args)
-
-
 @functools.cache
 def _is_compatible_python(python: str) -> bool:
     """Return whether an interpreter has this Python version and is not in a virtual environment.

@@ -1,0 +1,424 @@
+"""Find the resources of an API, and derive operations and create-then-read properties for them.
+
+A resource is a collection such as `/orders` with items such as `/orders/{id}`. Its records are
+created by a POST to the collection, or by a PUT to an item.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.scaffold.document import InvalidDocumentError, OpenApiDocument
+from weaklink.harness.scaffold.endpoints import (
+    PATH_PARAMETER,
+    Endpoint,
+    Request,
+    build_request,
+    find_path_value,
+)
+from weaklink.harness.scaffold.schemas import (
+    BLANK,
+    UNIQUE,
+    FieldPath,
+    flatten_schema,
+    list_fields,
+    make_unique_value,
+    to_snake_case,
+)
+
+MAX_ENABLED_RESOURCES = 5  # A short run must have time for each operation to succeed.
+_PAGING_PARAMETER = re.compile("page|limit|offset|skip|cursor|size|count|start|after")
+_ITEM_SUFFIX = re.compile(r"/\{\}$")
+
+
+class OperationDraft(Struct, frozen=True):
+    """An entry of a plan's `operations`. It is commented out unless `is_enabled`."""
+
+    name: str
+    endpoint: Endpoint
+    request: Request
+    is_enabled: bool = False
+    note: str = ""
+
+
+class PropertyDraft(Struct, frozen=True):
+    """An `eventually` property. `query` has the request and the expectation."""
+
+    name: str
+    query: Request
+    is_enabled: bool
+    note: str = ""
+
+
+class _Resource(Struct, frozen=True):
+    """A collection whose records can be created and read.
+
+    Attributes:
+        route: The collection's path; see `_to_route`.
+        ancestry: The placeholders for the parameters in that path, followed by the one for the
+            identifier of a created record if there is one.
+        dependencies: The routes of the resources that must exist first.
+    """
+
+    route: str
+    noun: str
+    ancestry: Sequence[str]
+    dependencies: frozenset[str]
+    operations: Sequence[OperationDraft]
+    property: PropertyDraft
+
+
+def draft_workload(
+    document: OpenApiDocument, endpoints: Sequence[Endpoint]
+) -> tuple[list[OperationDraft], list[PropertyDraft]]:
+    """Return an operation for each endpoint, and a property for each resource.
+
+    The operations and properties of the simplest, best specified resources are enabled. If there is
+    no resource, the first requests that have no blanks are enabled instead.
+    """
+    finder = _ResourceFinder(document, endpoints)
+    resources = finder.find_resources()
+    complete = [it for it in resources if not any(has_blank(op.request) for op in it.operations)]
+    enabled = _select_routes([*filter(_is_well_specified, complete)]) or _select_routes(complete)
+    operations = [
+        replace(it, is_enabled=resource.route in enabled)
+        for resource in resources
+        for it in resource.operations
+    ]
+    used = {(it.endpoint.method, it.endpoint.path) for it in operations}
+    remaining = 0 if enabled else MAX_ENABLED_RESOURCES
+    for endpoint in sorted(endpoints, key=lambda it: not enabled and it.method != "post"):
+        if (endpoint.method, endpoint.path) not in used:
+            request = finder.build_request(endpoint)
+            is_enabled = (
+                remaining > 0
+                and endpoint.method != "delete"
+                and not (endpoint.path_parameters or has_blank(request))
+                and not any(f"{{{it.operations[0].name}." in str(request) for it in resources)
+            )
+            remaining -= is_enabled
+            name = finder.claim_name(f"{endpoint.method}_{_describe_path(endpoint.path)}")
+            operations.append(OperationDraft(name, endpoint, request, is_enabled))
+    if not any(it.is_enabled for it in operations):  # A plan needs an operation.
+        operations[0] = replace(operations[0], is_enabled=True)
+    properties = [replace(it.property, is_enabled=it.route in enabled) for it in resources]
+    return operations, properties
+
+
+def has_blank(request: Request) -> bool:
+    """Return whether a request has a value that the user must supply."""
+    return BLANK in json.dumps(request)
+
+
+def _select_routes(resources: Sequence[_Resource]) -> set[str]:
+    """Return the routes of the simplest resources whose dependencies are also selected."""
+    routes: set[str] = set()
+    for resource in sorted(resources, key=_estimate_complexity):
+        if resource.dependencies <= routes and len(routes) < MAX_ENABLED_RESOURCES:
+            routes.add(resource.route)
+    return routes
+
+
+def _is_well_specified(resource: _Resource) -> bool:
+    """Return whether the document says what a request must contain to create a record.
+
+    A PUT without a body usually links existing records. If no field is marked as required, or a
+    required object has no described fields, the server often needs more than the document says.
+    """
+    create = resource.operations[0]
+    body = create.endpoint.body
+    return body is not None and bool(body.schema["required"]) and "{}" not in str(create.request)
+
+
+def _estimate_complexity(resource: _Resource) -> tuple[int, bool, int]:
+    """Order resources so that those whose example values are most likely to work come first."""
+    create = resource.operations[0]
+    body = create.request.get("json", create.request.get("form"))
+    is_recognizable = UNIQUE in json.dumps(create.request)
+    return len(resource.dependencies), not is_recognizable, len([*_list_values(body)])
+
+
+class _ResourceFinder:
+    """Finds resources, parents first, and builds requests that refer to their records."""
+
+    def __init__(self, document: OpenApiDocument, endpoints: Sequence[Endpoint]) -> None:
+        self._document = document
+        self._endpoints = {
+            (it.method, _to_route(it.path)): it for it in endpoints if not it.is_deprecated
+        }
+        self._resources: dict[str, _Resource] = {}
+        self._names: set[str] = set()
+
+    def find_resources(self) -> list[_Resource]:
+        """Return the resources. Each follows those that it depends on."""
+        routes = dict.fromkeys(_ITEM_SUFFIX.sub("", route) for _, route in self._endpoints)
+        # A resource with blanks is postponed, because a later one may provide the missing record.
+        for allows_blanks in (False, False, False, True):
+            for route in sorted(routes, key=lambda route: route.count("{}")):
+                names = set(self._names)
+                resource = None if route in self._resources else self._draft_resource(route)
+                if resource and (allows_blanks or not has_blank(resource.operations[0].request)):
+                    self._resources[route] = resource
+                else:
+                    self._names = names
+        return list(self._resources.values())
+
+    def claim_name(self, name: str) -> str:
+        """Return `name`, with a number appended if another operation already has it."""
+        candidates = (f"{name}_{n}" if n > 1 else name for n in range(1, len(self._names) + 2))
+        chosen = next(candidate for candidate in candidates if candidate not in self._names)
+        self._names.add(chosen)
+        return chosen
+
+    def build_request(self, endpoint: Endpoint, ancestry: Sequence[str] | None = None) -> Request:
+        """Build a request. `ancestry` fills its path, by default with a created record."""
+        if ancestry is None:
+            parent = self._find_parent(_to_route(endpoint.path))
+            ancestry = parent.ancestry if parent else ()
+        references = {
+            name: resource.ancestry[-1]
+            for resource in self._resources.values()
+            for name in (resource.noun, f"{resource.noun}_id")
+            if len(resource.ancestry) > resource.route.count("{}")
+        }
+        path_values = dict(zip(endpoint.path_parameters, ancestry, strict=False))
+        return build_request(self._document, endpoint, path_values, references)
+
+    def _find_parent(self, route: str) -> _Resource | None:
+        """Return the innermost resource that has an item in `route`."""
+        parents = (
+            it for it in self._resources.values() if f"{route}/".startswith(f"{it.route}/{{}}/")
+        )
+        return max(parents, key=lambda it: len(it.route), default=None)
+
+    def _draft_resource(self, route: str) -> _Resource | None:
+        """Return the resource at a collection's route, if it can be both created and read."""
+        item = f"{route}/{{}}"
+        read, listing = self._endpoints.get(("get", item)), self._endpoints.get(("get", route))
+        keys = ("post", route), ("post", item), ("put", item)
+        creates = [self._endpoints[key] for key in keys if key in self._endpoints]
+        if creates and not (creates[0].response["type"] or creates[0].has_location):
+            # The identifier in the response would be a guess, so let the client choose it.
+            creates.sort(key=lambda it: _to_route(it.path) == route)
+        for create in creates:
+            names = set(self._names)
+            try:
+                if resource := self._draft_with_create(route, create, read, listing):
+                    return resource
+            except InvalidDocumentError:  # The elements of the list cannot be read.
+                pass
+            self._names = names
+        return None
+
+    def _draft_with_create(
+        self, route: str, create: Endpoint, read: Endpoint | None, listing: Endpoint | None
+    ) -> _Resource | None:
+        noun = _to_singular(_describe_path(route.rpartition("/")[2]))
+        name = self.claim_name(f"create_{noun}")
+        parent = self._find_parent(route)
+        # The new record remembers its parents, so that one operation provides a whole path.
+        inherited = parent.ancestry if parent else ()
+        aliases = [f"parent{depth}" for depth in range(1, len(inherited) + 1)]
+        pairs = list(zip(aliases, inherited, strict=True))
+        path_values = [template.replace("{", f"{{{alias}=") for alias, template in pairs]
+        ancestry = [PATH_PARAMETER.sub(f"{{{name}.{alias}}}", it) for alias, it in pairs]
+        for parameter in create.path_parameters[len(inherited) : route.count("{}")]:
+            value = find_path_value(create, parameter)
+            path_values.append(value)
+            ancestry.append(value)
+        request = self.build_request(create, path_values)
+        sent = _find_unique_fields(request)
+        note = ""
+        if read and _to_route(create.path) != route:
+            identifier = self._choose_identifier(create, noun)
+            if identifier is None:
+                return None
+            path_values.append(identifier.replace("{", "{serial="))
+            request = self.build_request(create, path_values)
+            ancestry.append(PATH_PARAMETER.sub(f"{{{name}.serial}}", identifier))
+            _replace_identifier(request, create.path_parameters[-1], identifier)
+            sent = _find_unique_fields(request)
+        elif read and (source := _find_identifier(create, read, sent)):
+            field, capture_path, note = source
+            request |= {"capture": {field: capture_path}} if capture_path else {}
+            ancestry.append(f"{{{name}.{field}}}")
+        else:
+            read = None
+        operations = [OperationDraft(name, create, request, note=note)]
+        if read:
+            query = self.build_request(read, ancestry)
+            operations.append(OperationDraft(self.claim_name(f"read_{noun}"), read, query))
+            check = _draft_lookup(name, read, query, sent)
+        elif listing and (expectation := self._expect_in_list(name, listing, sent)) and not parent:
+            query = self.build_request(listing)
+            operations.append(OperationDraft(self.claim_name(f"list_{noun}"), listing, query))
+            label = name.removeprefix("create_").replace("_", " ")
+            check = PropertyDraft(f"every created {label} is listed", query | expectation, True)
+        else:
+            return None
+        text = json.dumps(request)
+        direct = [it for it in self._resources.values() if f"{it.operations[0].name}." in text]
+        dependencies = frozenset[str]().union(*({it.route, *it.dependencies} for it in direct))
+        return _Resource(route, noun, ancestry, dependencies, operations, check)
+
+    def _choose_identifier(self, create: Endpoint, noun: str) -> str | None:
+        """Return a template for the last parameter of a path, which the client chooses."""
+        name = create.path_parameters[-1]
+        schema = next((it.schema for it in create.parameters if it.name == name), None)
+        return make_unique_value(noun, schema or flatten_schema(self._document, None))
+
+    def _expect_in_list(
+        self, create_name: str, listing: Endpoint, sent: Mapping[FieldPath, str]
+    ) -> Request | None:
+        """Return the expectation that a list has each record, unless the list may have pages."""
+        if any(_PAGING_PARAMETER.search(it.name.lower()) for it in listing.parameters):
+            return None
+        for path, schema in {(): listing.response, **listing.response_fields}.items():
+            elements = list_fields(self._document, schema.get("items"))
+            if match := _match_sent_field(sent, elements):
+                prefix, suffix = (".".join(map(_quote_key, keys)) for keys in (path, match[0]))
+                return {
+                    "value_path": f"{prefix}[*].{suffix}",
+                    "expect": {"contains_each": f"{{{create_name}.{match[1]}}}"},
+                    "occurs": "at_least_once",
+                    "ignore_others": True,
+                }
+        return None
+
+
+def _draft_lookup(
+    create_name: str, read: Endpoint, query: Request, sent: Mapping[FieldPath, str]
+) -> PropertyDraft:
+    """Return the property that each created record can be read, with a value that was sent."""
+    name = f"every created {create_name.removeprefix('create_').replace('_', ' ')} can be read"
+    if match := _match_sent_field(sent, read.response_fields):
+        expectation = {
+            "value_path": _format_path(match[0]),
+            "expect": f"{{{create_name}.{match[1]}}}",
+        }
+        return PropertyDraft(name, query | expectation, True)
+    note = (
+        "This checks only that a record exists. If IDs can be reused after a crash, compare a "
+        "field that was sent, with `value_path` and `expect`."
+    )
+    return PropertyDraft(name, query | {"expect": "not_empty"}, True, note)
+
+
+def _find_identifier(
+    create: Endpoint, read: Endpoint, sent: Mapping[FieldPath, str]
+) -> tuple[str, str, str] | None:
+    """Find the value that identifies a created record in the last path parameter of `read`.
+
+    Returns:
+        The name of the operation's field; the path that captures it, or "" if the request sends
+        it; and a comment for the plan. None if the document names no suitable value.
+    """
+    parameter = read.path_parameters[-1]
+    wanted = to_snake_case(parameter)
+    received = [
+        path for path, it in create.response_fields.items() if it["type"] not in ("object", "array")
+    ]
+    for is_match in (
+        lambda name: name == wanted,
+        lambda name: wanted.endswith(name) or name.endswith(f"_{wanted}"),
+        lambda name: name in wanted.split("_")[-3:] and "_or_" in wanted,
+    ):
+        if path := next((it for it in received if is_match(to_snake_case(it[-1]))), None):
+            return "created_id", _format_path(path), ""
+        if path := next((it for it in sent if is_match(to_snake_case(it[-1]))), None):
+            return sent[path], "", ""
+    if create.response["type"] in ("string", "integer"):
+        return "created_id", "@", ""
+    if create.has_location:
+        return "created_id", "split(headers.location, '/')[-1]", ""
+    # In `/teams/{team}`, a parameter that is text stands for a name rather than a numeric ID.
+    is_text = any(it.name == parameter and it.schema["type"] == "string" for it in read.parameters)
+    candidates = [
+        path for name in ("id", "uuid", "slug", "name") for path in received if path[-1] == name
+    ]
+    candidates.sort(key=lambda it: is_text and create.response_fields[it]["type"] == "integer")
+    if candidates:
+        return "created_id", _format_path(candidates[0]), ""
+    if is_text and (path := next((it for it in sent if it[-1] in ("slug", "name")), None)):
+        return sent[path], "", ""
+    if not received and create.body:
+        return "created_id", "id", "The document does not describe the response. Check `capture`."
+    return None
+
+
+def _replace_identifier(request: Request, parameter: str, identifier: str) -> None:
+    """Make a body that repeats the identifier from the path agree with the path."""
+    if isinstance(body := request.get("json"), dict):
+        name = to_snake_case(parameter)
+        body |= {key: identifier for key in body if name.endswith(to_snake_case(key))}
+
+
+def _list_values(value: Any, path: FieldPath = ()) -> Iterator[tuple[FieldPath, Any]]:
+    if isinstance(value, Mapping):
+        for key, item in value.items():
+            yield from _list_values(item, (*path, key))
+    else:
+        yield path, value
+
+
+def _find_unique_fields(request: Request) -> dict[FieldPath, str]:
+    """Return the name by which a plan refers to each unique text in a request's body, by path."""
+    values = dict(_list_values(request.get("json", request.get("form"))))
+    keys = [path[-1] for path in values if path]
+    return {
+        path: path[-1]
+        for path, value in values.items()
+        if path and isinstance(value, str) and UNIQUE in value and value != UNIQUE
+        if re.fullmatch(r"[A-Za-z_]\w*", path[-1]) and keys.count(path[-1]) == 1
+    }
+
+
+def _match_sent_field(
+    sent: Mapping[FieldPath, str], received: Mapping[FieldPath, Any]
+) -> tuple[FieldPath, str] | None:
+    """Return the path of a response's field that repeats a sent one, and the sent field's name."""
+    matches = (
+        (path, name)
+        for name in sent.values()
+        for path, schema in received.items()
+        if path[-1] == name and not schema.get("writeOnly")
+    )
+    return next(matches, None)
+
+
+def _to_route(path: str) -> str:
+    """Remove the names of a path's parameters, and its trailing slash."""
+    return PATH_PARAMETER.sub("{}", path).rstrip("/")
+
+
+def _describe_path(path: str) -> str:
+    """Return a name for a path.
+
+    >>> _describe_path("/api/v1/orders/{orderId}/lineItems"), _describe_path("/")
+    ('orders_line_items', 'root')
+    """
+    words = to_snake_case(PATH_PARAMETER.sub("", path))
+    return re.sub(r"^(api_)?(v\d+_)?", "", words) or "root"
+
+
+def _to_singular(noun: str) -> str:
+    """Return the singular of a regular English plural.
+
+    >>> [_to_singular(noun) for noun in ("orders", "entries", "boxes", "status", "address")]
+    ['order', 'entry', 'box', 'status', 'address']
+    """
+    return re.sub(r"(?<=x)es$|(?<=ss|ch|sh)es$|(?<=[^su])s$", "", re.sub("ies$", "y", noun))
+
+
+def _format_path(path: FieldPath) -> str:
+    return ".".join(map(_quote_key, path))
+
+
+def _quote_key(key: str) -> str:
+    return key if re.fullmatch(r"[A-Za-z_]\w*", key) else json.dumps(key)
