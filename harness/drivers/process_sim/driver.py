@@ -416,10 +416,9 @@ class _ControllerSession:
     def _open_debugger(self) -> None:
         """Open the debugger in the node that `--debug` names, if that node is running."""
         assert self.pending_breakpoint
-        on_node = (p for p in self._started.values() if p.host.name == self.pending_breakpoint[0])
-        if process := next((p for p in on_node if p.sim_pid in self._simulator.processes), None):
+        host = self._simulator.hosts.get(self.pending_breakpoint[0])
+        if host and self._simulator.debugger.open(host):
             self.pending_breakpoint = None
-            self._simulator.open_debugger(process)
 
     def _report_status(self, status: bytes) -> None:
         """Pass a pickled `DriverStatus` from the controller process to the progress callback."""

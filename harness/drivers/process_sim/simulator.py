@@ -25,6 +25,7 @@ from weaklink.harness.drivers.live.hosts.process_tree import MARK_VARIABLE
 from weaklink.harness.drivers.live.native_build import ensure_built
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.drivers.process_sim import nondeterminism, seccomp
+from weaklink.harness.drivers.process_sim.debug_session import DebugSession
 from weaklink.harness.drivers.process_sim.fork_server import GUEST_DIR, SIMULATOR_ENV_VAR
 from weaklink.harness.drivers.process_sim.fs_isolation import FileSystemView
 from weaklink.harness.drivers.process_sim.guest_acceptor import GuestAcceptor
@@ -67,6 +68,7 @@ class ProcessSimulator:
         shim_path: The path of the libc shim, or "" if it could not be built.
         shim_error: Why the shim could not be built.
         on_process_exit: Called with each process that has exited.
+        debugger: Opens the debugger in the processes of a host.
         extra_handlers: Handlers of additional requests, by name.
         notes: An ordered set of remarks for the user.
     """
@@ -120,7 +122,8 @@ class ProcessSimulator:
         self._queue: list[tuple[Nanos, int, Callable[..., None], tuple[Any, ...]]] = []
         self._trace = hashlib.sha256()
         self._requests = GuestRequests(self)
-        self._handlers = {**self._requests.handlers, **self.network.handlers}
+        self.debugger = DebugSession(self, self._interrupt_for_debugger)
+        self._handlers = self._requests.handlers | self.network.handlers | self.debugger.handlers
         self._workspace = SimulationWorkspace()
         self._reaper = ReaperProcess()  # For children that are not simulated.
         self.directory = self._workspace.path
@@ -383,12 +386,12 @@ class ProcessSimulator:
         if self._acceptor.pending:
             self._acceptor.accept_all()
 
-    def open_debugger(self, process: GuestProcess) -> None:
-        """Open an interactive debugger inside a simulated process, on the current terminal.
+    def _interrupt_for_debugger(self, process: GuestProcess, action: str) -> None:
+        """Make a blocked process "open" its debugger or "describe" itself, and wait until it has.
 
         The request is not counted as input to the process, so the run's `trace_hash` is unaffected.
         """
-        process.send(process.host.to_local_time(self.now), [("debug",)])
+        process.send(process.host.to_local_time(self.now), [("debug", action)])
         self._serve_requests(process)
 
     def _serve_requests(self, process: GuestProcess) -> None:

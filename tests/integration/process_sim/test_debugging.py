@@ -36,6 +36,29 @@ async def main():
 
 asyncio.run(main())
 """
+PARENT_PROGRAM = """
+import multiprocessing, os, subprocess, sys, time
+
+def work(kind):
+    time.sleep(2)
+    finish(kind)
+
+def finish(kind):
+    print(kind, "is done", flush=True)
+
+if __name__ == "__main__":
+    if sys.argv[1:]:
+        sys.exit(work("subprocess"))
+    if not os.fork():
+        work("fork")
+        os._exit(0)
+    multiprocessing.Process(target=work, args=["pool"], name="Worker").start()
+    subprocess.Popen([sys.executable, "program.py", "child"])
+    time.sleep(1)
+    role = "parent"
+    breakpoint()
+    time.sleep(2)
+"""
 SIMULATION_SOURCE = """
 import sys, weaklink
 with weaklink.simulation() as world:
@@ -46,7 +69,7 @@ with weaklink.simulation() as world:
 
 
 def run_in_terminal(
-    command: list[str], prompt: str, lines: list[str], cwd: Path, code: int = 0
+    command: list[str], prompt: str | tuple[str, ...], lines: list[str], cwd: Path, code: int = 0
 ) -> str:
     """Run a command in a pseudo-terminal, type a line at each prompt, and return the output.
 
@@ -109,6 +132,23 @@ def test_program_stops_at_its_breakpoints(tmp_path: Path) -> None:
     output = run_in_terminal([sys.executable, "scene.py"], "(a) ", lines, tmp_path)
     assert "('x', 2)" in output and "('y', 2)" in output and "Task-3: work (program.py:6)" in output
     assert "x is done\r\ny is done" in output
+
+
+def test_debugger_lists_and_enters_child_processes(tmp_path: Path) -> None:
+    (tmp_path / "program.py").write_text(PARENT_PROGRAM)
+    (tmp_path / "scene.py").write_text(SIMULATION_SOURCE)
+    lines = ["processes", "processes 99"]
+    for pid in (2, 3, 4):
+        lines += [f"processes {pid}", "p (kind, os.getpid())"]
+    lines += ["processes 1", "p role.upper()", "processes 3", "b finish", "c", "p kind * 2", "c"]
+    prompts = ("(a) ", "(a pid 2) ", "(a pid 3) ", "(a pid 4) ")
+    output = run_in_terminal([sys.executable, "scene.py"], prompts, lines, tmp_path)
+    assert "* pid 1 program.py: <module> (program.py:22)" in output
+    assert "  pid 3 Worker: work (program.py:5), child of 1" in output
+    assert "expected one of the PIDs 1, 2, 3, 4" in output and "(a pid 4) " in output
+    for value in ("('fork', 2)", "('pool', 3)", "('subprocess', 4)", "'PARENT'", "'poolpool'"):
+        assert value in output
+    assert output.count(" is done\r\n") == 3
 
 
 @pytest.mark.parametrize("keys", ["q", "\x03"])

@@ -169,8 +169,13 @@ def _breakpoint_hook(*_: object, **__: object) -> None:
 
 
 @without_preemption
-def _on_debug_request() -> None:
-    """Open the debugger at the simulator's request."""
+def _on_debug_request(action: str) -> None:
+    """Open the debugger, or "describe" this process for the debugger in another one."""
+    if action == "describe":
+        from weaklink_guest import stacks
+
+        stacks.report_process()
+        return
     from weaklink_guest import debugging
 
     if debugger := debugging.get_debugger():

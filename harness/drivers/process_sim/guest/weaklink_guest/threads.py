@@ -285,12 +285,16 @@ def yield_to_simulator(deadline: "int | None" = None) -> None:
 
     The default deadline is the earliest one of any thread. The input is handled before returning.
     """
-    deadlines = [thread.deadline for thread in all_threads if thread.deadline is not None]
-    channel.send("wait", min(deadlines, default=None) if deadline is None else deadline)
-    now, events = channel.receive()
-    begin_turn(now)
-    for event in events:
-        dispatch_event(event)
+    while True:
+        deadlines = [thread.deadline for thread in all_threads if thread.deadline is not None]
+        channel.send("wait", min(deadlines, default=None) if deadline is None else deadline)
+        now, events = channel.receive()
+        begin_turn(now)
+        for event in events:
+            dispatch_event(event)
+        # The debugger must not wake threads: one might read a pipe earlier than in the recording.
+        if not events or events[0][0] != "debug":
+            return
 
 
 def begin_turn(now: int) -> None:
