@@ -91,8 +91,10 @@ def weaklink(tmp_path: Path) -> Iterator[WeaklinkFixture]:
     fixture = WeaklinkFixture(tmp_path)
     yield fixture
     with ExitStack() as cleanup:
-        for resource in (*fixture.simulations, *fixture.clusters):
-            cleanup.callback(resource.close)
+        for simulation in fixture.simulations:
+            cleanup.callback(simulation.close)
+        for cluster in fixture.clusters:
+            cleanup.callback(cluster.close)
 
 
 def _open_clusters(item: pytest.Item) -> list[Cluster]:

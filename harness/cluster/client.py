@@ -34,8 +34,9 @@ from weaklink.harness.cluster.protocol import (
     SessionReply,
 )
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddresses, node_url
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, HealLinks
+from weaklink.harness.contracts.stub_calls import StubCall, StubCalls, SupportsStubCalls
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.faults.manual import FaultInjector, InjectedFault, Side, describe_call
@@ -90,14 +91,15 @@ class Cluster(FaultInjector):
             with suppress(OSError):  # `_receive` reports that the server has exited.
                 self._control.send(sys.path)
                 self._control.send(ClusterSetup(plan, self._directory))
-            self._addresses: NodeAddresses = self._receive(START_CALL_ID)
+            self._urls: Mapping[NodeId, str] = self._receive(START_CALL_ID)
             self._cleanup = cleanup.pop_all()
 
     def url(self, name: str = "") -> str:
         """Return the URL of a node, or of a service's first node. It does not change on restart.
 
         Args:
-            name: The service or node. It may be omitted if only one service has a port.
+            name: The service or node. It may be omitted if only one service, other than stubs, has
+                a port.
 
         Returns:
             A URL on 127.0.0.1 such as "http://127.0.0.1:20417", with credentials for a database.
@@ -107,15 +109,15 @@ class Cluster(FaultInjector):
         """
         __tracebackhide__ = True
         if not name:
-            listening = [node for node in self.nodes if self._addresses[node].ports]
+            listening = [node for node in self._urls if not self._is_stub(node)] or [*self._urls]
             services = [key for key, nodes in self.services.items() if nodes[0] in listening]
             if len(services) > 1:
                 raise UserError(f"url() needs the name of a service: {', '.join(services)}")
             name = (listening or self.nodes)[0]
         node = self._find_nodes(name)[0]
-        if not self._addresses[node].ports:
+        if node not in self._urls:
             raise UserError(f"{name} has no URL, because the plan gives it no port")
-        return node_url(self._system.service_of(node), self._addresses[node])
+        return self._urls[node]
 
     def logs(self, name: str) -> str:
         """Return everything that a node, or each node of a service in turn, has logged so far.
@@ -132,6 +134,26 @@ class Cluster(FaultInjector):
             with suppress(WeaklinkError):  # The lines that were copied earlier are still useful.
                 self._call("sync_logs")
         return "".join(map(self._read_log, nodes))
+
+    def stub(self, service: str) -> StubCalls:
+        """Return the calls that a stub service has received so far.
+
+        Args:
+            service: The name of the stub service.
+
+        Returns:
+            A snapshot. The `time` of a call is in nanoseconds since the cluster became ready.
+
+        Raises:
+            UserError: If no stub service has this name, or the cluster is closed.
+        """
+        __tracebackhide__ = True
+        stubs = [name for name, nodes in self.services.items() if self._is_stub(nodes[0])]
+        if service not in stubs:
+            hint = suggest_spelling(service, stubs) if stubs else "the plan has none"
+            raise UserError(f"unknown stub service {service!r}; {hint}")
+        calls: list[StubCall] = self._call("stub_calls", service)
+        return StubCalls(calls, [call for call in calls if call.is_applied])
 
     def http_fault(
         self, *sides: Side, require_effect: bool = True, **options: str | float
@@ -291,6 +313,9 @@ class Cluster(FaultInjector):
             return self.services.get(name, (name,))
         hint = suggest_spelling(name, [*self.services, *self.nodes])
         raise UserError(f"unknown service or node {name!r}; {hint}")
+
+    def _is_stub(self, node: NodeId) -> bool:
+        return isinstance(self._system.service_of(node), SupportsStubCalls)
 
     def _sleep(self, duration: int) -> None:
         __tracebackhide__ = True

@@ -30,6 +30,7 @@ from weaklink.harness.cluster.protocol import (
 )
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.external_system import node_url
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     CUT,
@@ -42,6 +43,7 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
     has_request_faults,
 )
+from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.contracts.system import System
 from weaklink.harness.drivers.live.backend_selection import replicas_share_addresses
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
@@ -49,7 +51,6 @@ from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.options import NetworkBackend
 from weaklink.harness.faults.manual import DEGRADED_READY_TIMEOUT_S
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
 from weaklink.harness.runner import components
 
@@ -98,10 +99,9 @@ def open_session(
     config: DriverConfig, setup: ClusterSetup, send: Callable[[SessionOutput], None]
 ) -> Iterator[ClusterSession]:
     """Start a cluster, report that to the test with `send`, and stop the cluster on exit."""
-    events: list[Op] = []
     errors: list[ErrorInfo] = []
-    with BlockingCluster(config, events.append, errors.append) as cluster:
-        session = ClusterSession(config, cluster, send, events, errors)
+    with BlockingCluster(config, lambda _: None, errors.append) as cluster:
+        session = ClusterSession(config, cluster, send, errors)
         cluster.run_coroutine(session.announce_start(setup))
         yield session
 
@@ -113,7 +113,6 @@ class ClusterSession:
         config: The cluster's configuration.
         blocking: The running cluster.
         send: Sends a message to the gateway.
-        events: The list to which the cluster appends history events.
         errors: The list to which the cluster appends failures.
     """
 
@@ -122,11 +121,10 @@ class ClusterSession:
         config: DriverConfig,
         blocking: BlockingCluster,
         send: Callable[[SessionOutput], None],
-        events: list[Op],
         errors: list[ErrorInfo],
     ) -> None:
         """Create a session without connections."""
-        self.blocking, self._send, self._events, self._errors = blocking, send, events, errors
+        self.blocking, self._send, self._errors = blocking, send, errors
         self._environment = blocking.environment
         assert isinstance(self._environment.cluster, ExternalCluster)
         self._cluster = self._environment.cluster
@@ -138,6 +136,7 @@ class ClusterSession:
 
     async def announce_start(self, setup: ClusterSetup) -> None:
         """Open the gateway's ports, and send the nodes' URLs to the test."""
+        self._cluster.stubs.start_recording(lambda _: None, self.blocking.now)
         network = self._cluster.network
         aliases = {
             port: (node, name)
@@ -149,7 +148,13 @@ class ClusterSession:
         self._send(PortAliases(aliases))
         for node in setup.addresses:
             self._send(NodeAvailability(node, is_up=True))
-        self._send(SessionReply(START_CALL_ID, setup.addresses))
+        # Each instance of an adapter generates its own password, so only this one knows the URLs.
+        urls = {
+            node: node_url(self._cluster.system.service_of(node), address)
+            for node, address in setup.addresses.items()
+            if address.ports
+        }
+        self._send(SessionReply(START_CALL_ID, urls))
 
     def handle(self, message: SessionInput) -> asyncio.Task[None] | None:
         """Handle a message. For a call, return the task that executes it."""
@@ -197,6 +202,10 @@ class ClusterSession:
     async def sleep(self, duration: Nanos) -> None:
         """Let time pass on the cluster's clock."""
         await asyncio.sleep(duration / SECOND)
+
+    async def stub_calls(self, service: str) -> list[StubCall]:
+        """Return the calls that a stub service has received."""
+        return [call for call in self._cluster.stubs.calls if call.service == service]
 
     async def sync_logs(self) -> None:
         """Copy the logs of remote nodes to the cluster's directory."""

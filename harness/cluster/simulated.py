@@ -39,7 +39,7 @@ def simulate_cluster(
         next_tick = time.monotonic() + TICK_S
         return pickle.dumps([inbox.get() for _ in range(inbox.qsize())])
 
-    handlers = {
+    handlers: dict[str, Callable[..., object]] = {
         "cluster": lambda: pickle.dumps(setup),
         "from test": receive_input,
         "to test": lambda message: send(pickle.loads(message)),

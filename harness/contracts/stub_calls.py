@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import asdict
@@ -52,6 +52,18 @@ class StubCall(Struct, frozen=True, kw_only=True):
     is_applied: bool = True
     caller: str | None = None
     time: Nanos = 0
+
+
+class StubCalls(NamedTuple):
+    """The calls that a stub service has received.
+
+    Attributes:
+        calls: All calls, in the order of arrival.
+        applied: Those that took effect.
+    """
+
+    calls: list[StubCall]
+    applied: list[StubCall]
 
 
 class StubRequest(Struct, frozen=True):

@@ -40,8 +40,9 @@ class InjectedFault:
         description: The call that injected the fault, such as "kill(api)".
         started: When the fault was injected, in seconds.
         ended: When it was healed, or None while it is active.
-        evidence: The counts of affected packets or requests, such as `{"dropped": 3}`. They are
-            set when a network fault is healed.
+        evidence: What the fault affected. For `kill` and `pause`, the number of nodes, such as
+            `{"killed": 2}`. For a network fault, the counts of packets or requests, such as
+            `{"dropped": 3}`, which are set when it is healed.
     """
 
     def __init__(
@@ -129,7 +130,9 @@ class FaultInjector(ABC):
         __tracebackhide__ = True
         description = describe_call("kill", targets)
         nodes = self._resolve(description, targets)
-        return self._inject(description, {KillNode(node): StartNode(node) for node in nodes})
+        fault = self._inject(description, {KillNode(node): StartNode(node) for node in nodes})
+        fault.evidence = {"killed": len(nodes)}  # Each kill has been confirmed.
+        return fault
 
     def pause(self, *targets: str) -> InjectedFault:
         """Suspend nodes, as SIGSTOP does. Their connections stay open. Healing resumes them.
@@ -146,7 +149,9 @@ class FaultInjector(ABC):
         __tracebackhide__ = True
         description = describe_call("pause", targets)
         nodes = self._resolve(description, targets)
-        return self._inject(description, {PauseNode(node): ResumeNode(node) for node in nodes})
+        fault = self._inject(description, {PauseNode(node): ResumeNode(node) for node in nodes})
+        fault.evidence = {"paused": len(nodes)}
+        return fault
 
     def partition(self, *sides: Side, require_effect: bool = True) -> InjectedFault:
         """Drop all traffic between the given sides, in both directions.

@@ -4,9 +4,18 @@ import os
 import sys
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 started = time.monotonic()
+
+
+def charge(key: str) -> tuple[int, bytes]:
+    request = Request(os.environ["PAYMENTS"] + "/charges", b"", {"Idempotency-Key": key})
+    try:
+        with urlopen(request, timeout=60) as response:
+            return 200, response.read()
+    except OSError as error:
+        return 502, str(error).encode()
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -28,6 +37,8 @@ class Handler(BaseHTTPRequestHandler):
             except OSError:
                 status = 502
             body = b"%f" % (time.monotonic() - before)
+        elif self.path.startswith("/charge/"):  # Followed by the idempotency key.
+            status, body = charge(self.path.split("/")[2])
         self.send_response(status)
         self.end_headers()
         self.wfile.write(body)

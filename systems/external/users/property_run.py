@@ -19,7 +19,7 @@ from weaklink.harness.base.options import OptionErrors, convert_options
 from weaklink.harness.contracts.external_system import NodeAddresses, SupportsQueries
 from weaklink.harness.contracts.properties import Occurrence, PythonProperty
 from weaklink.harness.contracts.requests import ServiceRequest
-from weaklink.harness.contracts.stub_calls import StubCall
+from weaklink.harness.contracts.stub_calls import StubCalls
 from weaklink.harness.history.history import Call
 from weaklink.harness.properties.evaluations import QueryAnswer
 from weaklink.harness.properties.functions import (
@@ -49,18 +49,6 @@ MAX_RECORDED_OBSERVATIONS, MAX_OFFENDING_VALUES = 20, 100
 
 class PropertyQueryError(Exception):
     """An SQL statement, a Redis command or the login of a property failed."""
-
-
-class StubCalls(NamedTuple):
-    """The calls that a stub service has received.
-
-    Attributes:
-        calls: All calls, in the order of arrival.
-        applied: Those that took effect.
-    """
-
-    calls: list[StubCall]
-    applied: list[StubCall]
 
 
 class PropertyTarget(NamedTuple):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import socket
 from collections.abc import Iterator
+from typing import Any
 from urllib.parse import urlsplit
 
 import httpx
@@ -31,7 +32,7 @@ def get_status(cluster: Cluster, name: str, path: str = "/") -> int:
 
 
 def test_urls_work_with_any_client(cluster: Cluster) -> None:
-    assert cluster.services == {"db": ("db1",), "api": ("api1", "api2")}
+    assert cluster.services == {"db": ("db1",), "api": ("api1", "api2"), "payments": ("payments1",)}
     assert cluster.url("api") == cluster.url("api1") != cluster.url("api2")
     assert http.get(cluster.url("api") + "/large").content == bytes(range(256)) * 4096
     address = urlsplit(cluster.url("db"))
@@ -52,14 +53,16 @@ def test_kill_refuses_connections_and_healing_waits_for_readiness(cluster: Clust
 
 
 def test_service_name_stands_for_all_its_nodes(cluster: Cluster) -> None:
-    with cluster.kill("api", "db"), pytest.raises(httpx.ConnectError):
+    with cluster.kill("api", "db") as fault, pytest.raises(httpx.ConnectError):
         get_status(cluster, "api2")
-    assert [get_status(cluster, node) for node in cluster.nodes] == [200, 200, 200]
+    assert fault.evidence == {"killed": 3}
+    assert [get_status(cluster, node) for node in ("db1", "api1", "api2")] == [200, 200, 200]
 
 
 def test_paused_node_does_not_respond(cluster: Cluster) -> None:
-    with cluster.pause("db"):
+    with cluster.pause("db") as fault:
         assert get_status(cluster, "api", IMPATIENT) == 502
+    assert fault.evidence == {"paused": 1}
     assert get_status(cluster, "api", PATIENT) == 200
 
 
@@ -98,6 +101,50 @@ def test_http_fault_affects_only_matching_requests(cluster: Cluster) -> None:
     assert "GET /lost" in cluster.logs("api")
     with pytest.raises(FaultError, match=r"http_fault\(db, status=200\): status: "):
         cluster.http_fault("db", status=200)
+
+
+def test_stub_records_calls_from_the_test_and_from_services(cluster: Cluster) -> None:
+    before, started = len(cluster.stub("payments").calls), cluster.now
+    url, headers = cluster.url("payments") + "/charges", {"Idempotency-Key": "shared"}
+    response = http.post(url, json={"order": 7}, headers=headers)
+    assert http.get(cluster.url("api2") + "/charge/shared").text == response.text
+    first, second = cluster.stub("payments").calls[before:]
+    assert (first.caller, first.json, second.caller) == ("clients", {"order": 7}, "api2")
+    assert cluster.stub("payments").applied[-1] == first
+    assert started <= first.time / weaklink.SECOND <= second.time / weaklink.SECOND <= cluster.now
+    with pytest.raises(UserError, match="unknown stub service 'api'"):
+        cluster.stub("api")
+
+
+@pytest.mark.parametrize(
+    ("options", "status", "reaches_stub"),
+    [
+        ({"effect": "status"}, 502, False),
+        ({"effect": "reset"}, 502, False),
+        ({"effect": "lose-response"}, 502, True),
+        ({"effect": "delay", "delay": "20ms"}, 200, True),
+    ],
+    ids=["status", "reset", "lose-response", "delay"],
+)
+def test_http_fault_on_the_link_to_a_stub(
+    cluster: Cluster, options: dict[str, Any], status: int, reaches_stub: bool
+) -> None:
+    key = options["effect"]
+    with cluster.http_fault("api", "payments", method="POST", **options) as fault:
+        assert get_status(cluster, "api", f"/charge/{key}") == status
+    assert fault.evidence == {"requests": 1}
+    assert get_status(cluster, "api", f"/charge/{key}") == 200
+    calls = [call for call in cluster.stub("payments").calls if call.idempotency_key == key]
+    assert [call.is_applied for call in calls] == ([True, False] if reaches_stub else [True])
+
+
+def test_stub_keeps_its_calls_through_an_outage(cluster: Cluster) -> None:
+    charge = http.get(cluster.url("api") + "/charge/outage").text
+    before = cluster.stub("payments")
+    with cluster.kill("payments"):
+        assert get_status(cluster, "api", "/charge/outage") == 502
+        assert cluster.stub("payments") == before
+    assert http.get(cluster.url("api") + "/charge/outage").text == charge
 
 
 def test_time_passes_on_the_nodes(cluster: Cluster) -> None:

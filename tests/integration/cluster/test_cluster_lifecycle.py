@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
@@ -71,8 +72,8 @@ def token() -> Iterator[str]:
 
 def write_project(directory: Path, source: str, token: str, driver: str = "live") -> None:
     plan = two_tier_plan()
-    for service in plan["system"]["services"].values():
-        service["environment"] = {"MARK": token}
+    for name in ("db", "api"):
+        plan["system"]["services"][name].setdefault("environment", {})["MARK"] = token
     (directory / "plan.yaml").write_text(json.dumps({**plan, "driver": driver}))
     (directory / "test_it.py").write_text(source)
 
@@ -133,7 +134,8 @@ def test_context_manager_raises_for_a_crash_and_keeps_the_logs(driver: str) -> N
         cluster.kill("api")
 
 
-@pytest.mark.parametrize("driver", ["live", pytest.param("sim", marks=pytest.mark.real)])
+@pytest.mark.real
+@pytest.mark.parametrize("driver", ["live", "sim"])
 def test_failed_start_shows_the_log(driver: str) -> None:
     command = [sys.executable, "-c", "raise SystemExit('no configuration')", "{client}"]
     with pytest.raises(InfrastructureError, match="no configuration") as raised:
@@ -149,6 +151,23 @@ def test_packet_filter_partitions_but_cannot_disrupt_requests() -> None:
             assert httpx.get(cluster.url("api") + "/backend/0.2", timeout=60).status_code == 502
         with pytest.raises(FaultError, match="need TCP relays"):
             cluster.http_fault("db")
+
+
+@pytest.mark.real
+@pytest.mark.needs("system: postgres", "simulated C code and databases")
+@pytest.mark.parametrize("driver", ["live", "sim"])
+def test_database_url_has_working_credentials(driver: str) -> None:
+    import asyncpg
+
+    async def query(url: str) -> object:
+        connection = await asyncpg.connect(url)
+        try:
+            return await connection.fetchval("select 1")
+        finally:
+            await connection.close()
+
+    with weaklink.start({"system": {"services": {"db": "postgres"}}, "driver": driver}) as cluster:
+        assert asyncio.run(query(cluster.url())) == 1
 
 
 def test_invalid_plans_are_rejected_with_their_location(tmp_path: Path) -> None:
@@ -170,4 +189,4 @@ def test_documented_tests_pass_under_xdist(tmp_path: Path) -> None:
     result = subprocess.run(
         [*PYTEST, "-n", "2"], cwd=tmp_path, env=environment, capture_output=True, text=True
     )
-    assert "6 passed" in result.stdout and result.returncode == 0, result.stdout
+    assert "7 passed" in result.stdout and result.returncode == 0, result.stdout

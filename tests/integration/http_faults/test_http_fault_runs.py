@@ -18,17 +18,17 @@ SOURCE = Path(__file__).with_name("service.py").read_text()
 EFFECTS = [effect.value for effect in RequestEffect]
 DELAY_S = 0.1
 SIMULATED = {"driver": "sim"}
-DRIVERS = [
-    pytest.param(SIMULATED, id="sim"),
+# `make test` covers live HTTP faults more cheaply, in tests/integration/cluster.
+LIVE_DRIVERS = [
     pytest.param(
         {"driver": "live", "driver_options": {"network_backend": "proxy"}},
         id="shared network",
-        marks=pytest.mark.live,
+        marks=[pytest.mark.live, pytest.mark.real],
     ),
     pytest.param(
         {"driver": "live"},
         id="namespaces",
-        marks=[pytest.mark.live, pytest.mark.needs("network isolation")],
+        marks=[pytest.mark.live, pytest.mark.real, pytest.mark.needs("network isolation")],
     ),
 ]
 
@@ -74,7 +74,9 @@ def find_completions(history: History) -> dict[str, Any]:
     return {f"/{op.f}/{op.value['unique']}": op for op in history.ops if op.is_client}
 
 
-@pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.parametrize(
+    "driver", [pytest.param(SIMULATED, id="sim", marks=pytest.mark.real), *LIVE_DRIVERS]
+)
 def test_evidence_matches_what_both_services_saw(driver: dict[str, Any], tmp_path: Path) -> None:
     services = {"store": make_service(), "api": make_service("{store}")}
     plan = make_plan(services, ["api", "store"], capture={"saw": "saw", "took": "took"})
@@ -95,7 +97,7 @@ def test_evidence_matches_what_both_services_saw(driver: dict[str, Any], tmp_pat
         assert run(plan | driver, tmp_path)[1].ops == history.ops
 
 
-@pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.parametrize("driver", [pytest.param(SIMULATED, id="sim"), *LIVE_DRIVERS])
 def test_faults_on_clients_cause_no_false_verdict_and_spare_queries(
     driver: dict[str, Any], tmp_path: Path
 ) -> None:
@@ -115,3 +117,28 @@ def test_faults_on_clients_cause_no_false_verdict_and_spare_queries(
     # Only the queries use GET, so the last fault has no effect.
     assert result.results["faults-applied"].data["http http-5"] == {"scheduled": 1, "installed": 1}
     assert "fault-without-effect" in [f.code for f in result.results["faults-applied"].findings]
+
+
+@pytest.mark.parametrize(
+    ("effect", "outcome"),
+    [("status", "fail"), pytest.param("lose-response", "info", marks=pytest.mark.real)],
+)
+def test_failing_all_client_requests_is_not_blamed_on_the_system(
+    effect: str, outcome: str, tmp_path: Path
+) -> None:
+    query = {"get": "/", "expect": {"contains_each": "{add.unique}"}}
+    plan = {
+        "system": {"services": {"api": make_service()}},
+        "workload": {"operations": {"add": {"post": "/add/{unique}"}}},
+        "properties": [{"name": "stored", "always": query}],
+        "nemesis": {"fault": "http", "targets": "api", "effect": effect, "at": 0, "duration": "1m"},
+        "time_limit": "1s",
+    }
+    result, history = run(plan | SIMULATED, tmp_path)
+    affected = {request.path for request in find_affected_requests(history.ops)}
+    completions = find_completions(history)
+    assert len(affected) >= 10 and {completions[path].type for path in affected} == {outcome}
+    # The verdict rests on the operations that succeed after the fault is healed.
+    last_affected = max(completions[path].time for path in affected)
+    assert any(op.type == "ok" and op.time > last_affected for op in completions.values())
+    assert result.exit_code == 0 and result.results["stored"].verdict == "valid"
