@@ -58,6 +58,7 @@ class ErrorCode(StrEnum):
 
     # Hosts
     DEPENDENCY_MISSING = "dependency-missing"
+    CWD_UNAVAILABLE = "cwd-unavailable"
     INSTALL_FAILED = "install-failed"
     BUILD_FAILED = "build-failed"
     SPAWN_FAILED = "spawn-failed"

@@ -65,6 +65,7 @@ class OptionCode(StrEnum):
     UNSET_VARIABLE = "unset-variable"
     INVALID_YAML = "invalid-yaml"
     UNREADABLE_FILE = "unreadable-file"
+    EXTERNAL_REFERENCE = "external-reference"  # A variable in an env file points outside the run.
 
 
 class OptionErrors(UserError, ValueError):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
@@ -40,7 +39,7 @@ from weaklink.harness.report.warnings import (
     order_failures_first,
 )
 from weaklink.harness.runner.plan_info import describe_system
-from weaklink.harness.runner.repro_command import format_replay_command, format_report_command
+from weaklink.harness.runner.repro_command import format_report_command
 from weaklink.harness.store.error_findings import find_crash_cause
 from weaklink.harness.store.run_directory import FAILURE_REPORT_FILE, find_first_plot
 from weaklink.harness.store.run_evidence import RunEvidence
@@ -88,15 +87,12 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
     system = describe_system(plan, outcome.driver)
     body += describe_seeded_bugs(plan, system, outcome.results)
     body += [f"Note: {note}" for note in outcome.notes]
-    repro_command = outcome.reproduce
-    if outcome.directory and _uses_variables(plan):  # Another shell may not define them.
-        repro_command = format_replay_command(outcome.directory, plan)
     replay = {"Replay": str(outcome.replay or "")}
     fields = {
         **_list_files(outcome.directory),
         **replay,
         **extra_fields,
-        "Reproduce": repro_command,
+        "Reproduce": outcome.reproduce,
     }
     return format_block(heading, [*body, "", *format_fields(fields)])
 
@@ -135,13 +131,6 @@ def _split_message(message: str, crash_cause: str) -> list[str]:
         clause, _, remainder = lines[0].partition("; ")
         lines = [sanitize_line(append_cause(clause, crash_cause)), remainder]
     return [line.rstrip() for line in (*lines, *rest) if line.strip()] or [""]
-
-
-def _uses_variables(plan: Plan) -> bool:
-    """Return whether the plan's file refers to environment variables, as in `${NAME}`."""
-    with suppress(OSError, TypeError, UnicodeDecodeError):
-        return "${" in Path(plan.path or "").read_text(encoding="utf-8")
-    return False
 
 
 def format_checks(

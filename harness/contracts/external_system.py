@@ -86,12 +86,14 @@ class NodeAddress(Struct, frozen=True):
         ports: The port numbers, by the names in `NodeSettings.ports`.
         advertised_address: The address that the node was told it has, if that is not `address`.
             HTTP clients send it in the Host header, because a server may reject any other.
+        directory: The node's own directory on its host. It is set in the arguments of `launch`.
     """
 
     name: NodeId
     address: str
     ports: Mapping[str, int]
     advertised_address: str = ""
+    directory: str = ""
 
     def endpoint(self, port: str) -> str:
         """Return "address:port" for a named port.
@@ -112,19 +114,22 @@ class LaunchSpec(Struct, frozen=True):
     deletes it.
 
     Attributes:
-        argv: The command, which runs in the node's directory.
-        files: The text of files to write first, by path relative to the node's directory.
+        argv: The command. It runs in `NodeSettings.cwd`, or else in the node's directory.
+        files: The text of files to write first, by path relative to the working directory.
         environment: Environment variables for the command.
         init_argv: An optional command that fills an empty `data` with plain files and directories.
             The process simulator runs it before a native server first starts, and caches its
             output. It gets neither `files` nor `environment`, must not sleep, and must not
             contain a secret. `argv` must also work if this command has not run.
+        setup_commands: Commands that run before the node's first start, in the same way as `argv`.
+            If they write to `data`, they run again after a wipe.
     """
 
     argv: tuple[str, ...]
     files: Mapping[str, str] = {}
     environment: Mapping[str, str] = {}
     init_argv: tuple[str, ...] = ()
+    setup_commands: tuple[tuple[str, ...], ...] = ()
 
 
 @cache
@@ -320,6 +325,10 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
         fatal_log_patterns: Regular expressions for log lines that indicate a bug under any fault.
         share_localhost: Whether nodes on the local machine must reach each other at 127.0.0.1.
         host_services: Services on the local machine that nodes use, such as "127.0.0.1:5432".
+        cwd: The resolved path of a local directory in which the nodes run. They see a private
+            version of it. If it is empty, each node runs in its own directory.
+        role_timeout_s: How long a query for a node's role may take, in seconds.
+        role_interval_s: The minimum time between two such queries, in seconds.
     """
 
     requirements: tuple[HostRequirement, ...] = ()
@@ -335,6 +344,9 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
     fatal_log_patterns: tuple[str, ...] = ()
     share_localhost: bool = False
     host_services: tuple[str, ...] = ()
+    cwd: str = ""
+    role_timeout_s: float = 1.0
+    role_interval_s: float = 0.0
 
 
 class ClientSettings(Struct, frozen=True, kw_only=True):

@@ -20,6 +20,7 @@ from weaklink.harness.base.errors import (
     SourceLocation,
     ValidationIssue,
 )
+from weaklink.harness.base.literal_braces import protect_braces, restore_braces
 from weaklink.harness.base.options import OptionCode, OptionError, convert_fields
 from weaklink.harness.contracts.system import is_import_path, is_user_class
 from weaklink.harness.plan.application_renames import is_movable_service_key
@@ -36,13 +37,17 @@ from weaklink.harness.plan.schema import (
     PlanDocument,
     stable_field_path,
 )
+from weaklink.harness.plan.secret_variables import find_secret_names
 from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.template_fields import protect_variables
 from weaklink.harness.plan.yaml_source import (
     FieldOverride,
     PlanNode,
+    UnexpandedEnviron,
     apply_override,
     build_tree,
+    expand_selected,
+    find_variable_names,
     parse_yaml_file,
     sort_issues,
 )
@@ -149,10 +154,10 @@ def parse_plan(
         renamer.apply(SourceLocation(change.flag))
     if system_only:
         _keep_only_system(tree)
-    plan, errors = _convert_tree(tree, path)
+    plan, errors = _convert_tree(tree, path, environ)
     if plan and any("{" in value for _, value in tree.collect_variables()):
         protect_variables(tree, environ, has_programs=plan.system.name in (PROGRAM, SERVICES))
-        plan, errors = _convert_tree(tree, path)
+        plan, errors = _convert_tree(tree, path, environ)
     issues += _locate_errors(tree, errors, issues)
     if plan and path and not plan.python_path:
         plan = replace(plan, python_path=_find_python_path(plan, path.parent))
@@ -259,7 +264,9 @@ def _selects_component(field: str) -> bool:
     )
 
 
-def _convert_tree(tree: PlanNode, path: Path | None) -> tuple[Plan | None, list[OptionError]]:
+def _convert_tree(
+    tree: PlanNode, path: Path | None, environ: Mapping[str, str]
+) -> tuple[Plan | None, list[OptionError]]:
     """Convert a YAML tree to a Plan, and return it with the errors that were found.
 
     The plan is None if it lacks a usable system or workload.
@@ -289,7 +296,15 @@ def _convert_tree(tree: PlanNode, path: Path | None) -> tuple[Plan | None, list[
         order = sorted(range(len(ops)), key=lambda index: ops[index].at)
         values["ops"], nodes[:] = tuple(ops[i] for i in order), [nodes[i] for i in order]
     values.setdefault("name", "run")  # The name is invalid; validate the rest all the same.
-    return Plan(**values, path=path, variables=_find_secret_variables(tree, values)), errors
+    names = find_variable_names(tree.collect_variables().values())
+    secret_names = _select_secret_names(names, values.get("secrets", ()), environ)
+    public = {name: environ.get(name) for name in names if name not in secret_names}
+    return Plan(
+        **values,
+        path=path,
+        variables=_find_secret_variables(tree, values, public),
+        shell_variables={name: public.get(name) for name in names if name in environ},
+    ), errors
 
 
 def _name_from_components(data: Mapping[str, Any]) -> str:
@@ -336,8 +351,22 @@ def count_service_nodes(services: Any) -> int:
     return max(count, 1)
 
 
-def _find_secret_variables(tree: PlanNode, values: Mapping[str, Any]) -> dict[tuple[str, str], str]:
-    """Find the plan values that come from environment variables and may be secrets.
+def _select_secret_names(
+    names: Sequence[str], declared: Sequence[str], environ: Mapping[str, str]
+) -> set[str]:
+    """Return those of the variables `names` that are `declared` secret or look like secrets."""
+    if isinstance(environ, UnexpandedEnviron):  # The values are unknown.
+        return {*names}
+    # A declared secret may also be part of a variable that the plan uses.
+    return find_secret_names(
+        {name: environ.get(name, "") for name in (*names, *declared)}, declared
+    )
+
+
+def _find_secret_variables(
+    tree: PlanNode, values: Mapping[str, Any], public: Mapping[str, str | None]
+) -> dict[tuple[str, str], str]:
+    """Find the plan values that contain a secret from an environment variable.
 
     A saved plan shows the original `${NAME}` text instead of such a value. Values that are needed
     to check a saved run again are never treated as secrets.
@@ -345,9 +374,10 @@ def _find_secret_variables(tree: PlanNode, values: Mapping[str, Any]) -> dict[tu
     Args:
         tree: The plan's YAML tree, which remembers where variables were expanded.
         values: The plan's parsed top-level fields.
+        public: The variables that are not secrets, with their values, or None if they are not set.
 
     Returns:
-        The original text for each `(field path, expanded value)`.
+        For each `(field path, expanded value)`, the text in which only the secrets are unexpanded.
     """
     system, has_operations = values["system"].name, values["workload"].name == OPERATIONS
     patterns = [r"\.logs$", r"\.nemesis\.command\b", r"\.driver_options\b", r"\.properties\b"]
@@ -361,9 +391,13 @@ def _find_secret_variables(tree: PlanNode, values: Mapping[str, Any]) -> dict[tu
         patterns += [r"\.system\.(?!name$)", r"\.nemesis\.to\b"]
     if has_operations:
         patterns.append(r"\.workload\b")
+    in_templates = {name: value and protect_braces(value) for name, value in public.items()}
     return {
-        (stable_field_path(field), value): written
+        (stable_field_path(field), value): expand_selected(
+            written, public if restore_braces(value) == value else in_templates
+        )
         for (field, value), written in tree.collect_variables().items()
-        if re.match("|".join(patterns), stable_field_path(field))
+        if not public.keys() >= {*find_variable_names([written])}
+        and re.match("|".join(patterns), stable_field_path(field))
         and not _NEEDED_TO_CHECK.match(field)
     }

@@ -1,7 +1,7 @@
 """Keep secrets from the environment out of a run's saved results.
 
-Any value that a plan takes from the environment may be a secret. It is replaced with its
-placeholder, such as `${TOKEN}`, in the history, in verdicts, and in files that nodes wrote.
+secret_variables.py decides which variables are secrets. Each is replaced with its placeholder, such
+as `${TOKEN}`, in the history, in verdicts, and in files that nodes wrote.
 
 A token or cookie that a client receives is replaced with a pseudonym, such as `<secret-3>`. Equal
 values get equal pseudonyms and different values different ones, so checkers can still compare them.
@@ -30,12 +30,13 @@ from weaklink.harness.base.errors import TRUNCATION_MARKER, ErrorInfo
 from weaklink.harness.base.file_names import RUN_LOG_FILE
 from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.history.op import ASSERTION_F, INVOKE, LOGGED_F, NEMESIS, Op
+from weaklink.harness.plan.env_files import find_file_secrets
 from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.secret_variables import DSN_PASSWORD, URL_PASSWORD
 from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variable_values
 
 T = TypeVar("T")
 
-_URL_PASSWORD = re.compile(r"://[^/:@\s]*:([^/\s]+)@")
 # Additional characters that the JSON encoders of Go, Gson, .NET and PHP escape.
 _JSON_ESCAPE_TABLES = (
     {ord(sign): f"\\u{ord(sign):04x}" for sign in "<>&"},
@@ -104,10 +105,14 @@ class SecretRedactor:
 
     def __init__(self, plan: Plan) -> None:
         """Collect the secret values of the environment variables that `plan` uses."""
+        from_shell = [
+            variable
+            for (_, text), written in plan.variables.items()
+            for variable in extract_variable_values(text, written)
+        ]
         candidates = [
             (name, part)
-            for (_, text), written in plan.variables.items()
-            for name, value in extract_variable_values(text, written)
+            for name, value in (*find_file_secrets(plan), *from_shell)
             for part in (*_split_secret(value), *_split_secret(restore_braces(value)))
             if len(part) >= MIN_SECRET_LENGTH and not part.isdigit()
         ]
@@ -316,10 +321,10 @@ def _list_directory(path: Path) -> list[Path]:
 
 
 def _split_secret(value: str) -> Iterator[str]:
-    """Yield the parts of a secret to search for: each line, and any password in a URL."""
+    """Yield the parts of a secret to search for: each line, and any password in it."""
     for line in value.splitlines():
         yield line.strip()
-        for password in _URL_PASSWORD.findall(line):
+        for password in (*URL_PASSWORD.findall(line), *DSN_PASSWORD.findall(line)):
             yield from (password, unquote(password))
 
 

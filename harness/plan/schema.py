@@ -372,6 +372,7 @@ class PlanDocument(Options, kw_only=False):
             default, they are beside the plan or in the current directory.
         driver_options: Options of the driver, such as `latency` or `base_port`.
         overrides: Other values for numeric settings of the system, by name.
+        secrets: The environment variables to redact, besides those that look like secrets.
     """
 
     name: _PlanName
@@ -403,6 +404,7 @@ class PlanDocument(Options, kw_only=False):
     driver_options: Mapping[str, Any] = {}
     overrides: Mapping[str, _Setting] = {}
     python_path: str = ""
+    secrets: OneOrMany[str] = ()
 
 
 class Plan(PlanDocument):
@@ -410,14 +412,17 @@ class Plan(PlanDocument):
 
     Attributes:
         path: The file that the plan was read from.
-        variables: The unexpanded text of values that use `${NAME}` and may be secrets; see
+        variables: The unexpanded text of values that contain a secret `${NAME}`; see
             `PlanNode.collect_variables`.
+        shell_variables: The environment variables that the plan used, with their values. The value
+            of a secret is None.
         debug: A node, and the time at which to stop it for a debugger.
         is_smoke: Whether this is a smoke run; see harness/runner/smoke.py.
     """
 
     path: Path | None = None
     variables: Mapping[tuple[str, str], str] = {}
+    shell_variables: Mapping[str, str | None] = {}
     debug: tuple[str, Nanos] | None = None
     is_smoke: bool = False
 
@@ -481,7 +486,7 @@ def format_hosts(hosts: str | tuple[str, ...]) -> str:
 def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
     """Serialize a plan to YAML that loads back to an equal plan.
 
-    Values that may be secrets keep their `${NAME}` variables; see `Plan.variables`.
+    Secrets keep their `${NAME}` variables; see `Plan.variables`.
 
     Args:
         plan: The plan.
@@ -493,7 +498,7 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
     document = dump_options(plan, PlanDocument, omit_defaults=compact)
     if not compact:
         document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
-    unused = ("burst_on_role_change", "pinned_clients", "overrides", "python_path")
+    unused = ("burst_on_role_change", "pinned_clients", "overrides", "python_path", "secrets")
     omitted = [key for key in unused if not getattr(plan, key)]
     omitted += ["recovery_time"] * (plan.recovery_time is None)
     for key in (*omitted, *(("title", "description") if compact else ())):

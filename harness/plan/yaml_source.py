@@ -186,6 +186,24 @@ def expand_in_template(source_text: str, environ: Mapping[str, str]) -> str:
     return _VARIABLE.sub(substitute, source_text)
 
 
+def expand_selected(source_text: str, values: Mapping[str, str | None]) -> str:
+    """Expand only the variables in `values`. None stands for a variable that is not set.
+
+    The result is source text again.
+
+    >>> expand_selected("${USER}:${PASSWORD}@${HOST:-db}", {"USER": "${me}", "HOST": None})
+    '$${me}:${PASSWORD}@db'
+    """
+
+    def substitute(match: re.Match[str]) -> str:
+        if match[2] not in values:
+            return match[0]
+        value = values[match[2]]
+        return ((match[3] or "") if value is None else value).replace("${", "$${")
+
+    return _VARIABLE.sub(substitute, source_text)
+
+
 def unexpand_variables(text: str, variables: Mapping[tuple[str, str], str]) -> str:
     """Hide the values of environment variables in a message, because they may be secrets.
 

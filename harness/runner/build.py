@@ -29,6 +29,7 @@ from weaklink.harness.contracts.system import System, all_node_ids, is_import_pa
 from weaklink.harness.faults.triggers import parse_triggers
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.env_files import check_program_files
 from weaklink.harness.plan.parser import ParsedPlan, PlanSource, parse_plan
 from weaklink.harness.plan.schema import LogRules, Plan
 from weaklink.harness.plan.yaml_source import FieldOverride
@@ -124,7 +125,9 @@ def _build_parsed(parsed: ParsedPlan, *, imports_plugins: bool) -> PlanBuilder:
         PlanError: If parsing or construction found any problem.
     """
     builder = PlanBuilder(parsed.plan or parsed.require_valid(), imports_plugins=imports_plugins)
-    parsed.require_valid(builder.errors)
+    file_errors, file_issues = check_program_files(builder.plan)
+    parsed.issues.extend(file_issues)
+    parsed.require_valid([*builder.errors, *file_errors])
     return builder
 
 

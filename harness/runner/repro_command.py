@@ -6,6 +6,7 @@ import os
 import shlex
 import shutil
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 
 from weaklink.harness.plan.schema import Plan
@@ -38,16 +39,18 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
             argv += ["--set", assignment]
     if overrides.results_dir != Path("results"):
         argv += ["--results-dir", str(overrides.results_dir)]
-    return _format_env_prefix(plan) + shlex.join(argv)
+    return _format_env_prefix(plan.shell_variables) + shlex.join(argv)
 
 
 def format_replay_command(run_dir: Path, plan: Plan | None = None) -> str:
     """Return the shell command that replays a saved run.
 
-    If `plan` is given, the command lists its environment variables. Pass only a plan that this
-    process ran, not one from a run directory, which is untrusted input.
+    If `plan` is given, the command lists its secrets. The saved plan has the values of its other
+    variables. Pass only a plan that this process ran, not one from a run directory, which is
+    untrusted input.
     """
-    prefix = _format_env_prefix(plan) if plan else ""
+    names = find_variable_names(plan.variables.values()) if plan else []
+    prefix = _format_env_prefix({name: None for name in names if name in os.environ})
     return prefix + shlex.join([executable_name(), "replay", str(run_dir)])
 
 
@@ -56,14 +59,18 @@ def format_report_command(run_dir: Path) -> str:
     return shlex.join([executable_name(), "report", str(run_dir)])
 
 
-def _format_env_prefix(plan: Plan) -> str:
-    """Return `NAME="${NAME?}" ` for each environment variable that the plan uses.
+def _format_env_prefix(variables: Mapping[str, str | None]) -> str:
+    """Return the shell assignments of `variables`, in which None stands for a secret.
 
-    The values are omitted because they may be secrets. If a variable is not set, the shell reports
-    that instead of running a different test.
+    A secret, or a value that does not fit on a line, is written as `NAME="${NAME?}"`. If it is not
+    set, the shell reports that instead of running a different test.
     """
-    names = find_variable_names(plan.variables.values())
-    return "".join(f'{name}="${{{name}?}}" ' for name in names if name in os.environ)
+    return "".join(
+        f"{name}={shlex.quote(value)} "
+        if value is not None and value.isprintable()
+        else f'{name}="${{{name}?}}" '
+        for name, value in variables.items()
+    )
 
 
 def executable_name() -> str:

@@ -38,7 +38,9 @@ RESOLVED_DISPLAY_SESSIONS = 7  # For how many sessions a resolved failure is sti
 RETENTION_PERIOD = timedelta(days=90)  # Counted from the last occurrence.
 
 _WEAKLINK_COMMAND = re.compile(
-    r'((?:\w+=(?:"\$\{\w+\?\}"|\.\.\.) )*)'  # Earlier releases wrote NAME=... for a variable.
+    r'((?:\w+=(?:"\$\{\w+\?\}"|\.\.\.) '  # Earlier releases wrote NAME=... for a variable.
+    # A plain value, of a variable that cannot make the command load other code.
+    r"|(?!LD_|DYLD_|PYTHON|OPENSSL|WEAKLINK|\w*(?:PATH|HOME|DIR|ENV|RC)=)\w+=[\w-]+ )*)"
     r"(\S*weaklink( (?:run|fuzz|explore|replay|maelstrom) .*))"
 )
 

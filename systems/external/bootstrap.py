@@ -6,6 +6,7 @@ import asyncio
 import os
 from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 
 from msgspec import Struct
 
@@ -13,7 +14,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.external_system import format_client_error
-from weaklink.harness.drivers.live.hosts.child_env import start_command
+from weaklink.harness.drivers.live.hosts.child_env import locate_working_directory, start_command
 
 _WAIT_TIMEOUT_S = 0.5  # How long one call of `poll_task` waits.
 
@@ -51,6 +52,11 @@ class BootstrapTasks:
             )
         return bool(finished)
 
+    def forget(self, name: str) -> None:
+        """Cancel the task `name` or discard its result, so that the next poll starts it again."""
+        if (task := self._tasks.pop(name, None)) and not task.cancel() and not task.cancelled():
+            task.exception()  # Otherwise asyncio reports that it was never retrieved.
+
 
 def _local_directory_or_none(directory: str) -> str | None:
     """Return `directory` if it exists on this machine, otherwise None."""
@@ -77,11 +83,18 @@ class CommandResult(Struct, frozen=True):
         )
 
 
-async def run_local_command(command: list[str]) -> None:
-    """Run a command on the controller's machine. Raise InfrastructureError unless it succeeds."""
-    result = await capture_command(command)
+async def run_local_command(
+    command: list[str], directory: str = "", environment: Mapping[str, str] = {}
+) -> str:
+    """Run a command like `capture_command`, and return its standard output.
+
+    Raises:
+        InfrastructureError: Unless the command succeeds.
+    """
+    result = await capture_command(command, directory, environment)
     if result.exit_status:
         raise result.to_error()
+    return result.stdout
 
 
 async def capture_command(
@@ -101,13 +114,14 @@ async def capture_command(
         stdin=DEVNULL,
         stdout=PIPE,
         stderr=PIPE,
-        cwd=_local_directory_or_none(directory),
+        cwd=_local_directory_or_none(locate_working_directory(directory)),
     )
     try:
         output = await process.communicate()
     finally:
         if process.returncode is None:
-            process.kill()
+            with suppress(ProcessLookupError):
+                process.kill()
             await process.wait()
     stdout, stderr = (data.decode(errors="replace").strip() for data in output)
     return CommandResult(command[0], process.returncode or 0, stdout, stderr)

@@ -7,6 +7,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
+from msgspec.structs import replace
+
 from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external.clients.request_rendering import node_placeholders, render_text
@@ -47,15 +49,15 @@ class NodePlaceholders:
         Args:
             node: The address at which the node listens.
             addresses: The addresses at which it reaches all nodes.
-            directory: The node's working directory.
+            directory: The node's own directory.
         """
+        node = replace(node, directory=directory)
         public_address = addresses.get(node.name, node)
         members = {name: self._format_peer(peer) for name, peer in addresses.items()}
         peers = [text for name, text in members.items() if name != node.name]
         self.by_node[node.name] = {
             **self.service_placeholders,
             **self._base_placeholders(node),
-            "data": f"{directory}/data",
             **{f"public_{name}": port for name, port in public_address.ports.items()},
             **members,
             node.name: self._format_peer(node),
@@ -97,10 +99,11 @@ class NodePlaceholders:
         return render_text(self._peer_format, self._base_placeholders(node))
 
     def _base_placeholders(self, node: NodeAddress) -> PlaceholderValues:
-        """Return the placeholder values for a node's name, number, address and ports."""
+        """Return the placeholder values for a node's name, number, data, address and ports."""
         return {
             "node": node.name,
             "number": self._nodes.index(node.name) + 1,
+            "data": f"{node.directory}/data",
             **node_placeholders(node),
         }
 

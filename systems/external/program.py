@@ -10,11 +10,12 @@ by `peer_separator`; `{n1}` is a single node. An argument that contains `{each_p
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from functools import partial
-from itertools import count, pairwise
+from functools import cached_property, partial
+from itertools import chain, count, pairwise
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +25,7 @@ import msgspec
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.json_path import select_path
+from weaklink.harness.base.json_path import parse_body, select_path
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
@@ -55,6 +56,7 @@ from weaklink.harness.contracts.requests import CONDITION_KEYS, CommandArgv, Htt
 from weaklink.harness.contracts.system import check_node
 from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
 from weaklink.harness.plan.tunables import SCRIPT_SUFFIXES
 from weaklink.systems.external.bootstrap import BootstrapTasks, run_local_command
 from weaklink.systems.external.client_config import find_keyless_operations, make_client_factory
@@ -70,12 +72,14 @@ from weaklink.systems.external.clients.sql import SqlClientFactory
 from weaklink.systems.external.placeholders import NodePlaceholders, render_argv
 from weaklink.systems.external.program_options import HealthcheckOptions, ProgramOptions
 
-# A node listens on its ports only if one of these tells it their numbers.
 # A word of a shell command that may be a path. White space or an operator delimits it.
 _SHELL_PATH = re.compile(r"(?<![^\s;&|<(])[\w./-]*[./][\w./-]*(?![^\s;&|)])")
+# A node listens on its ports only if one of these tells it their numbers.
 _PORT_PLACEHOLDER = re.compile(r"\{(client|members|each_member|n\d+)\}")
 _PUBLIC_ADDRESS_PLACEHOLDER = re.compile(rb"\{(public_\w+|members|each_member)\}")
 _FIRST_PORT = 7000
+# Starting a process costs much more than an HTTP request.
+_ROLE_COMMAND_TIMEOUT_S, _ROLE_COMMAND_INTERVAL_S = 5.0, 1.0
 
 
 class ProgramSystem(ExternalSystem):
@@ -111,25 +115,29 @@ class ProgramSystem(ExternalSystem):
         self._listen_addresses: dict[NodeId, NodeAddress] = {}
         self._client_addresses: NodeAddresses = {}
         self._members: set[NodeId] = set()
+        self._node_environments: dict[NodeId, Mapping[str, str]] = {}
+        self._cwd = os.path.realpath(options.cwd) if options.cwd else ""
 
         argv = [str(arg) for arg in options.command]
-        texts = (*argv, *self._files.values(), *self._environment.values())
+        setup = (str(arg) for command in options.init_commands for arg in command)
+        texts = (*argv, *self._files.values(), *self._environment.values(), *setup)
         listens = any(map(_PORT_PLACEHOLDER.search, texts))
         is_worker = not listens and service_placeholders is not None
         ports = {} if is_worker else dict(zip(options.ports, count(_FIRST_PORT), strict=False))
         self._peer_format = "{node}" if is_worker else options.peer_format
         self._placeholders = NodePlaceholders(self.nodes, self._peer_format, options.peer_separator)
         self._placeholders.service_placeholders = service_placeholders or {}
-        errors = [*self._check_placeholders(ports), *self._check_nodes()]
+        errors = [*self._check_placeholders(ports), *self._check_nodes(), *self._check_files()]
         if service_placeholders is None:
             errors += _check_standalone(options, listens=listens)
         raise_errors(errors)
 
         self._client_factory = make_client_factory(client, self._resolve_node) if client else None
         self._sql = SqlClientFactory(client.sql) if client and client.sql else None
-        self._command = _resolve_file_paths(argv, self._files)
-        self._missing_script = _find_missing_script(argv, self._files)
-        self.name = _infer_program_name(argv, self._command)
+        self._command = self._resolve_command(argv)
+        # In `cwd`, an earlier step may build the script.
+        self._missing_script = "" if self._cwd else _find_missing_script(argv, self._files)
+        self.name = _infer_program_name(argv, self._command, self._cwd)
         self.supports = self._client_factory.supports if self._client_factory else frozenset()
         self.roles = frozenset(options.role.names.values() if options.role else ())
         uses_services = bool(options.host_services) or any(
@@ -155,8 +163,15 @@ class ProgramSystem(ExternalSystem):
             has_terms=True,
             simulation=SimulationSupport.PYTHON,
         )
+        has_bootstrap_node = options.join or options.bootstrap_command
+        commands = (self._command, self._resolve_command(options.bootstrap_command))
         self.node_settings = NodeSettings(
-            requirements=(HostRequirement(self._command[0]),),
+            requirements=tuple(
+                HostRequirement(program)
+                for command in commands
+                for program in command[:1]
+                if not (self._cwd and "/" in program)
+            ),
             backup_requirements=tuple(
                 HostRequirement(program)
                 for command in (options.backup, options.restore)
@@ -164,7 +179,7 @@ class ProgramSystem(ExternalSystem):
                 if "{" not in program
             ),
             ports=ports,
-            bootstrap_node=options.bootstrap_node or (self.nodes[0] if options.join else ""),
+            bootstrap_node=options.bootstrap_node or (self.nodes[0] if has_bootstrap_node else ""),
             ready_log_pattern=render_text(self._healthcheck.log, {}),
             connects_at_startup=connects and not self._healthcheck.command,
             startup_timeout_s=options.startup_timeout / SECOND,
@@ -173,7 +188,14 @@ class ProgramSystem(ExternalSystem):
             run_as_non_root=options.run_as_non_root or bool(self._sql),  # SQL servers refuse root.
             share_localhost=True,
             host_services=tuple(options.host_services),
+            cwd=self._cwd,
         )
+        if options.role and options.role.command:
+            self.node_settings = msgspec.structs.replace(
+                self.node_settings,
+                role_timeout_s=_ROLE_COMMAND_TIMEOUT_S,
+                role_interval_s=_ROLE_COMMAND_INTERVAL_S,
+            )
         self.client_settings = ClientSettings(
             library=self._sql.library if self._sql else None,
             read_operations=self._client_factory.read_operations
@@ -195,7 +217,7 @@ class ProgramSystem(ExternalSystem):
         example = NodeAddress(self.nodes[0], "127.0.0.1", ports)
         address_names = [*node_placeholders(example)]
         yield from check_placeholders(
-            ("peer_format",), self._peer_format, [*address_names, "number"]
+            ("peer_format",), self._peer_format, [*address_names, "number", "data"]
         )
         yield from check_placeholders(("healthcheck", "log"), self._healthcheck.log, ())
         if ports:
@@ -213,7 +235,8 @@ class ProgramSystem(ExternalSystem):
         yield from check_placeholders(("healthcheck", "get"), self._healthcheck.get, known_names)
         for i, arg in enumerate(self._healthcheck.command):
             yield from check_placeholders(("healthcheck", "command", i), str(arg), known_names)
-        for key in ("command", "files", "environment", "join", "post_start", "role", "dump"):
+        launch_keys = ("command", "bootstrap_command", "init", "files", "environment")
+        for key in (*launch_keys, "join", "post_start", "role", "dump"):
             value = getattr(options, key)
             if isinstance(value, HttpRequest):
                 yield from check_http_requests((key,), value, known_names)
@@ -247,6 +270,28 @@ class ProgramSystem(ExternalSystem):
             if node:
                 yield from check_node(path, node, self.nodes)
 
+    def _check_files(self) -> Iterator[OptionError]:
+        """Yield an error for each file with which the nodes would overwrite each other's."""
+        if not self._cwd or len(self.nodes) == 1:
+            return
+        example = NodeAddress(self.nodes[0], "", dict.fromkeys(self._options.ports, 0))
+        shared = {*self._placeholders.service_placeholders, "members", "each_member"}
+        per_node = [f"{{{name}}}" for name in {*self._placeholders.list_names(example)} - shared]
+        for name, text in self._files.items():
+            if any(it in text for it in per_node) and not re.search(r"\{(node|number)\}", name):
+                message = "the nodes share `cwd`, but this file differs; put {node} in its name"
+                yield OptionError(("files", name), message, OptionCode.CONFLICT)
+
+    def _resolve_command(self, command: Sequence[str | int]) -> list[str]:
+        """Return a command with paths that are valid in the node's working directory."""
+        return [*map(str, command)] if self._cwd else _resolve_file_paths(command, self._files)
+
+    @cached_property
+    def _environment_templates(self) -> Mapping[str, str]:
+        """The variables from `env_file` and `environment`. Checking a saved run needs no files."""
+        names = EnvironmentSources.__struct_fields__
+        return load_environment(EnvironmentSources(**{n: getattr(self._options, n) for n in names}))
+
     def set_service_placeholders(self, placeholders: Mapping[str, str]) -> None:
         """Set the values of placeholders that refer to services, such as `{db}`.
 
@@ -271,6 +316,7 @@ class ProgramSystem(ExternalSystem):
 
         Raises:
             InfrastructureError: If the command's script does not exist.
+            UserError: If an `env_file` is invalid.
         """
         if directory and self._missing_script:
             raise InfrastructureError(
@@ -287,11 +333,22 @@ class ProgramSystem(ExternalSystem):
                 for name, text in texts.items()
             }
 
-        command = tuple(render_argv(self._command, placeholders))
-        # `directory` is empty during validation, which must not run anything.
-        module_environment = python_path_variables(command) if directory else {}
-        environment = module_environment | render_mapping(self._environment)
-        return LaunchSpec(command, render_mapping(self._files), environment)
+        def render_command(command: Sequence[str | int]) -> tuple[str, ...]:
+            return tuple(render_argv(self._resolve_command(command), placeholders))
+
+        options = self._options
+        if options.bootstrap_command and node.name == self.node_settings.bootstrap_node:
+            command = render_command(options.bootstrap_command)
+        else:
+            command = tuple(render_argv(self._command, placeholders))
+        setup = tuple(map(render_command, options.init_commands))
+        arguments = [*command, *chain.from_iterable(setup)]
+        environment = render_mapping(self._environment_templates)
+        self._node_environments[node.name] = environment
+        self._bootstrap_tasks.forget(f"healthcheck {node.name}")  # It was for the last process.
+        if directory:  # It is empty during validation, which must not run anything.
+            environment = python_path_variables(arguments, has_cwd=bool(self._cwd)) | environment
+        return LaunchSpec(command, render_mapping(self._files), environment, setup_commands=setup)
 
     def backup(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
@@ -358,14 +415,23 @@ class ProgramSystem(ExternalSystem):
         """
         if not step:
             return True
+        task = name if name == "post_start" else f"{name} {node.name}"  # It runs once per cluster.
         if isinstance(step, HttpRequest):
             return await self._bootstrap_tasks.poll_task(
-                f"{name} {node.name}", partial(self._send_request, node, step)
+                task, partial(self._send_request, node, step)
             )
-        command = render_argv(_resolve_file_paths(step), self._placeholders.by_node[node.name])
-        return await self._bootstrap_tasks.poll_task(
-            f"{name} {node.name}", partial(run_local_command, command)
-        )
+        return await self._bootstrap_tasks.poll_task(task, partial(self._run_command, node, step))
+
+    async def _run_command(self, node: NodeAddress, template: CommandArgv) -> str:
+        """Run a command with the placeholders and variables of `node`, and return its output.
+
+        Raises:
+            InfrastructureError: If the command fails.
+        """
+        resolved = template if self._cwd else _resolve_file_paths(template)
+        command = render_argv(resolved, self._placeholders.by_node[node.name])
+        environment = self._node_environments[node.name]
+        return await run_local_command(command, self._cwd, environment)
 
     async def role(self, node: NodeAddress) -> Role | None:
         """Query the node for its role, or return None if the plan has no `role` section."""
@@ -373,8 +439,14 @@ class ProgramSystem(ExternalSystem):
         if role is None:
             return None
         placeholders = self._placeholders.by_node[node.name]
-        response = await self._http_get(node, role.get)
-        name = str(select_path(response, render_text(role.name, placeholders)))
+        if role.command:
+            response, _ = parse_body(await self._run_command(node, role.command))
+        else:
+            response = await self._http_get(node, role.get)
+        reported = select_path(response, render_text(role.name, placeholders))
+        name = str(reported)
+        if isinstance(reported, bool) and name not in role.names:
+            name = name.lower()
         epoch = select_path(response, render_text(role.epoch, placeholders)) if role.epoch else 0
         names = {
             render_text(reported_name, placeholders): role_name
@@ -468,12 +540,12 @@ def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
     return script if is_path and script not in files and not _is_file(script) else ""
 
 
-def _infer_program_name(command: Sequence[str], resolved_command: Sequence[str]) -> str:
+def _infer_program_name(command: Sequence[str], resolved_command: Sequence[str], cwd: str) -> str:
     """Derive a program's display name from its script, module, `exec` target or executable.
 
-    `resolved_command` is `command` with the paths of local files made absolute.
+    `resolved_command` is `command` with paths that are absolute, or relative to `cwd`.
     """
-    files = [arg for arg in resolved_command if _is_file(arg)]
+    files = [arg for arg in resolved_command if _is_file(os.path.join(cwd, arg))]
     modules = [arg for flag, arg in pairwise(command) if flag in ("-m", "-jar")]
     exec_targets = re.findall(r"\bexec ([\w./-]+)", " ".join(command))
     return Path((files or modules or exec_targets or resolved_command)[0]).stem

@@ -3,14 +3,22 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Annotated, Literal
 
 from msgspec import Meta, field
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import suggest_spelling
-from weaklink.harness.base.options import Options, OsString, Period, ScalarType
+from weaklink.harness.base.options import (
+    OneOrMany,
+    OptionCode,
+    OptionError,
+    Options,
+    OsString,
+    Period,
+    ScalarType,
+)
 from weaklink.harness.contracts.requests import CommandArgv, HttpRequest
 from weaklink.systems.external.client_config import ClientOptions
 
@@ -62,7 +70,8 @@ class HealthcheckOptions(Options):
     Attributes:
         get: A path that must return a status below 300.
         log: Text that must appear in the node's log.
-        command: A command that must exit with status 0. It runs on the controller's machine.
+        command: A command that must exit with status 0. It runs on the controller's machine,
+            with the node's environment.
     """
 
     get: str = ""
@@ -75,16 +84,25 @@ class RoleOptions(Options):
 
     Attributes:
         get: The path of an HTTP endpoint that returns JSON.
-        name: The path to the role in the response.
+        command: Instead of `get`, a command that prints JSON or text. It runs on the controller's
+            machine, with the node's environment.
+        name: The path to the role in the response. By default, the role is the whole response.
         epoch: The path to the node's term in the response. A term must not have two leaders.
         names: Maps the program's role names to Weaklink's: `{primary: leader}`. If nodes report who
             the leader is, use `{"{node}": leader}`; all other nodes are then followers.
     """
 
-    get: str
+    get: str = ""
+    command: CommandArgv = field(default_factory=list)
     name: str = ""
     epoch: str = ""
     names: Mapping[str, str] = {}
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error unless exactly one of `get` and `command` is set."""
+        if bool(self.get) == bool(self.command):
+            code = OptionCode.CONFLICT if self.get else OptionCode.MISSING_KEY
+            yield OptionError((), "expected either `get` or `command`", code)
 
 
 class DumpOptions(Options):
@@ -104,11 +122,17 @@ class ProgramOptions(Options):
         command: The program and its arguments. No shell interprets them.
         client: How clients perform operations.
         ports: The names of the ports that a node needs. Clients connect to `client`.
-        files: Files to write to the node's directory before each start, as `name: contents`.
-        environment: Environment variables for the node.
+        cwd: The directory in which the program runs. Its changes there are private to the run.
+        files: Files to write to the working directory before each start, as `name: contents`.
+        environment: Environment variables for the node. They override those of `env_file`.
+        env_file: Files with environment variables, in the format of `.env` files.
+        allow_external: The variables from env files that may point at a server or a database file
+            outside the run.
+        init: A command, or a list of commands, to run once before each node's first start.
         peer_format: How a node is written in `{peers}`, `{members}` and `{n1}`.
         peer_separator: The text between the nodes in `{peers}` and `{members}`.
         bootstrap_node: The node that starts first. The others start once it is ready.
+        bootstrap_command: The command of the bootstrap node (by default n1), if it differs.
         join: A request or command that adds a node to the cluster. It runs for every node except
             the bootstrap node (by default n1), and is retried until it succeeds.
         post_start: A request or command that runs once all nodes are up. It is retried until it
@@ -130,11 +154,16 @@ class ProgramOptions(Options):
     command: Annotated[CommandArgv, Meta(min_length=1)]
     client: ClientOptions | None = None
     ports: PortNames = field(default_factory=lambda: [CLIENT_PORT])
+    cwd: OsString = ""
     files: dict[NodeFilePath, str] | None = None
     environment: dict[VariableName, OsString] | None = None
+    env_file: OneOrMany[OsString] = ()
+    allow_external: OneOrMany[VariableName] = ()
+    init: list[OsString | int | CommandArgv] = field(default_factory=list)
     peer_format: str = "{node}={address}:{client}"
     peer_separator: str = ","
     bootstrap_node: str = ""
+    bootstrap_command: CommandArgv = field(default_factory=list)
     join: HttpRequest | CommandArgv | None = None
     post_start: HttpRequest | CommandArgv | None = None
     backup: CommandArgv = field(default_factory=list)
@@ -149,3 +178,15 @@ class ProgramOptions(Options):
     run_as_non_root: bool = False
     timeout: Period = SECOND
     startup_timeout: Period = 30 * SECOND
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error if `init` is neither a command nor a list of commands."""
+        commands = [item for item in self.init if isinstance(item, list)]
+        if commands and not (len(commands) == len(self.init) and all(commands)):
+            yield OptionError(("init",), "expected a command, or a list of commands")
+
+    @property
+    def init_commands(self) -> list[CommandArgv]:
+        """The commands in `init`, which may be a single command."""
+        arguments: CommandArgv = [item for item in self.init if not isinstance(item, list)]
+        return [arguments] if arguments else [item for item in self.init if isinstance(item, list)]

@@ -439,7 +439,8 @@ class ServicesSystem(ExternalSystem):
         if isinstance(service, ProgramSystem):
             service.set_service_placeholders(self.url_placeholders(addresses))
         launch = service.launch(node, peers, directory)
-        self._launch_contexts[node.name] = directory, launch.environment
+        working_directory = service.node_settings.cwd or directory
+        self._launch_contexts[node.name] = working_directory, launch.environment
         return launch
 
     async def run_setup_task(self, name: str, addresses: NodeAddresses) -> None:

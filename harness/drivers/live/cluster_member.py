@@ -37,6 +37,7 @@ class ClusterMember:
         self.crash_error: asyncio.Future[InfrastructureError] | None = None
         self.peak_mb = 0.0
         self.sync_count = 0
+        self.ready_log_offset = 0  # Where the search for the text of a health check starts.
         self._inspected_log_size = 0
         self._log_start = 0  # Earlier incarnations wrote the bytes before this offset.
         self._response: asyncio.Future[Any] | None = None
@@ -130,6 +131,36 @@ class ClusterMember:
             lines = f"({error})"
         fields |= {"node": self.name, "log_path": self.log_path, "log_tail": lines}
         return InfrastructureError(f"node {self.name} {event}", code=code, **fields)
+
+    async def wait_for_job(self, process: ProcessHandle, name: str, timeout_s: float) -> None:
+        """Wait for a one-off command that writes to this member's log. Errors call it `name`.
+
+        Raises:
+            InfrastructureError: If the command fails, or takes more than `timeout_s` seconds.
+        """
+        try:
+            async with asyncio.timeout(timeout_s):
+                await process.exited.wait()
+            timed_out = False
+        except TimeoutError:
+            timed_out = True
+        status = await process.reap()
+        if timed_out or status:
+            event = (
+                f"did not finish within {timeout_s:g} s"
+                if timed_out
+                else f"exited with code {status}"
+            )
+            lines, fatal_error, _ = await self.host.call(host_files.inspect_log, self.log_path)
+            raise InfrastructureError(
+                f"{name} {event}",
+                code=ErrorCode.JOB_TIMEOUT if timed_out else ErrorCode.JOB_FAILED,
+                node=self.name,
+                exit_status=status,
+                log_path=self.log_path,
+                log_tail=lines,
+                fatal_error=fatal_error,
+            )
 
     async def update_peak_memory(self) -> None:
         """Update the node's peak memory use."""

@@ -75,6 +75,7 @@ from weaklink.harness.drivers.live.prerequisites import (
 )
 from weaklink.harness.drivers.live.stub_server import StubServers
 from weaklink.harness.drivers.live.supervisor import AutoRestarter
+from weaklink.harness.drivers.live.working_directories import WorkingDirectories
 from weaklink.harness.history.node_state import NodeId, NodeState
 
 FINAL_DUMP_TIMEOUT_S = 20.0
@@ -133,12 +134,14 @@ class ExternalCluster(LiveCluster):
         )
         self._restarter = AutoRestarter(self._supervisor, self.start)
         self._crash_loops = CrashLoopDetector()
+        self._working_directories = WorkingDirectories(directory)
 
     async def open(self) -> None:
         """Check the required programs, set up the hosts and network, and start all nodes."""
         config, system, network = self._config, self.system, self.network
         services = {name: system.service_of(name) for name in self._nodes}
         check_client_libraries(dict.fromkeys((system, *services.values())))
+        self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
         await self.hosts.open()
         await check_programs(
             self.hosts, services, with_tools=Backup in config.nemesis.required_actions
@@ -174,6 +177,18 @@ class ExternalCluster(LiveCluster):
                 )
             )
 
+    def _list_working_directories(self) -> set[str]:
+        """Return the user's directories in which nodes and jobs run, also after upgrades."""
+        config = self._config
+        upgraded = (config.reconfigure(node, options) for node, options in config.upgrades)
+        return {
+            system.service_of(name).node_settings.cwd
+            for system in (self.system, *upgraded)
+            if isinstance(system, ExternalSystem)
+            for stage in system.startup_stages()
+            for name in stage
+        } - {""}
+
     async def close(self) -> None:
         """Stop all processes, and release the hosts and the reserved ports."""
         try:
@@ -183,6 +198,7 @@ class ExternalCluster(LiveCluster):
             await super().close()
         finally:
             self.network.release_ports()
+            self._working_directories.close()
 
     async def start(self, node: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
         """Restart a node, and wait until it accepts connections.
@@ -473,6 +489,7 @@ class ExternalCluster(LiveCluster):
         stubs that lack a route, and outside services that the nodes could not reach.
         """
         failures = [*self._adapter_failures.notes(), *self.stubs.notes()]
+        failures += self._working_directories.notes
         if isinstance(self.hosts, LocalHosts) and self.hosts.fallback_reason:
             message = (
                 f"nodes run without network namespaces: {self.hosts.fallback_reason}. "

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import shlex
 import signal
+from collections import defaultdict
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -27,10 +29,12 @@ from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.faketime import ExternalClocks
-from weaklink.harness.drivers.live.hosts.host import ProcessHandle
+from weaklink.harness.drivers.live.hosts.child_env import locate_working_directory
+from weaklink.harness.drivers.live.hosts.host import ProcessHandle, ProcessSpec
 from weaklink.harness.drivers.live.port_reservation import find_free_ports
 from weaklink.harness.drivers.live.stub_server import StubServers
 from weaklink.harness.faults.injection import NodeFaults
+from weaklink.harness.history.node_state import NodeId
 
 # A command prefix. In a user namespace, root appears as `nobody`, while root still owns the files.
 UNSHARE_AS_NOBODY = "unshare --user --map-user=65534 --map-group=65534"
@@ -72,6 +76,10 @@ class ExternalLauncher:
         self._clocks = clocks
         self._stubs = stubs
         self._active_faults = active_faults
+        # By node whose setup commands have run: whether they wrote to its data directory.
+        self._setup_wrote_data: dict[NodeId, bool] = {}
+        # By service. Replicas must not run a migration concurrently.
+        self._setup_locks: defaultdict[ExternalSystem, asyncio.Lock] = defaultdict(asyncio.Lock)
         self.operator = ClusterOperator(config, system, self._get_layout, adapter_failures)
 
     async def reset(self, member: ClusterMember) -> None:
@@ -134,15 +142,23 @@ class ExternalLauncher:
     async def _execute(
         self, member: ClusterMember, spec: LaunchSpec, prefix: Sequence[str] = ()
     ) -> ProcessHandle:
-        """Write the files in `spec` to the node's directory, and start its command.
+        """Write the files in `spec`, run its setup commands if necessary, and start its command.
 
         `prefix` is prepended to the command line.
         """
-        service, directory = self._system.service_of(member.name), member.directory
-        await member.host.call(host_files.make_directory, member.data_dir)
-        for name, text in {**spec.files, "command": shlex.join(map(redact, spec.argv))}.items():
-            await member.host.call(host_files.write_inside, directory, name, text.encode())
+        service, call = self._system.service_of(member.name), member.host.call
+        cwd = self.operator.get_system(member.name).service_of(member.name).node_settings.cwd
+        directory = locate_working_directory(cwd) or member.directory
+        await call(host_files.make_directory, member.data_dir)
+        for name, text in spec.files.items():
+            await call(host_files.write_inside, directory, name, text.encode())
+        command_line = shlex.join(map(redact, spec.argv))
+        await call(host_files.write_inside, member.directory, "command", command_line.encode())
         as_nobody = service.node_settings.run_as_non_root
+        if spec.setup_commands and await self._needs_setup(member):
+            await self._run_setup(member, spec, prefix, directory)
+        if service.node_settings.ready_log_pattern:
+            member.ready_log_offset = len(await call(host_files.read_file, member.log_path))
         argv = (*prefix, *(RUN_AS_NOBODY_PREFIX if as_nobody else ()), *spec.argv)
         is_native_server = service.capabilities.simulation is SimulationSupport.NATIVE_SERVER
         return await member.start(
@@ -153,6 +169,41 @@ class ExternalLauncher:
             init_argv=spec.init_argv,
             as_nobody=as_nobody,
         )
+
+    async def _needs_setup(self, member: ClusterMember) -> bool:
+        """Return whether a node's setup commands have not run yet, or their files were wiped."""
+        if member.name not in self._setup_wrote_data:
+            return True
+        return self._setup_wrote_data[member.name] and await member.host.call(
+            host_files.is_empty, member.data_dir
+        )
+
+    async def _run_setup(
+        self, member: ClusterMember, spec: LaunchSpec, prefix: Sequence[str], directory: str
+    ) -> None:
+        """Run a node's setup commands in `directory`, or raise InfrastructureError."""
+        service = self._system.service_of(member.name)
+        settings = service.node_settings
+        user_prefix = RUN_AS_NOBODY_PREFIX if settings.run_as_non_root else ()
+        async with self._setup_locks[service]:
+            for command in spec.setup_commands:
+                process = await member.host.start(
+                    ProcessSpec(
+                        name=member.name,
+                        directory=member.directory,
+                        log_path=member.log_path,
+                        argv=(*user_prefix, *command),
+                        environment=spec.environment,
+                        cwd=directory,
+                        as_nobody=settings.run_as_non_root,
+                    )
+                )
+                name = f"the `init` command of {member.name}"
+                await member.wait_for_job(process, name, settings.startup_timeout_s)
+        wrote_data = not await member.host.call(host_files.is_empty, member.data_dir)
+        self._setup_wrote_data[member.name] = wrote_data
+        if wrote_data:  # In production, the installation is long past when the power fails.
+            await self._disks.sync_data(member, prefix)
 
     def _get_layout(self, member: ClusterMember) -> NodeLayout:
         """Return a node's own address, the addresses of its peers, and its directory."""

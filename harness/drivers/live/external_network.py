@@ -147,6 +147,8 @@ class ExternalNetwork:
 
     def to_advertised_address(self, address: NodeAddress) -> NodeAddress:
         """Return the address to tell programs: 127.0.0.1 if NAT redirects it, or else `address`."""
+        if member := self._nodes.get(address.name):
+            address = replace(address, directory=member.directory)
         return replace(address, address=LOOPBACK) if self.shares_localhost else address
 
     def get_advertised_addresses(self, name: NodeId) -> NodeAddresses:

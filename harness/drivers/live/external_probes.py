@@ -69,13 +69,7 @@ class ReadinessProbe:
         async def is_ready(address: NodeAddress) -> bool:
             nonlocal awaits_connection
             if ready_text:
-                log = await member.host.call(host_files.read_file, member.log_path)
-                if ready_text.encode() not in log:
-                    raise InfrastructureError(
-                        f"the node's log does not contain {ready_text!r}",
-                        code=ErrorCode.NODE_NOT_READY,
-                        node=member.name,
-                    )
+                await _check_log(member, ready_text)
             elif not address.ports:
                 if awaits_connection and time.monotonic() < started + patience_s:
                     awaits_connection = not await self._network.has_connected(member)
@@ -95,15 +89,18 @@ class ReadinessProbe:
         The wait also ends if the node exits, if its peers are down or partitioned, or after the
         startup timeout.
         """
-        deadline = (
-            time.monotonic() + self._system.service_of(member.name).node_settings.startup_timeout_s
-        )
+        settings = self._system.service_of(member.name).node_settings
+        deadline = time.monotonic() + settings.startup_timeout_s
+
+        async def is_serving() -> bool:
+            if settings.ready_log_pattern:
+                await _check_log(member, settings.ready_log_pattern)
+            return await check_ready(self._system, self._network.addresses[member.name])
+
         while member.process is not None and time.monotonic() < deadline:
             if self._is_blocked(member):
                 return
-            if not await _failure_reason(
-                check_ready(self._system, self._network.addresses[member.name])
-            ):
+            if not await _failure_reason(is_serving()):
                 return
             await asyncio.sleep(READY_INTERVAL_S)
 
@@ -178,14 +175,16 @@ async def poll_role(
     """
     service = system.service_of(member.name)
     has_terms = service.capabilities.has_terms
+    interval_s = max(interval_s, service.node_settings.role_interval_s)
     role: Role | None = None
     while True:
         previous, role, is_confirmed = role, None, True
         if member.is_active():
+            process = member.process
             with adapter_failures.catch("role", member.name):
-                async with asyncio.timeout(PROBE_TIMEOUT_S):
+                async with asyncio.timeout(service.node_settings.role_timeout_s):
                     reported = await fetch_role(system, network.addresses[member.name])
-                if reported is not None:
+                if reported is not None and member.process is process:
                     role = check_return_type(reported, service, "role", Role)
         if not member.paused:  # Its previous role is stale, whatever the epoch.
             roles.clear(member.name)
@@ -198,6 +197,17 @@ async def poll_role(
         with contextlib.suppress(InfrastructureError):
             await network.route_new_ports(member)
         await asyncio.sleep(interval_s if is_confirmed else CONFIRM_LEADER_AFTER_S)
+
+
+async def _check_log(member: ClusterMember, text: str) -> None:
+    """Raise InfrastructureError unless the node's current process has logged `text`."""
+    log = await member.host.call(host_files.read_file, member.log_path)
+    if log.find(text.encode(), member.ready_log_offset) < 0:
+        raise InfrastructureError(
+            f"the node's log does not contain {text!r}",
+            code=ErrorCode.NODE_NOT_READY,
+            node=member.name,
+        )
 
 
 async def _failure_reason(check: Awaitable[bool]) -> str:

@@ -11,7 +11,6 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsSetupTasks
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
@@ -87,30 +86,7 @@ class StartupSequence:
     async def _run_job(self, job: ClusterMember) -> None:
         """Run a one-off command, such as a migration, to completion."""
         timeout_s = self._system.service_of(job.name).node_settings.startup_timeout_s
-        running = await self._launcher.launch_job(job)
-        try:
-            async with asyncio.timeout(timeout_s):
-                await running.exited.wait()
-            timed_out = False
-        except TimeoutError:
-            timed_out = True
-        status = await running.reap()
-        if timed_out or status:
-            event = (
-                f"did not finish within {timeout_s:g} s"
-                if timed_out
-                else f"exited with code {status}"
-            )
-            lines, fatal_error, _ = await job.host.call(host_files.inspect_log, job.log_path)
-            raise InfrastructureError(
-                f"{job.name} {event}",
-                code=ErrorCode.JOB_TIMEOUT if timed_out else ErrorCode.JOB_FAILED,
-                node=job.name,
-                exit_status=status,
-                log_path=job.log_path,
-                log_tail=lines,
-                fatal_error=fatal_error,
-            )
+        await job.wait_for_job(await self._launcher.launch_job(job), job.name, timeout_s)
 
     async def _run_setup_task(self, name: str, processes: asyncio.Future[Any]) -> None:
         """Run the system's setup task `name`, and retry until it succeeds.

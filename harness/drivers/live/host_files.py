@@ -51,6 +51,11 @@ def make_directory(directory: str) -> None:
     Path(directory).mkdir(parents=True, exist_ok=True)
 
 
+def is_empty(directory: str) -> bool:
+    """Return whether a directory has no entries."""
+    return not os.listdir(directory)
+
+
 def remove_directory(directory: str) -> int:
     """Delete a directory tree, and return how many files it contained."""
     count = sum(len(files) for _, _, files in os.walk(directory))

@@ -274,6 +274,8 @@ class _ControllerSession:
             "make": self._set_process_state,
             "doom": self._arm_kill_point,
             "keep": self._track_durability,
+            "sync all": self._sync_disk,
+            "protect": simulator.view.protect,
             "lose": self._apply_power_loss,
             "reap": self._reap,
             "disturb": self._apply_link_fault,
@@ -545,6 +547,12 @@ class _ControllerSession:
                 host.disk.close()
             host.disk = DurabilityTracker(data_dir)
         return None
+
+    def _sync_disk(self, node: str) -> None:
+        """Make all of a node's data survive a power loss."""
+        disk = self._simulator.hosts[node].disk
+        assert disk is not None
+        disk.sync()
 
     def _apply_power_loss(self, node: str, torn: bool, tear_fraction: float) -> dict[str, int]:
         """Simulate a power loss on a node by discarding its unsynced data.

@@ -79,6 +79,8 @@ class FileSystemView:
             if self.unstable_reason
             else {str(self.run_dir): STABLE_RUN_DIR, str(workspace): STABLE_ROOT}
         )
+        self._failed_overlays = [path for path in problems if path.is_absolute()]
+        self._protected: list[str] = []
         self.limitation, self.has_compiled = "", False
         for needed in required:
             reasons = [text for path, text in problems.items() if needed.is_relative_to(path)]
@@ -92,6 +94,12 @@ class FileSystemView:
         else:
             if reason := problems.get(Path(OTHER_MOUNTS)):
                 self.limitation = f"files written to other mounts remain after the run: {reason}"
+
+    def protect(self, directory: str) -> bool:
+        """Return whether writes to `directory` go to an overlay, and keep bytecode out of it."""
+        self._protected.append(directory)
+        contains = Path(directory).is_relative_to
+        return any(map(contains, self._overlaid)) and not any(map(contains, self._failed_overlays))
 
     def to_guest_path(self, real_path: str) -> str:
         """Translate a real path to the path at which simulated programs see the same file.
@@ -144,7 +152,8 @@ class FileSystemView:
     def collect_writes(self, destination: Path) -> list[str]:
         """Move the files that simulated programs wrote to the overlay into `destination`.
 
-        Compiled modules go to their real `__pycache__` directory instead.
+        Compiled modules go to their real `__pycache__` directory instead. In a directory that was
+        passed to `protect`, they are discarded unless they belong to installed packages.
 
         Returns:
             The sorted paths of all other written or removed files, as the programs saw them.
@@ -153,7 +162,10 @@ class FileSystemView:
         for path, file in self._changed_files():
             is_compiled = path.parent.name == "__pycache__" and ".pyc" in path.suffixes
             names += [] if is_compiled else [str(path)]
-            self.has_compiled |= is_compiled and "-packages/" in str(path)
+            is_installed = "-packages/" in str(path)
+            self.has_compiled |= is_compiled and is_installed
+            if is_compiled and not is_installed and any(map(path.is_relative_to, self._protected)):
+                continue
             target = path if is_compiled else destination / path.relative_to("/")
             with suppress(OSError):
                 if file.is_file() and not file.is_symlink():

@@ -524,7 +524,7 @@ def test_reproduce_command_uses_an_executable_the_shell_can_find(
     assert executable_name() == "weaklink"
 
 
-def test_reproduce_command_names_variables_but_hides_their_values(
+def test_reproduce_command_shows_variables_but_hides_secrets(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     command = '[./kvd, "{client}", "--bug=${BUG:-}", "${PASSWORD}", "${UNSET:-3}"]'
@@ -534,10 +534,10 @@ def test_reproduce_command_names_variables_but_hides_their_values(
     monkeypatch.setenv("BUG", "split")
     monkeypatch.setenv("PASSWORD", "hunter2")
     (plan,) = load_plans(["kvd.yaml"], PlanOverrides())
-    prefix = 'BUG="${BUG?}" PASSWORD="${PASSWORD?}" weaklink'
+    prefix = 'PASSWORD="${PASSWORD?}" weaklink'
     assert (
         format_repro_command(plan, PlanOverrides())
-        == f"{prefix} run kvd.yaml --driver live --seed 0"
+        == f"BUG=split {prefix} run kvd.yaml --driver live --seed 0"
     )
     assert format_replay_command(Path("there"), plan) == f"{prefix} replay there"
     # Saved runs are checked without these variables, which must not be mistaken for placeholders.

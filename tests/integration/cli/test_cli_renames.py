@@ -63,7 +63,10 @@ def test_saved_command_is_offered_in_either_spelling(saved: str) -> None:
 
 
 def test_saved_command_may_name_variables_but_not_run_other_programs() -> None:
-    for saved in ('BUG="${BUG?}" weaklink run a.yaml', "BUG=... weaklink run a.yaml"):
+    for assignment in ('BUG="${BUG?}"', "BUG=...", "BUG=1"):
+        saved = f"{assignment} weaklink run a.yaml"
         assert _safe_repro_command(saved, None, "weaklink") == saved
+    for assignment in ("BUG=$(id)", "PATH=results", "LD_PRELOAD=evil", "PYTHONPATH=results"):
+        assert _safe_repro_command(f"{assignment} weaklink run a.yaml", None, "weaklink") == ""
     for saved in ('BUG="${BUG?$(id)}" weaklink run a.yaml', 'B="${B?}" weaklink run $(id)'):
         assert _safe_repro_command(saved, None, "weaklink") == ""

@@ -328,7 +328,7 @@ def test_variable_value_appears_in_no_file_or_output(
     assert main(["run", "own", "--set", "system.password=${TOKEN}"]) == 0
     captured = capsys.readouterr()
     assert (
-        "weaklink replay results/own/" in captured.out
+        'TOKEN="${TOKEN?}" weaklink run plans/own.yaml' in captured.out
         and "s3cret" not in captured.out + captured.err
     )
     assert "password: '${TOKEN}'" in Path("results/latest/plan.yaml").read_text()

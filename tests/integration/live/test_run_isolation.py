@@ -452,3 +452,110 @@ def test_parallel_runs_are_saved_and_redacted_before_sighup_ends_the_command() -
             assert logs() == ["${KEY}"] * 2
         finally:
             controller.kill()
+
+
+# Changes files in every way that `cwd` must contain, and logs what it found.
+CHANGE_FILES_SOURCE = """
+import helper
+print("found", open("app.db").read(), open("linked/file").read(), open("app.conf").read())
+for name in ("app.db", "linked/file", "link.db", "node_modules/package/cache"):
+    open(name, "a").write("+server")
+open("dangling", "w").close()
+if os.path.exists("obsolete"): os.remove("obsolete")
+for name in os.environ.get("OVERLAID", "").split(): open(name, "w").close()
+"""
+
+
+def read_tree(root: Path) -> dict[Path, bytes | None]:
+    paths = (path for path in root.rglob("*") if "results" not in path.relative_to(root).parts)
+    return {path: path.read_bytes() if path.is_file() else None for path in paths}
+
+
+@pytest.mark.parametrize(
+    ("driver", "prefix"),
+    [
+        pytest.param("live", (), id="live", marks=pytest.mark.needs("hosts: namespaces")),
+        pytest.param("sim", (), id="sim", marks=pytest.mark.needs("hosts: namespaces")),
+        pytest.param("live", CONFINED, id="live-without-namespaces"),
+        pytest.param("sim", CONFINED, id="sim-without-namespaces", marks=pytest.mark.real),
+    ],
+)
+def test_programs_share_a_cwd_that_survives_kills_and_leave_the_original_unchanged(
+    driver: str, prefix: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app = tmp_path / "project" / "app"
+    files = {
+        app / "server.py": SERVER_SOURCE,
+        app / "helper.py": "",
+        app / "app.db": "mine",
+        app / "obsolete": "",
+        app / "node_modules/package/cache": "",
+        app / ".venv/pyvenv.cfg": "",
+        tmp_path / "uploads/file": "upload",
+        tmp_path / "databases/dev.db": "mine",
+    }
+    for path, text in files.items():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+    (app / "linked").symlink_to("../../uploads")
+    (app / "link.db").symlink_to(tmp_path / "databases/dev.db")
+    (app / "dangling").symlink_to(tmp_path / "databases/new.db")
+    monkeypatch.chdir(app.parent)
+    overlaid = "" if prefix else f"{app}/absolute ../sibling .venv/new"
+    service = {"cwd": "app", "files": {"app.conf": "conf"}, "environment": {"OVERLAID": overlaid}}
+    migration = [sys.executable, "-c", "open('app.db', 'a').write('+job')"]
+    query = [sys.executable, "-c", "print(open('app.db').read())"]
+    expected = "mine+job+server+server"
+    write_plan(
+        CHANGE_FILES_SOURCE,
+        {**service, "depends_on": "migrate"},
+        {"migrate": {"command": migration, "cwd": "app", "oneshot": True}},
+        nemesis=[{"fault": "kill", "at": "200ms", "duration": "100ms"}],
+        properties=[
+            {
+                "name": "commands see the files",
+                "eventually": {"run": query, "service": "api", "expect": expected, "settle": "0s"},
+            }
+        ],
+    )
+    before = read_tree(tmp_path)
+
+    process = run_plan(driver, prefix=prefix, PYTHONDONTWRITEBYTECODE="")
+
+    assert process.returncode == EXIT_OK, process.stdout + process.stderr
+    assert Path("results/latest/api1/node.log").read_text().splitlines() == [
+        "found mine+job upload conf",
+        "found mine+job+server upload+server conf",
+    ]
+    assert read_tree(tmp_path) == before
+    assert ("ran in a copy" in " ".join(process.stdout.split())) == bool(prefix)
+
+
+@pytest.mark.parametrize("driver", ["sim", pytest.param("live", marks=pytest.mark.real)])
+def test_env_file_is_loaded_and_only_secrets_are_redacted(driver: str) -> None:
+    Path("app.env").write_text(
+        f"API_TOKEN={SECRET}\nMODE='{{node}} ${{HOME}}'\nLEAK=${{OTHER}}\nDB=/var/dev.db\n"
+    )
+    names = "API_TOKEN", "MODE", "LEAK", "DB", "BUG", "PIN"
+    environment = {"DB": "mine.db", "BUG": "${BUG}", "PIN": "${PIN}"}
+    write_plan(
+        f"print(*map(os.environ.get, {names}), sep='|')",
+        {"env_file": "app.env", "environment": environment},
+        secrets=["PIN"],
+    )
+    process = run_plan(driver, BUG="lose-writes", PIN="declared-value", OTHER="from-the-shell")
+    assert read_node_log() == "${API_TOKEN}|{node} ${HOME}||mine.db|lose-writes|${PIN}\n"
+    assert 'BUG=lose-writes PIN="${PIN?}" weaklink run' in process.stdout
+
+    def run_command(*args: str) -> int:
+        variables = {**os.environ, "PIN": "declared-value"}
+        return subprocess.run([*WEAKLINK, *args, "results/latest"], env=variables).returncode
+
+    assert run_command("replay") == EXIT_OK
+    assert "|lose-writes|" in read_node_log()
+    Path("app.env").unlink()
+    assert run_command("check") == EXIT_OK
+
+
+def read_node_log() -> str:
+    return Path("results/latest/api1/node.log").read_text()

@@ -42,7 +42,13 @@ READ_CLIENT = {"http": {"read": {"get": "/{key}"}}}
         ({"ports": ["http"]}, "ports", "invalid-value"),
         ({"stop_signal": "TERM"}, "stop_signal", "invalid-value"),
         ({"bootstrap_node": "n9"}, "bootstrap_node", "unknown-name"),
-        ({"peer_format": "{data}"}, "peer_format", "unknown-name"),
+        ({"peer_format": "{peers}"}, "peer_format", "unknown-name"),
+        ({"role": {"name": "role"}}, "role", "missing-key"),
+        ({"role": {"get": "/", "command": ["role"]}}, "role", "conflict"),
+        ({"init": ["migrate", ["seed"]]}, "init", "invalid-value"),
+        ({"init": [["migrate", "{dta}"]]}, "init.0.1", "unknown-name"),
+        ({"bootstrap_command": ["x", "{dta}"]}, "bootstrap_command.1", "unknown-name"),
+        ({"cwd": ".", "files": {"conf": "{client}"}}, "files.conf", "conflict"),
         ({"url": "http://{n1}"}, "url", "unknown-name"),
         ({"files": {"a.conf": "{nod}"}}, "files.a.conf", "unknown-name"),
         ({"backup": ["cp", "{backup}", "{dta}"]}, "backup.2", "unknown-name"),
@@ -270,7 +276,7 @@ def test_immediately_closed_connection_makes_write_indeterminate(
     async def closed(*_: object) -> None:  # Raises an error that no client expects.
         raise AttributeError("'NoneType' object has no attribute 'getpeername'")
 
-    monkeypatch.setattr(NodeHttpConnection, "_send", closed)
+    monkeypatch.setattr(NodeHttpConnection, "send", closed)
     assert run_op(KV_CLIENT, b"", "write", 7)[0] == "info"
     assert run_op(KV_CLIENT, b"")[0] == "fail"
 
@@ -538,3 +544,19 @@ def test_script_in_a_shell_command_is_found_from_the_node_directory(
     node = NodeAddress("n1", "127.0.0.1", {})
     launch = ProgramSystem(1, options, {}).launch(node, {"n1": node}, "/node")
     assert launch.argv[2] == line.replace("PATH", str(script))
+
+
+def test_bootstrap_node_has_its_own_command_and_peers_have_their_own_data() -> None:
+    program = make_program(
+        2,
+        command=["db", "{client}", "--join={n1}"],
+        bootstrap_command=["db", "{client}", "--new={members}"],
+        peer_format="{data}",
+        client={"http": {"read": {"get": "/"}}},
+    )
+    addresses = {
+        name: NodeAddress(name, "h", {"client": 1}, directory=f"/{name}") for name in program.nodes
+    }
+    commands = [program.launch(node, addresses, node.directory).argv for node in addresses.values()]
+    assert commands == [("db", "1", "--new=/n1/data,/n2/data"), ("db", "1", "--join=/n1/data")]
+    assert program.startup_stages() == [["n1"], ["n2"]]

@@ -38,6 +38,7 @@ BACKEND_MODULES = {  # In order of preference.
     SIMULATED_BACKEND: simulated_programs,
 }
 IN_PLACE_BACKENDS = (DiskBackend.SYSCALLS, SIMULATED_BACKEND)  # These mount no file system.
+SYNC_TIMEOUT_S = 60.0
 MAX_MOUNT_POLLS = 1000  # 20 s in total.
 MOUNT_POLL_INTERVAL_S = 0.02
 
@@ -130,6 +131,19 @@ class ExternalDisks:
             node=member.name,
             output=last_lines,
         )
+
+    async def sync_data(self, member: ClusterMember, prefix: Sequence[str]) -> None:
+        """Make all files of a node survive a power failure. `prefix` is the result of `mount`."""
+        if self.backend == SIMULATED_BACKEND:
+            await member.host.call(simulated_programs.sync_all, member.directory)
+        elif self.backend:
+            command = [*prefix, "find", member.data_dir, "-type", "f", "-exec", "sync", "{}", "+"]
+            result = await member.host.run(command, timeout_s=SYNC_TIMEOUT_S)
+            if result.exit_code:
+                raise InfrastructureError(
+                    f"node {member.name}: cannot sync its files: {result.first_line}",
+                    code=ErrorCode.DISK_FAULTS_UNAVAILABLE,
+                )
 
     async def discard_unsynced(
         self, member: ClusterMember, *, torn: bool, fraction: float

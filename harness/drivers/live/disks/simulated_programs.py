@@ -28,6 +28,11 @@ def prepare_disk(node_dir: str) -> list[str]:
     return []
 
 
+def sync_all(node_dir: str) -> None:
+    """Make the current contents of a node's data directory survive a power failure."""
+    call_simulator("sync all", Path(node_dir).name)
+
+
 def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
     """Have the simulator revert the files of a stopped node to their last synced contents.
 

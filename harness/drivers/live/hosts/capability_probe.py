@@ -110,13 +110,15 @@ def search_path() -> str:
     )
 
 
-def python_path_variables(command: Sequence[str]) -> dict[str, str]:
+def python_path_variables(command: Sequence[str], *, has_cwd: bool = False) -> dict[str, str]:
     """Return the environment variables that let a user's command find its Python modules.
 
     The command runs in a different working directory. If it names a module in the current directory
     (`uvicorn app:app`), that directory is added to PYTHONPATH. For `uv`, UV_PROJECT is set. A plain
     `python3` also gets the controller's packages, unless it has a different version or belongs to a
     virtual environment.
+
+    With `has_cwd`, the command runs in the user's project, and only the last rule applies.
     """
     paths = [os.environ.get("PYTHONPATH", "")]
     pythons = (
@@ -125,7 +127,7 @@ def python_path_variables(command: Sequence[str]) -> dict[str, str]:
     if any(python and _is_compatible_python(python) for python in pythons):
         stdlib = sysconfig.get_path("stdlib")  # of which each Python needs its own
         paths = [entry for entry in sys.path if entry not in ("", stdlib, f"{stdlib}/lib-dynload")]
-    args = " ".join(command).split()
+    args = [] if has_cwd else " ".join(command).split()
     if any(map(_is_local_module, args[1:])):
         paths.insert(0, os.getcwd())
     project = {"UV_PROJECT": os.environ.get("UV_PROJECT", os.getcwd())} if _has_uv(args) else {}

@@ -24,9 +24,10 @@ FIXED_VARIABLES = {"LANG": "C.UTF-8", "TZ": "UTC", "USER": "user", "LOGNAME": "u
 
 
 class _CurrentRun(threading.local):
-    """The variables of the run whose event loop is in this thread."""
+    """The variables and copied directories of the run whose event loop is in this thread."""
 
     variables: Mapping[str, str] = {}
+    directory_copies: Mapping[str, str] = {}
 
 
 _current_run = _CurrentRun()
@@ -107,3 +108,16 @@ def private_home_variables(directory: str) -> dict[str, str]:
 def set_run_variables(variables: Mapping[str, str]) -> None:
     """Set the run's environment variables for all child processes that this thread starts."""
     _current_run.variables = variables
+
+
+def set_directory_copies(copies: Mapping[str, str]) -> None:
+    """Record the copies that replace the user's directories in this thread's run, by original."""
+    _current_run.directory_copies = copies
+
+
+def locate_working_directory(directory: str) -> str:
+    """Return the run's copy of a directory, or the directory itself if it was not copied."""
+    for original, copy in _current_run.directory_copies.items():
+        if f"{directory}/".startswith(f"{original}/"):
+            return copy + directory.removeprefix(original)
+    return directory

@@ -94,6 +94,24 @@ def isolate_ipc(directory: Path) -> None:
             call_libc("mount", b"tmpfs", b"/dev/shm", b"tmpfs", 0, b"mode=1777")
 
 
+def has_private_mounts() -> bool:
+    """Return whether `isolate_ipc` has succeeded, so that this thread's mounts are private."""
+    try:
+        if os.path.samefile("/proc/thread-self/ns/mnt", "/proc/self/ns/mnt"):
+            return False
+        call_libc("mount", None, b"/", None, MS_REC_SLAVE, None)
+    except OSError:
+        return False
+    return True
+
+
+def list_mount_points() -> list[Path]:
+    """Return the mount points that this thread sees."""
+    rows = Path("/proc/thread-self/mounts").read_bytes().splitlines()
+    paths = (row.split(b" ")[1].decode("unicode_escape").encode("latin-1") for row in rows)
+    return [Path(os.fsdecode(path)) for path in paths]
+
+
 def leave_host_network() -> None:
     """Move this thread and its future children permanently to an empty network namespace.
 

@@ -330,7 +330,7 @@ def test_dump_preserves_unusual_values(tmp_path: Path) -> None:
 def test_dump_keeps_variables_only_where_they_may_be_secrets(
     tmp_path: Path,
 ) -> None:
-    rest = "workload: {name: kv, keys: '${N}'}\nrate: ${N}\nnodes: 7\n"
+    rest = "workload: {name: kv, keys: '${N}'}\nrate: ${N}\nnodes: 7\nsecrets: N\n"
     custom = read_plan_text(
         tmp_path,
         "system:\n  name: a:B\n  pin: ${N}\n  text: '${N}'\n  x: [7, '${N}']\n" + rest,

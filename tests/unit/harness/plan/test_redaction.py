@@ -60,7 +60,7 @@ recovery_time: 100ms
 
 
 def plan_secrets(system: str, **environ: str) -> SecretRedactor:
-    Path("p.yaml").write_text(f"system: {system}\nworkload: register\n")
+    Path("p.yaml").write_text(f"system: {system}\nworkload: register\nsecrets: {[*environ]}\n")
     return SecretRedactor(read_plan(Path("p.yaml"), environ=environ))
 
 
@@ -152,6 +152,7 @@ def test_shrunk_plan_keeps_variables_in_faults_and_log_patterns() -> None:
     Path("p.yaml").write_text("""
 system: {command: [app], logs: {forbid: "${A}"}}
 workload: register
+secrets: [A, B, C, D]
 logs: {forbid: [panic], allow: ["${B}"]}
 nemesis:
   - kill
@@ -196,3 +197,38 @@ def test_secrets_are_replaced_in_file_names_and_link_targets() -> None:
     assert names == {"link", "outside", "weaklink.log", "n1", "n1/${X}", "n1/${X}~"} | nested
     assert Path("run/link").readlink() == Path("n1/${X}")
     assert Path("out", in_url).read_text() == "kept"
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "is_secret"),
+    [
+        ("BUG", "9Xq-value", False),
+        ("KEYSPACE", "9Xq-value", False),
+        ("PWD", "/9Xq-value", False),
+        ("DB", "postgres://me@db/9Xq-value", False),
+        ("DB", "postgres://me:9Xq-value@db", True),
+        ("DB", "host=db password=9Xq-value", True),
+        ("HEADER", "Bearer 9Xq-value", True),
+        ("PGPASSWORD", "9Xq-value", True),
+        ("stripe_key", "9Xq-value", True),
+        ("DECLARED", "9Xq-value", True),
+    ],
+)
+def test_only_declared_or_apparent_secrets_are_hidden(
+    name: str, value: str, is_secret: bool
+) -> None:
+    system = f"{{command: [app, '${{{name}}}']}}"
+    Path("p.yaml").write_text(f"system: {system}\nworkload: register\nsecrets: [DECLARED]\n")
+    plan = read_plan(Path("p.yaml"), environ={name: value})
+    assert ("9Xq" not in dump_plan(plan)) == is_secret
+    assert ("9Xq" not in SecretRedactor(plan).redact(value)) == is_secret
+    assert plan.shell_variables == {name: None if is_secret else value}
+
+
+def test_saved_plan_needs_only_the_secrets_of_a_value_with_several_variables() -> None:
+    command = "[app, '{client}', '${ME}:${TOKEN}@${HOST:-{address}}']"
+    Path("p.yaml").write_text(f"system: {{command: {command}}}\nworkload: register\n")
+    plan = read_plan(Path("p.yaml"), environ={"ME": "{node}${x}", "TOKEN": TOKEN})
+    Path("saved.yaml").write_text(dump_plan(plan))
+    assert "9Xq" not in dump_plan(plan)
+    assert read_plan(Path("saved.yaml"), environ={"TOKEN": TOKEN}).system == plan.system
