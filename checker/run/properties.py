@@ -156,6 +156,8 @@ class PropertyChecker:
         )
         if failure.related_values:
             data = data | {"offending_values": [*failure.related_values[:MAX_OFFENDING_VALUES]]}
+            if failure.related_field:
+                data["offending_field"] = [*failure.related_field]
         fields = {
             "message": normalize_summary(failure.condition) if failure.condition else None,
             "found": failure.found and normalize_message(failure.found),

@@ -34,6 +34,8 @@ class Assessment(Struct, frozen=True):
         has_shape: Whether the result shows that the query can return the expected shape.
         if_shape_known: Replaces this shape error if another evaluation has the expected shape.
         related_values: Values that identify the operations involved.
+        related_field: The operation and the field that have these values, if the plan does not
+            name them.
         related_ops: The history indexes of these operations, if they are known exactly.
         label: A word or two that says what is wrong with these operations.
         missing_count: The number of expected values that are missing.
@@ -51,6 +53,7 @@ class Assessment(Struct, frozen=True):
     has_shape: bool = False
     if_shape_known: Assessment | None = None
     related_values: Sequence[Any] = ()
+    related_field: tuple[str, str] | None = None
     related_ops: Sequence[int] = ()
     label: str = "found"
     missing_count: int = 0

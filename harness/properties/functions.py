@@ -254,7 +254,8 @@ def _assess_comparison(
         for call in (log.calls(name) if offending else ())
         if equality_key(get_fields(call).get(field)) in offending
     ]
-    return replace(assessment, related_ops=related, hint=_HINTS.get(assessment.hint, ""))
+    hint = _HINTS.get(assessment.hint, "")
+    return replace(assessment, related_field=(name, field), related_ops=related, hint=hint)
 
 
 def _shape_error(message: str) -> Assessment:

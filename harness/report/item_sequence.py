@@ -110,7 +110,9 @@ def follow_affected_item(
         logs: The lines of all nodes' logs, in time order.
         properties: The property's entry in the plan, which may name the field that holds the ID.
     """
-    item = _identify_item(result, history.calls, FIELD_REFERENCE.findall(str(properties)))
+    compared = result.data.get("offending_field")
+    named_fields = [tuple(compared)] if compared else FIELD_REFERENCE.findall(str(properties))
+    item = _identify_item(result, history.calls, named_fields)
     if item is None:
         return None
     stub_calls = [*filter(None, map(decode_stub_call, history.ops))]
@@ -218,7 +220,7 @@ def _build_sequence(
         if isinstance(event, Call):
             messages += _describe_operation(event)
         elif isinstance(event, StubCall):
-            messages.append(_describe_stub_call(event, stub_calls, affected))
+            messages += _describe_stub_call(event, stub_calls, affected)
         else:
             text = _LEADING_TIMESTAMP.sub(lambda it: "" if it[2] else it[1], event.text)
             lines.append(SequenceStep(event.time, SequenceStepKind.LOG, (event.node,), text))
@@ -268,7 +270,8 @@ def _describe_operation(call: Call) -> Iterator[SequenceStep]:
 
 def _describe_stub_call(
     call: StubCall, all_calls: Sequence[StubCall], affected: Sequence[AffectedRequest]
-) -> SequenceStep:
+) -> Iterator[SequenceStep]:
+    """Yield the step of a call, and then that of the fault that affected its response, if any."""
     query = f"?{urlencode(call.query, doseq=True)}" if call.query else ""
     body = call.json or call.form
     text = f"{call.method} {call.path}{query} "
@@ -276,18 +279,15 @@ def _describe_stub_call(
     if call.idempotency_key:
         text += f", key {call.idempotency_key}"
     outcome = "applied" if call.is_applied else "not applied" if call.route else "no such route"
-    if effect := _find_response_fault(call, all_calls, affected):
-        is_lost = effect.effect is RequestEffect.LOSE_RESPONSE
-        outcome += ", response " + ("lost" if is_lost else f"{format_duration(effect.delay)} late")
     has_content = call.route and call.response is not None
     content = format_value(call.response, MAX_TEXT_CHARS) if has_content else ""
-    return SequenceStep(
-        call.time,
-        SequenceStepKind.STUB_CALL,
-        (call.caller or "unknown", _stub_node(call)),
-        text,
-        f"{outcome}: {call.status} {content}",
-    )
+    nodes = call.caller or "unknown", _stub_node(call)
+    response = f"{outcome}: {call.status} {content}"
+    yield SequenceStep(call.time, SequenceStepKind.STUB_CALL, nodes, text, response)
+    if fault := _find_response_fault(call, all_calls, affected):
+        is_lost = fault.effect is RequestEffect.LOSE_RESPONSE
+        effect = "lost" if is_lost else f"delayed by {format_duration(fault.delay)}"
+        yield SequenceStep(fault.time, SequenceStepKind.FAULT, nodes, f"the response is {effect}")
 
 
 def _find_response_fault(

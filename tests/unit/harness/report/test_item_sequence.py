@@ -50,6 +50,19 @@ def test_quantity_is_not_taken_for_an_id() -> None:
     assert select_texts(sequence, "stub-call") == ['POST /c {"id": 7, "quantity": 7}']
 
 
+def test_item_is_found_by_the_field_that_a_python_property_compared() -> None:
+    ops = []
+    for order in ORDERS:
+        fields = {"id": order, "ref": 31 - order}
+        invocation = invoke("order", fields, process=0)
+        ops += [invocation, ok(invocation, fields)]
+    history = History([replace(op, index=index, time=index) for index, op in enumerate(ops)])
+    finding = FindingCode.PROPERTY_ITEMS_MISSING.finding("lost", time_ns=END)
+    data = {"offending_values": [1], "offending_field": ["order", "ref"]}
+    sequence = follow_affected_item(CheckResult.invalid(finding, data), history, [])
+    assert select_texts(sequence, "invocation") == ['order {"id": 30, "ref": 1}']
+
+
 @pytest.mark.parametrize(
     "line", ["order 7 failed", "GET /orders/7", "order_id=7", "charge(7,)", "saved ch_1007"]
 )
