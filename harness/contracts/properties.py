@@ -24,6 +24,7 @@ from weaklink.harness.base.options import (
     PositiveDuration,
     collect_errors,
     convert_options,
+    dump_options,
     raise_errors,
 )
 from weaklink.harness.contracts.op_templates import (
@@ -34,6 +35,7 @@ from weaklink.harness.contracts.op_templates import (
 )
 from weaklink.harness.contracts.requests import (
     EXIT_STATUS,
+    ChainedQuery,
     RequestKind,
     ServiceRequest,
     StubQuery,
@@ -139,6 +141,7 @@ Expectation = (
 )
 
 
+_REQUEST_KEYS = tuple(key for key in ServiceRequest.__struct_fields__ if key != "expect")
 _EXPIRY_COMMANDS = ("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")
 _COUNTING_COMMANDS = (
     "EXISTS", "HEXISTS", "SISMEMBER", "STRLEN", "HSTRLEN", "LLEN", "HLEN", "XLEN", "SCARD", "ZCARD",
@@ -237,6 +240,27 @@ class PropertyQuery(StubQuery):
         return None
 
 
+# In a list, the last request is the query, and the others capture values for it.
+PropertyRequests = (
+    PropertyQuery | Annotated[list[PropertyQuery | ServiceRequest], Meta(min_length=1)]
+)
+
+
+def _check_request_list(kind: str, requests: Sequence[ServiceRequest]) -> list[OptionError]:
+    """Return the errors of a query's requests that depend on their positions in the list."""
+    errors: list[OptionError] = []
+    for index, request in enumerate(requests[:-1]):
+        written = dump_options(request)
+        for key in written:
+            if key in ("expect", "next_page", "value_path") or key not in _REQUEST_KEYS:
+                message = "applies only to the last request of a query"
+                errors.append(OptionError((kind, index, key), message, OptionCode.CONFLICT))
+    if not isinstance(requests[-1], PropertyQuery):
+        with collect_errors(errors, kind, len(requests) - 1):
+            convert_options(PropertyQuery, dump_options(requests[-1]))
+    return errors
+
+
 class PropertyOptions(Options):
     """A property that the system must satisfy. It has one of `always`, `eventually` and `python`.
 
@@ -251,18 +275,28 @@ class PropertyOptions(Options):
     ALTERNATIVE_KEYS = tuple(kind.value for kind in PropertyKind)
 
     name: Annotated[str, Meta(min_length=1)]
-    always: PropertyQuery | None = None
-    eventually: PropertyQuery | None = None
+    always: PropertyRequests | None = None
+    eventually: PropertyRequests | None = None
     python: str | None = None
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error unless exactly one of `always`, `eventually` and `python` is set."""
         yield from check_one_of(self)
-        if self.always and self.always.settle is not UNSET:
-            message = "only an `eventually` property has a settling period"
-            yield OptionError(("always", "settle"), message, OptionCode.CONFLICT)
+        for kind, requests in (("always", self.always), ("eventually", self.eventually)):
+            if isinstance(requests, list):
+                yield from _check_request_list(kind, requests)
+        if self.always:
+            position, query = _find_query(self.always)
+            if isinstance(query, PropertyQuery) and query.settle is not UNSET:
+                message = "only an `eventually` property has a settling period"
+                yield OptionError(("always", *position, "settle"), message, OptionCode.CONFLICT)
         if self.python and not is_import_path(self.python):
             yield OptionError(("python",), f"expected module:function, got {self.python!r}")
+
+
+def _find_query(requests: PropertyRequests) -> tuple[OptionPath, ServiceRequest]:
+    """Return the position and the value of the request that has the expectation."""
+    return ((len(requests) - 1,), requests[-1]) if isinstance(requests, list) else ((), requests)
 
 
 class PythonProperty(Struct, frozen=True):
@@ -405,18 +439,30 @@ def _parse_property(
     Raises:
         OptionErrors: If it refers to the custom `operations` incorrectly.
     """
-    query = options.always or options.eventually
-    if query is None:
+    written = options.always or options.eventually
+    if written is None:
         assert options.python is not None
         return PythonProperty(options.name, options.python)
     kind = PropertyKind.ALWAYS if options.always else PropertyKind.EVENTUALLY
-    request_class = StubQuery if query.selector else ServiceRequest
-    request = {key: getattr(query, key) for key in request_class.__struct_fields__}
-    del request["expect"]
-    request = rename_login_references(request) if has_login else request
+    position, query = _find_query(written)
+    assert isinstance(query, PropertyQuery)
+    requests = [
+        {key: getattr(request, key) for key in _REQUEST_KEYS}
+        for request in (written if isinstance(written, list) else [written])
+    ]
+    requests = rename_login_references(requests) if has_login else requests
     if query.expect is UNSET:
-        request["value_path"] = EXIT_STATUS
-    query_request = request_class(**_strip_operation_names(request))
+        requests[-1]["value_path"] = EXIT_STATUS
+    *preceding, last = _strip_operation_names(requests)
+    query_request: ServiceRequest
+    if query.selector:
+        query_request = StubQuery(**last, applied=query.applied, received=query.received)
+    elif position:
+        chain = tuple(ServiceRequest(**keys) for keys in preceding)
+        query_request = ChainedQuery(**last, preceding=chain)
+    else:
+        query_request = ServiceRequest(**last)
+    request = requests if position else requests[0]
     parsed = QueryProperty(
         name=options.name,
         kind=kind,
@@ -436,7 +482,7 @@ def _parse_property(
             if any(_have_same_url(query_request, other) for other in operation.requests)
         ),
     )
-    raise_errors(_check_references(parsed, request, operations))
+    raise_errors(_check_references(parsed, request, position, operations))
     return parsed
 
 
@@ -450,10 +496,14 @@ def _have_same_url(*requests: ServiceRequest) -> bool:
 
 def _check_references(
     parsed: QueryProperty,
-    request: Mapping[str, Any],
+    request: Mapping[str, Any] | Sequence[Mapping[str, Any]],
+    position: OptionPath,
     operations: Mapping[str, OperationTemplate] | None,
 ) -> Iterator[OptionError]:
-    """Yield the errors in a property's references to operations, such as `{order.id}`."""
+    """Yield the errors in a property's references to operations, such as `{order.id}`.
+
+    If `request` is a list, `position` has the index of the request with the expectation.
+    """
     kind, expect = parsed.kind.value, parsed.expect
     in_request = [*_find_references(request, (kind,))]
     for path, name, _ in in_request:
@@ -463,7 +513,12 @@ def _check_references(
         elif name != parsed.for_each:
             message = f"a query can refer to only one operation, not {parsed.for_each} and {name}"
             yield OptionError(path, message, OptionCode.CONFLICT)
-    path = (kind, "expect")
+    preceding = parsed.query.preceding if isinstance(parsed.query, ChainedQuery) else ()
+    for index, earlier in enumerate(preceding):
+        for name in earlier.capture.keys() & parsed.lookup_fields:
+            message = f"{{{parsed.for_each}.{name}}} has the same name; choose another"
+            yield OptionError((kind, index, "capture", name), message, OptionCode.CONFLICT)
+    path = (kind, *position, "expect")
     if isinstance(expect, ExpectEach) and parsed.for_each:
         message = (
             f"the query is sent once per {parsed.for_each} operation, so `expect` must be a "

@@ -269,6 +269,16 @@ class StubQuery(ServiceRequest):
         return RequestKind.STUB if self.selector else super().kind
 
 
+class ChainedQuery(ServiceRequest):
+    """The last request of a query that a plan writes as a list.
+
+    Attributes:
+        preceding: The requests to send first. Later requests can use what they capture.
+    """
+
+    preceding: tuple[ServiceRequest, ...] = ()
+
+
 class QueryResult(Struct, frozen=True):
     """The result of a query.
 

@@ -89,8 +89,11 @@ def _find_property_settings(plan: Plan) -> Iterator[DisabledCheck]:
     """Yield the parts of property checks that options such as `ignore_others` disable."""
     for index, entry in enumerate(plan.properties):
         for timing in ("always", "eventually"):
-            name, query = str(entry.get("name")), _as_mapping(entry.get(timing))
+            name, query = str(entry.get("name")), entry.get(timing)
             path = f"properties.{index}.{timing}"
+            if isinstance(query, list) and query:
+                path, query = f"{path}.{len(query) - 1}", query[-1]
+            query = _as_mapping(query)
             if query.get("ignore_others"):
                 part = "detection of rejected and invented values"
                 yield DisabledCheck(name, f"{path}.ignore_others", part)

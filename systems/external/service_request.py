@@ -22,9 +22,10 @@ from weaklink.harness.base.json_path import (
 from weaklink.harness.base.options import OptionError
 from weaklink.harness.base.request_trace import trace_request, trace_response, trace_step
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.op_templates import LOGIN, LOGIN_PREFIX
+from weaklink.harness.contracts.op_templates import LOGIN_PREFIX
 from weaklink.harness.contracts.requests import (
     EXIT_STATUS,
+    ChainedQuery,
     QueryResult,
     RequestKind,
     ServiceRequest,
@@ -130,7 +131,7 @@ def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iter
 
 async def send_query(
     query: ServiceRequest,
-    target: RequestTarget,
+    resolve_target: TargetResolver,
     placeholders: Mapping[str, Any],
     idle_sessions: IdleSqlSessions,
     sessions: SessionKeeper,
@@ -149,24 +150,35 @@ async def send_query(
         PathNotFoundError: If `value_path` does not fit the response.
         Exception: Whatever the client library raises if the query cannot be executed.
     """
+    preceding = query.preceding if isinstance(query, ChainedQuery) else ()
+    target = resolve_target(query)
 
     async def send(session: HttpSession) -> QueryResult:
         values = {**session.placeholders, **placeholders}
+        if preceding:
+            try:
+                sender = RequestSender(resolve_target, values)
+                values |= await _capture_values(sender, preceding, {}, session)
+            except DefiniteFailureError as error:
+                if error.args == (NOT_FOUND_CODE,):
+                    return QueryResult(None, not_found=True)
+                raise
         path = render_text(query.value_path, values)
         if query.kind is RequestKind.HTTP:
             return await _send_http_query(query, target, values, path, session)
         return await _send_other_query(query, target, values, path, idle_sessions)
 
     try:
-        session = await sessions.get_session([query])
+        session = await sessions.get_session([*preceding, query])
         try:
             return await send(session)
-        except (InfrastructureError, DefiniteFailureError):
+        except (InfrastructureError, DefiniteFailureError, IndeterminateError):
             if not (sessions.has_login and session.is_rejected):
                 raise
-        return await send(await sessions.get_session([query]))
+        return await send(await sessions.get_session([*preceding, query]))
     except (DefiniteFailureError, IndeterminateError) as error:
-        message = error.args[-1] if error.args[1:] else describe_failure(error)
+        has_message = error.args[1:] and not str(error.args[0]).startswith("status-")
+        message = error.args[-1] if has_message else describe_failure(error)
         raise InfrastructureError(message, code=ErrorCode.INVALID_RESPONSE) from error
 
 
@@ -372,6 +384,22 @@ def _unwrap_completion(completion: Op) -> ServiceResponse:
     raise error
 
 
+async def _capture_values(
+    sender: RequestSender,
+    requests: Sequence[ServiceRequest],
+    values: Mapping[str, Any],
+    session: HttpSession,
+) -> dict[str, Any]:
+    """Send requests that prepare others, close `sender`, and return `values` with the captures."""
+    try:
+        completion = await sender.perform(invoke("prepare", values), requests, session)
+    finally:
+        await sender.close()
+    if completion.error:
+        raise IndeterminateError(*completion.error)
+    return dict(completion.value)
+
+
 async def log_in(
     sender: RequestSender, requests: Sequence[ServiceRequest], values: Mapping[str, Any]
 ) -> HttpSession:
@@ -384,16 +412,11 @@ async def log_in(
     """
     session = HttpSession([request.post for request in requests if request.post])
     trace_step("login")
-    try:
-        completion = await sender.perform(invoke(LOGIN, values), requests, session)
-    finally:
-        await sender.close()
+    fields = await _capture_values(sender, requests, values, session)
     for name in (name for request in requests for name in request.capture):
-        register_captured_secret(completion.value.get(name))
-    if completion.error:
-        raise IndeterminateError(*completion.error)
+        register_captured_secret(fields[name])
     trace_step("logged in")
-    session.placeholders = {LOGIN_PREFIX + name: it for name, it in completion.value.items()}
+    session.placeholders = {LOGIN_PREFIX + name: it for name, it in fields.items()}
     session.is_rejected = False
     return session
 

@@ -61,7 +61,13 @@ from weaklink.harness.contracts.op_templates import (
     parse_custom_operations,
     parse_login,
 )
-from weaklink.harness.contracts.requests import QueryResult, RequestKind, ServiceRequest, StubQuery
+from weaklink.harness.contracts.requests import (
+    ChainedQuery,
+    QueryResult,
+    RequestKind,
+    ServiceRequest,
+    StubQuery,
+)
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.system import all_node_ids, check_node, is_user_class, node_names
 from weaklink.harness.history.node_state import NodeId
@@ -533,13 +539,20 @@ class ServicesSystem(ExternalSystem):
     def validate_query(self, query: ServiceRequest, placeholders: Collection[str]) -> None:
         """Raise OptionErrors unless a service can answer the query."""
         message = "does not apply to the query of a property"
-        errors = [*query.reject_keys(("capture", "on_no_rows"), message)]
-        with collect_errors(errors):
+        preceding = query.preceding if isinstance(query, ChainedQuery) else ()
+        known_names, errors = [*placeholders], list[OptionError]()
+        for index, request in enumerate(preceding):
+            with collect_errors(errors, index):
+                self._resolve_request(request, known_names)
+            known_names += request.capture
+        position = (len(preceding),) if isinstance(query, ChainedQuery) else ()
+        errors += query.reject_keys(("capture", "on_no_rows"), message, position)
+        with collect_errors(errors, *position):
             if isinstance(query, StubQuery):
                 errors += check_request(query, placeholders)
                 self._find_stub(query)
             else:
-                self._resolve_request(query, placeholders)
+                self._resolve_request(query, known_names)
         raise_errors(errors)
 
     async def run_query(
@@ -548,13 +561,17 @@ class ServicesSystem(ExternalSystem):
         """Send a query that checks one of the plan's properties, and return its result."""
         if isinstance(query, StubQuery):
             return self._find_stub(query).run_stub_query(query, placeholders)
-        target = self.resolve_target(replace(query, service=self._route_request(query)), addresses)
+
+        def resolve(request: ServiceRequest) -> RequestTarget:
+            routed = replace(request, service=self._route_request(request))
+            return self.resolve_target(routed, addresses)
+
         placeholders = {**self.url_placeholders(addresses), **placeholders}
         sessions = self._query_sessions or self._make_session_keeper(addresses)
         self._query_sessions = sessions
         while len(self._idle_sessions) > MAX_IDLE_SQL_SESSIONS:
             self._idle_sessions.pop(next(iter(self._idle_sessions))).close()
-        return await send_query(query, target, placeholders, self._idle_sessions, sessions)
+        return await send_query(query, resolve, placeholders, self._idle_sessions, sessions)
 
     def _find_stub(self, query: StubQuery) -> StubSystem:
         """Return the stub whose calls a query selects, or raise OptionError."""

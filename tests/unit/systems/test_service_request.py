@@ -87,7 +87,7 @@ def run_op(operation: Mapping[str, Any], responses: Responses = b"", name: str =
 def run_query(query: Mapping[str, Any], responses: Responses = b"", **fields: Any) -> Any:
     request = convert_options(ServiceRequest, query)
     return with_server(
-        responses, lambda target: send_query(request, target, fields, {}, SessionKeeper())
+        responses, lambda target: send_query(request, lambda _: target, fields, {}, SessionKeeper())
     )
 
 
@@ -285,7 +285,9 @@ def test_sql_query_keeps_its_connection_unless_the_session_may_have_state(
 ) -> None:
     query, idle = convert_options(ServiceRequest, {"sql": statements}), IdleSqlSessions()
     for _ in range(3):
-        with_server(b"", lambda target: send_query(query, target, {}, idle, SessionKeeper()))
+        with_server(
+            b"", lambda target: send_query(query, lambda _: target, {}, idle, SessionKeeper())
+        )
         assert database.open_count == len(idle) == kept
 
 
@@ -294,11 +296,13 @@ def test_sql_query_is_repeated_on_a_new_connection_if_the_idle_one_fails(
 ) -> None:
     query, idle = convert_options(ServiceRequest, {"sql": "select"}), IdleSqlSessions()
     database.results = {"select": [(1, None)]}
-    with_server(b"", lambda target: send_query(query, target, {}, idle, SessionKeeper()))
+    with_server(b"", lambda target: send_query(query, lambda _: target, {}, idle, SessionKeeper()))
     broken = FakeDatabase()
     broken.results, broken.open_count = {"select": LOST}, 1
     idle.update(dict.fromkeys(idle, broken))
-    result = with_server(b"", lambda target: send_query(query, target, {}, idle, SessionKeeper()))
+    result = with_server(
+        b"", lambda target: send_query(query, lambda _: target, {}, idle, SessionKeeper())
+    )
     assert (result, broken.open_count, [*idle.values()]) == (
         QueryResult([[1, None]]),
         0,
@@ -306,7 +310,9 @@ def test_sql_query_is_repeated_on_a_new_connection_if_the_idle_one_fails(
     )
     database.results = {"select": LOST}
     with pytest.raises(SqlStatementError):
-        with_server(b"", lambda target: send_query(query, target, {}, idle, SessionKeeper()))
+        with_server(
+            b"", lambda target: send_query(query, lambda _: target, {}, idle, SessionKeeper())
+        )
     assert not idle
 
 
