@@ -249,9 +249,12 @@ PropertyRequests = (
 def _check_request_list(kind: str, requests: Sequence[ServiceRequest]) -> list[OptionError]:
     """Return the errors of a query's requests that depend on their positions in the list."""
     errors: list[OptionError] = []
+    for index, request in enumerate(requests):
+        if isinstance(request, StubQuery) and request.selector:
+            message = "a query of a stub's calls cannot be part of a list of requests"
+            return [OptionError((kind, index, request.selector_key), message, OptionCode.CONFLICT)]
     for index, request in enumerate(requests[:-1]):
-        written = dump_options(request)
-        for key in written:
+        for key in dump_options(request):
             if key in ("expect", "next_page", "value_path") or key not in _REQUEST_KEYS:
                 message = "applies only to the last request of a query"
                 errors.append(OptionError((kind, index, key), message, OptionCode.CONFLICT))
