@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
@@ -73,6 +74,8 @@ from weaklink.systems.external.clients.sql import (
 )
 from weaklink.systems.external.login import SessionKeeper
 from weaklink.systems.external.sql import SqlClient
+
+_LOGIN_PAGE = re.compile(r"(log|sign)[-_]?in", re.IGNORECASE)
 
 
 class RequestTarget(Struct, frozen=True):
@@ -159,8 +162,8 @@ async def send_query(
             try:
                 sender = RequestSender(resolve_target, values)
                 values |= await _capture_values(sender, preceding, {}, session)
-            except DefiniteFailureError as error:
-                if error.args == (NOT_FOUND_CODE,):
+            except (DefiniteFailureError, IndeterminateError) as error:
+                if error.args[0] == NOT_FOUND_CODE:
                     return QueryResult(None, not_found=True)
                 raise
         path = render_text(query.value_path, values)
@@ -302,10 +305,18 @@ class RequestSender:
         self._sql: dict[tuple[str, int], SqlClient] = {}
         self._redis: dict[tuple[str, int], RedisTemplateClient] = {}
 
-    async def perform(self, op: Op, requests: Sequence[ServiceRequest], session: HttpSession) -> Op:
+    async def perform(
+        self,
+        op: Op,
+        requests: Sequence[ServiceRequest],
+        session: HttpSession,
+        *,
+        captures_secrets: bool = False,
+    ) -> Op:
         """Send the requests of `op` in order, once each, and return its `ok` completion.
 
-        The value of the completion is a mapping of the generated and the captured fields.
+        The value of the completion is a mapping of the generated and the captured fields. With
+        `captures_secrets`, each captured value is redacted, even if a later request fails.
 
         Raises:
             DefiniteFailureError: If the operation had no effect.
@@ -315,6 +326,8 @@ class RequestSender:
         async def send(index: int) -> Op:
             nonlocal op
             op = await self._send(op, index, requests[index], session)
+            for name in requests[index].capture if captures_secrets else ():
+                register_captured_secret(op.value.get(name))
             if op.error and index < len(requests) - 1:  # A later request may need the value.
                 raise IndeterminateError(*op.error)
             return op
@@ -389,10 +402,14 @@ async def _capture_values(
     requests: Sequence[ServiceRequest],
     values: Mapping[str, Any],
     session: HttpSession,
+    *,
+    are_secret: bool = False,
 ) -> dict[str, Any]:
     """Send requests that prepare others, close `sender`, and return `values` with the captures."""
     try:
-        completion = await sender.perform(invoke("prepare", values), requests, session)
+        completion = await sender.perform(
+            invoke("prepare", values), requests, session, captures_secrets=are_secret
+        )
     finally:
         await sender.close()
     if completion.error:
@@ -410,14 +427,13 @@ async def log_in(
     Raises:
         Exception: If a request or a capture fails.
     """
-    session = HttpSession([request.post for request in requests if request.post])
+    session = HttpSession()
     trace_step("login")
-    fields = await _capture_values(sender, requests, values, session)
-    for name in (name for request in requests for name in request.capture):
-        register_captured_secret(fields[name])
+    fields = await _capture_values(sender, requests, values, session, are_secret=True)
     trace_step("logged in")
-    session.placeholders = {LOGIN_PREFIX + name: it for name, it in fields.items()}
-    session.is_rejected = False
+    # Another GET may only fetch a CSRF token from a page to which successful writes redirect.
+    paths = [it.post or it.get for it in requests if it.post or _LOGIN_PAGE.search(it.get)]
+    session.complete_login({LOGIN_PREFIX + name: it for name, it in fields.items()}, paths)
     return session
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from http.cookiejar import CookieJar, DefaultCookiePolicy
 from typing import Any
-from urllib.parse import unquote, urlsplit
+from urllib.parse import unquote, urljoin, urlsplit
 
 import httpx
 
@@ -36,20 +36,29 @@ def _on_localhost(request: httpx.Request) -> httpx.Request:
 class HttpSession:
     """A cookie jar, and the values that a login captured.
 
-    Args:
-        login_paths: The paths of the login form. A redirect to one means that the session is over.
-
     Attributes:
         placeholders: The values that the login generated or captured, by placeholder name.
         is_rejected: Whether a response has shown that the server no longer accepts the session.
     """
 
-    def __init__(self, login_paths: Collection[str] = ()) -> None:
+    def __init__(self) -> None:
         self.placeholders: Mapping[str, Any] = {}
         self.is_rejected = False
-        self._login_paths = {urlsplit(path).path.rstrip("/") for path in login_paths}
+        self._login_paths = set[str]()
         self._jar = CookieJar(AnyOriginPolicy())
         self._cookie_values: Mapping[str, str] = {}
+
+    def complete_login(self, placeholders: Mapping[str, Any], login_paths: Collection[str]) -> None:
+        """Record a login's values, and the paths to which the server redirects without a login."""
+        self.placeholders, self.is_rejected = placeholders, False
+        self._login_paths = {urlsplit(path).path.rstrip("/") for path in login_paths}
+
+    def is_login_redirect(self, response: httpx.Response) -> bool:
+        """Return whether a response redirects to the form at which this session logged in."""
+        if not (self._login_paths and response.has_redirect_location):
+            return False
+        target = urljoin(response.url.path, response.headers["location"])
+        return urlsplit(target).path.rstrip("/") in self._login_paths
 
     async def send(
         self, http: NodeHttpConnection, template: HttpRequest, arguments: Mapping[str, Any]
@@ -99,8 +108,6 @@ class HttpSession:
             request.headers["Cookie"] = "; ".join([explicit, *others] if explicit else others)
 
     def _shows_rejection(self, template: HttpRequest, response: httpx.Response) -> bool:
-        if response.has_redirect_location and self._login_paths:
-            return urlsplit(response.headers["location"]).path.rstrip("/") in self._login_paths
         if response.status_code == FORBIDDEN:
             return not template.handles_status(FORBIDDEN)
-        return response.status_code == UNAUTHORIZED
+        return response.status_code == UNAUTHORIZED or self.is_login_redirect(response)
