@@ -240,17 +240,22 @@ class PropertyQuery(StubQuery):
         return None
 
 
-# In a list, the last request is the query, and the others capture values for it.
-PropertyRequests = (
-    PropertyQuery | Annotated[list[PropertyQuery | ServiceRequest], Meta(min_length=1)]
-)
+class QueryStep(PropertyQuery):
+    """A request in a list. The last one has the expectation, and the others capture values."""
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield the errors that do not depend on the request's position in the list."""
+        return StubQuery.find_errors(self)
 
 
-def _check_request_list(kind: str, requests: Sequence[ServiceRequest]) -> list[OptionError]:
+PropertyRequests = PropertyQuery | Annotated[list[QueryStep], Meta(min_length=1)]
+
+
+def _check_request_list(kind: str, requests: Sequence[QueryStep]) -> list[OptionError]:
     """Return the errors of a query's requests that depend on their positions in the list."""
     errors: list[OptionError] = []
     for index, request in enumerate(requests):
-        if isinstance(request, StubQuery) and request.selector:
+        if request.selector:
             message = "a query of a stub's calls cannot be part of a list of requests"
             return [OptionError((kind, index, request.selector_key), message, OptionCode.CONFLICT)]
     for index, request in enumerate(requests[:-1]):
@@ -258,9 +263,8 @@ def _check_request_list(kind: str, requests: Sequence[ServiceRequest]) -> list[O
             if key in ("expect", "next_page", "value_path") or key not in _REQUEST_KEYS:
                 message = "applies only to the last request of a query"
                 errors.append(OptionError((kind, index, key), message, OptionCode.CONFLICT))
-    if not isinstance(requests[-1], PropertyQuery):
-        with collect_errors(errors, kind, len(requests) - 1):
-            convert_options(PropertyQuery, dump_options(requests[-1]))
+    with collect_errors(errors, kind, len(requests) - 1):
+        raise_errors(PropertyQuery.find_errors(requests[-1]))
     return errors
 
 
@@ -290,14 +294,14 @@ class PropertyOptions(Options):
                 yield from _check_request_list(kind, requests)
         if self.always:
             position, query = _find_query(self.always)
-            if isinstance(query, PropertyQuery) and query.settle is not UNSET:
+            if query.settle is not UNSET:
                 message = "only an `eventually` property has a settling period"
                 yield OptionError(("always", *position, "settle"), message, OptionCode.CONFLICT)
         if self.python and not is_import_path(self.python):
             yield OptionError(("python",), f"expected module:function, got {self.python!r}")
 
 
-def _find_query(requests: PropertyRequests) -> tuple[OptionPath, ServiceRequest]:
+def _find_query(requests: PropertyRequests) -> tuple[OptionPath, PropertyQuery]:
     """Return the position and the value of the request that has the expectation."""
     return ((len(requests) - 1,), requests[-1]) if isinstance(requests, list) else ((), requests)
 
@@ -448,7 +452,6 @@ def _parse_property(
         return PythonProperty(options.name, options.python)
     kind = PropertyKind.ALWAYS if options.always else PropertyKind.EVENTUALLY
     position, query = _find_query(written)
-    assert isinstance(query, PropertyQuery)
     requests = [
         {key: getattr(request, key) for key in _REQUEST_KEYS}
         for request in (written if isinstance(written, list) else [written])
