@@ -265,7 +265,7 @@ def _run_and_record(
         with ExitStack() as stack:
             stack.enter_context(redacting(secrets.redact))
             stack.enter_context(subscribe_to_secrets(secrets.add_captured))
-            stack.callback(lambda: secrets and recorder.redact_again())
+            stack.callback(lambda: recorder.redact_again() if secrets else None)
             driver_result = secrets.redact(
                 _drive_test(test, interpreter, run_dir, recorder.ops, on_status)
             )

@@ -331,7 +331,8 @@ class ServicesSystem(ExternalSystem):
         Raises:
             OptionErrors: With paths relative to the request.
         """
-        known_names, errors = [*placeholders, *_empty_placeholders(self.services)], []
+        known_names = [*placeholders, *_empty_placeholders(self.services)]
+        errors: list[OptionError] = []
         for path, name in find_login_references(request) if self._login else ():
             assert self._login is not None
             errors += check_reference(path, f"{LOGIN}.{name}", {LOGIN: self._login})

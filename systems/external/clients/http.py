@@ -65,7 +65,7 @@ def render_request(request: HttpRequest, placeholders: Mapping[str, Any]) -> dic
     body: dict[str, Any] = {}
     if request.json is not UNSET:
         body["json"] = render_value(request.json, placeholders)
-    elif request.form is not UNSET:
+    elif isinstance(request.form, Mapping):
         body["data"] = {
             name: [format_text(item) for item in (value if isinstance(value, list) else [value])]
             for name, value in render_value(dict(request.form), placeholders).items()

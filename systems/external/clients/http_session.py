@@ -22,7 +22,7 @@ UNAUTHORIZED, FORBIDDEN = 401, 403
 class AnyOriginPolicy(DefaultCookiePolicy):
     """Ignores `Domain` and `Secure`, which describe a deployment and not the nodes of a run."""
 
-    def _accept(self, *_: object) -> bool:
+    def _accept(self, *_: Any, **__: Any) -> bool:
         return True
 
     set_ok_domain = return_ok_domain = domain_return_ok = return_ok_secure = _accept
