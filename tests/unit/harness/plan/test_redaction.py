@@ -2,18 +2,20 @@
 
 import json
 import sys
+from base64 import b64encode
 from pathlib import Path
 from urllib.parse import quote
 
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import ErrorInfo, PlanError, truncate_middle
+from weaklink.harness.base.errors import TRUNCATION_MARKER, ErrorInfo, PlanError, truncate_middle
 from weaklink.harness.cli.main import main
-from weaklink.harness.history.op import ASSERTION_F, NEMESIS, WATCH, Op, observation
+from weaklink.harness.history.op import ASSERTION_F, NEMESIS, WATCH, Op, invoke, observation
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import dump_plan
+from weaklink.harness.runner.run import OpRecorder
 
 TOKEN = 'sk/9Xq"7-live'
 LEAKY_PROGRAM = """
@@ -232,3 +234,31 @@ def test_saved_plan_needs_only_the_secrets_of_a_value_with_several_variables() -
     Path("saved.yaml").write_text(dump_plan(plan))
     assert "9Xq" not in dump_plan(plan)
     assert read_plan(Path("saved.yaml"), environ={"TOKEN": TOKEN}).system == plan.system
+
+
+def test_captured_secrets_have_distinct_and_stable_pseudonyms() -> None:
+    secrets = plan_secrets("{command: [app]}")
+    for value in (TOKEN, f"{TOKEN}-longer", TOKEN):
+        secrets.add_captured(value)
+    redacted = secrets.redact({TOKEN: [f"a={TOKEN}-longer;{TOKEN}{TOKEN}"]})
+    assert redacted == {"<secret-1>": ["a=<secret-2>;<secret-1><secret-1>"]}
+    for encoded in (quote(TOKEN, ""), json.dumps(TOKEN)[1:-1], b64encode(TOKEN.encode()).decode()):
+        assert secrets.redact(encoded).startswith("<secret-1.")
+    assert "9Xq" not in secrets.redact(f"{TOKEN[:-2]}{TRUNCATION_MARKER}{TOKEN[2:]}")
+
+
+@pytest.mark.parametrize("value", ["aB3-xyz", "1234567890", "anonymous", "in-the-plan", "order-17"])
+def test_ordinary_or_known_captured_values_are_not_secrets(value: str) -> None:
+    secrets = plan_secrets("{command: [app, in-the-plan]}")
+    secrets.redact_op(invoke("order", {"id": "order-17"}))
+    secrets.add_captured(value)
+    assert secrets.redact(value) == value
+
+
+def test_event_is_redacted_if_its_secret_is_captured_later() -> None:
+    secrets = plan_secrets("{command: [app]}")
+    recorder = OpRecorder(None, None, secrets)
+    recorder(observation("query", [TOKEN]))
+    secrets.add_captured(TOKEN)
+    recorder.redact_again()
+    assert [op.value for op in recorder.ops] == [["<secret-1>"]]
