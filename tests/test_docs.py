@@ -53,7 +53,7 @@ SKIP_REASONS = {  # Command pattern -> why it cannot be run here.
     r"ssh://|^ssh": "needs remote hosts; covered by tests/integration/live/test_ssh_runs.py",
     r"tcp://|^dask": "needs a Dask cluster; covered by tests/integration/cli/test_dask.py",
     r"^\.venv/bin/pytest|bench[/.]": "the command is itself a test or a benchmark",
-    r"orders\.yaml": "depends on earlier steps; covered by test_debugging.py",
+    r"(orders|checkout)\.yaml": "depends on earlier steps; covered by test_debugging.py",
     r"latest/|kinto-|acknowledged\.yaml": "needs a library that Weaklink does not install",
     r"journal": "needs Go; covered by tests/integration/live/test_log_role_assertion_checks.py",
     r"--debug": "interactive; covered by tests/integration/process_sim/test_debugging.py",
@@ -122,6 +122,7 @@ def docs_workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def save_examples(page: Path, directory: Path) -> None:
     """Write the example files that the page tells the reader to save."""
     for file, text in EXAMPLE_FILE.findall(page.read_text()):
+        (directory / file).parent.mkdir(parents=True, exist_ok=True)
         with (directory / file).open("a") as saved:
             saved.write(text)
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
 import pty
+import re
 import signal
 import subprocess
 import sys
@@ -220,3 +222,36 @@ def test_how_to_guide_finds_replays_and_fixes_a_failure(
     app.write_text(app.read_text().replace("tasks.add_task(send_receipt, ", "send_receipt("))
     for line in (run, fuzz.replace("1m", "10s")):
         assert not (process := run_shell(line)).returncode, process.stdout
+
+
+@pytest.mark.real
+@pytest.mark.timeout(900)
+@pytest.mark.needs("system: postgres")
+@pytest.mark.needs("system: redis")
+def test_django_tutorial_finds_replays_and_fixes_a_double_charge(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    page = ROOT / "docs/tutorials/django-celery-shop.md"
+    create, install, smoke, run, debug = (it.line for it in COMMANDS if it.page == page)
+    save_examples(page, tmp_path)
+    monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
+
+    def run_shell(line: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(line, shell=True, cwd=tmp_path, capture_output=True, text=True)
+
+    if (installed := run_shell(f"{create} && {install}")).returncode:
+        pytest.skip(f"cannot install the shop's dependencies: {installed.stderr[-300:]}")
+    assert "< 201 Created" in run_shell(smoke).stdout
+    assert "orders duplicated" in run_shell(run).stdout
+    steps = json.loads((tmp_path / "results/latest/failure.json").read_text())["sequence"]["steps"]
+    kinds = [step["kind"] for step in steps if step["kind"] in ("stub-call", "fault")]
+    assert kinds[-3:] == ["stub-call", "fault", "stub-call"]
+
+    typed = ["processes 8", "b shop/tasks.py:17", "c", "p f'order {order_id}'", "clear 1", "c"]
+    output = run_in_terminal(debug.split(), ("(worker1) ", "pid 8) "), typed, tmp_path, code=1)
+    assert re.search(r"'order \d+'", output) and "identical to the recording" in output
+
+    tasks = tmp_path / "shop/tasks.py"
+    key = 'headers={"Idempotency-Key": f"order-{order_id}"}'
+    tasks.write_text(tasks.read_text().replace("timeout=2", f"{key}, timeout=2"))
+    assert not (process := run_shell(run)).returncode, process.stdout
