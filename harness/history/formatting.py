@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.history.history import Call
@@ -109,7 +110,10 @@ def describe_call(call: Call, is_timed: bool = True) -> CallDescription:
     """
     op, is_determinate = call.invoke, not call.is_indeterminate
     committed = _describe_transaction(op.f, call.result) if call.is_ok else None
-    request = committed or _describe_request(op.f, op.value)
+    if op.value == {} and op.f not in QUERY_OPS and isinstance(call.result, Mapping):
+        # A custom operation may get all its fields while it runs, as one in Python does.
+        call = Call(replace(op, value=call.result), call.completion)
+    request = committed or _describe_request(op.f, call.invoke.value)
     node_suffix = f" through {call.served_by}" if call.served_by and is_determinate else ""
     return CallDescription(
         request,
@@ -157,7 +161,7 @@ def _describe_request(f: str, argument: Any) -> PhraseTemplate:
     path, *rest = argument if _is_list(argument) else [argument]
     if f in ZNODE_OPS and isinstance(path, str) and path.startswith("/"):
         return _describe_znode_op(f, path, rest)
-    if f in READ_OPS or (argument is None and f not in WRITE_OPS):
+    if f in READ_OPS or (argument in (None, {}) and f not in WRITE_OPS):
         return _describe_generic_op(f)
     return _describe_transaction(f, argument) or _describe_generic_op(
         f, UnquotedText("null") if argument is None else argument

@@ -9,5 +9,6 @@ Everything here is pure. The poller and the checker share it, so both reach the 
 - `counting` has the rules for lost, duplicated, rejected and invented values.
 - `expectations` combines these into the `assessment` of one evaluation.
 - `functions` does the same for a property that is a Python function.
+- `evidence` finds out whether a property that holds was compared with anything.
 - `timing` turns a series of assessments into a verdict.
 """

@@ -50,7 +50,7 @@ class SmokeStep(Struct, frozen=True):
     """One operation, property or check of a smoke run.
 
     Attributes:
-        kind: "operation", "property" or "check".
+        kind: "operation", "property" or "check", or "requests" for those that preceded an error.
         name: Its name in the plan.
         outcome: For an operation, `ok`, `fail`, `info` or `skipped`. Otherwise a verdict.
         is_ok: Whether the outcome is what the plan needs.
@@ -214,6 +214,8 @@ def _list_steps(
         operations[op.f] = rank, step
     yield from (step for _, step in operations.values())
     if not is_complete:
+        if trace := _find_unfinished_trace(events):
+            yield SmokeStep("requests", "before the error", "aborted", False, trace=trace)
         return
     for name, operation in declared.items():
         if name not in operations:
@@ -244,9 +246,19 @@ def _attach_traces(events: Iterable[Op]) -> Iterator[tuple[Op, tuple[str, ...]]]
     for op in events:
         if op.f == TRACE_F and not op.is_client:
             lines.append(op.value)
-        elif _is_smoke_event(op) or (op.is_client and op.type != INVOKE):
+        elif _ends_step(op):
             yield op, tuple(lines)
             lines.clear()
+
+
+def _ends_step(op: Op) -> bool:
+    return op.type != INVOKE if op.is_client else op.f == SMOKE_RESULT_F
+
+
+def _find_unfinished_trace(events: Sequence[Op]) -> tuple[str, ...]:
+    """Return the trace since the last completion or property result."""
+    start = max((i + 1 for i, op in enumerate(events) if _ends_step(op)), default=0)
+    return tuple(op.value for op in events[start:] if _is_smoke_event(op))
 
 
 def _describe_error(error: object) -> str:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.request_trace import collect_trace
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
@@ -83,6 +85,8 @@ class LiveEnvironment:
         self.cluster = _create_cluster(config, directory, self.options)
         self.clients = LiveClientPool(config, self.clock, on_completion, on_observation)
         self.property_poller: PropertyPoller | None = None
+        self._is_smoke = config.is_smoke
+        self.trace: list[str] = []  # The requests of a smoke run that are not recorded yet.
         self._properties, self._on_observation = config.properties, on_observation
         self._supports = config.system.supports
 
@@ -95,9 +99,10 @@ class LiveEnvironment:
                 self.cluster.failed.result()
             raise
         if isinstance(self.cluster, ExternalCluster):
-            await self.clients.connect_external(
-                self.cluster.system, self.cluster.network.routes[CLIENTS]
-            )
+            with collect_trace(self.trace) if self._is_smoke else nullcontext():
+                await self.clients.connect_external(
+                    self.cluster.system, self.cluster.network.routes[CLIENTS]
+                )
             self.cluster.origin = time.monotonic_ns()  # Starting the clients may have been slow.
             if self._properties:
                 system, direct_addresses = (

@@ -109,7 +109,6 @@ class _LiveRun:
         self._commands: deque[DriverCommand] = deque()
         self._is_executing = False
         self._injections: set[asyncio.Task[None]] = set()
-        self._trace: list[str] = []  # The requests of a smoke run that are not recorded yet.
 
     async def execute(self) -> DriverResult:
         """Start the cluster, run the test, collect the final states, and stop all processes."""
@@ -148,6 +147,7 @@ class _LiveRun:
                 node_states, None, metrics, *errors, notes=await cluster.collect_notes()
             )
         finally:
+            self._record_trace()  # The requests that led to an error.
             self._wake_timers.close()
             for task in self._injections:
                 task.cancel()
@@ -171,7 +171,7 @@ class _LiveRun:
         """Run the test while polling `always` properties, then poll `eventually` properties."""
         poller = self._environment.property_poller
         if self._config.is_smoke:
-            with collect_trace(self._trace):
+            with collect_trace(self._environment.trace):
                 await self._run_until_stop()
                 if poller:
                     await poller.evaluate_each_once()
@@ -245,8 +245,8 @@ class _LiveRun:
         self._execute_commands(self._interpreter.on_observation(op, self._clock.now()))
 
     def _record_trace(self) -> None:
-        while self._trace:
-            event = observation(TRACE_F, self._trace.pop(0))
+        while self._environment.trace:
+            event = observation(TRACE_F, self._environment.trace.pop(0))
             self._interpreter.on_observation(event, self._clock.now())
 
     def _on_wake(self, _: str, now: Nanos) -> None:

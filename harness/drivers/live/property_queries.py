@@ -34,6 +34,7 @@ from weaklink.harness.properties.evaluations import (
     QueryLookup,
     encode_evaluation,
 )
+from weaklink.harness.properties.evidence import find_missing_evidence
 from weaklink.harness.properties.expectations import assess_evaluation
 from weaklink.harness.properties.functions import EvaluationContext, SupportsPropertyFunctions
 from weaklink.harness.properties.operations import OperationLog, get_fields
@@ -48,7 +49,7 @@ QUERY_TIMEOUT_S = 10.0
 MAX_CONCURRENT_QUERIES = 10  # For each property.
 BASELINE_ATTEMPTS = 3
 _RETRY_INTERVAL_S = MIN_POLL_INTERVAL / SECOND
-SMOKE_RETRY_TIME = 3 * SECOND  # For a query that fails or has the wrong shape.
+SMOKE_RETRY_TIME = 3 * SECOND  # For an evaluation whose verdict is unknown.
 _SMOKE_VERDICTS = {AssessmentStatus.HOLDS: Verdict.VALID, AssessmentStatus.WRONG: Verdict.INVALID}
 
 
@@ -150,13 +151,21 @@ class PropertyPoller:
                 self._on_observation(observation(SMOKE_RESULT_F, result))
                 continue
             while True:
-                assessment = self._assess(prop, await self._run_queries(prop, EvaluationPhase.POLL))
+                evaluation = await self._run_queries(prop, EvaluationPhase.POLL)
+                assessment = self._assess(prop, evaluation)
                 verdict = _SMOKE_VERDICTS.get(assessment.status, Verdict.UNKNOWN)
-                result = [prop.name, verdict.value, assessment.message]
+                is_final = verdict is Verdict.VALID or prop.kind is PropertyKind.ALWAYS
+                message = assessment.message
+                if verdict is Verdict.VALID and (
+                    gap := find_missing_evidence(
+                        prop, evaluation, self.operations, assessment.compared
+                    )
+                ):  # A worker may still produce something to compare.
+                    verdict, message, is_final = Verdict.UNKNOWN, gap.message, False
+                result = [prop.name, verdict.value, message]
                 self._on_observation(observation(SMOKE_RESULT_F, result))
                 may_improve = verdict is Verdict.INVALID or assessment.if_shape_known
                 limit = prop.within if may_improve else min(prop.within, SMOKE_RETRY_TIME)
-                is_final = verdict is Verdict.VALID or prop.kind is PropertyKind.ALWAYS
                 if is_final or self._clock.now() - started >= limit:
                     break
                 await asyncio.sleep(_RETRY_INTERVAL_S)

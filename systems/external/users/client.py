@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.request_trace import trace_step
 from weaklink.harness.contracts.external_system import ClientSettings
 from weaklink.harness.contracts.op_templates import RESULT_FIELD, extract_input
 from weaklink.harness.contracts.python_workload import PythonOperation
@@ -149,11 +150,13 @@ class UserClient:
         self._session = session = UserSession(self._factory.population, self._urls, self._number)
         self._start_count += 1
         session.seed_random(f"start/{self._number}/{self._start_count}")
+        trace_step("on_start")
         result = await session.call(activity, session.start_user)
         if result.error and is_certainly_bug(result.error):
             raise make_code_error(result.error, "on_start")
         if failure := describe_start_failure(result, activity):
             self._discard_session()
+        trace_step("on_start failed" if failure else "started")
         return result, failure
 
     async def invoke(self, op: Op) -> Op:

@@ -1,4 +1,4 @@
-"""A shop with a session login, which generates its orders' IDs. Usage: shop.py PORT DATA BUG"""
+"""A shop with a session login, which generates its orders' IDs. Arguments: PORT DATA BUG"""
 
 import json
 import sys
@@ -6,9 +6,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Lock
 
-PORT, FILE, BUG = int(sys.argv[1]), Path(sys.argv[2], "orders"), sys.argv[3]
-FILE.parent.mkdir(exist_ok=True)
-orders = [*map(json.loads, FILE.read_text().splitlines())] if FILE.exists() else []
+orders: list[dict[str, object]] = []
 sessions: set[str] = set()  # A restart logs all users out.
 lock = Lock()
 
@@ -52,4 +50,7 @@ class Handler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
+    PORT, FILE, BUG = int(sys.argv[1]), Path(sys.argv[2], "orders"), sys.argv[3]
+    FILE.parent.mkdir(exist_ok=True)
+    orders += map(json.loads, FILE.read_text().splitlines()) if FILE.exists() else []
     ThreadingHTTPServer(("127.0.0.1", PORT), Handler).serve_forever()

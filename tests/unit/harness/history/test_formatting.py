@@ -19,7 +19,7 @@ from weaklink.harness.history.formatting import (
     pluralize,
 )
 from weaklink.harness.history.history import Call
-from weaklink.harness.history.op import fail, info, invoke, ok
+from weaklink.harness.history.op import Op, fail, info, invoke, ok
 
 
 @pytest.mark.parametrize(
@@ -113,3 +113,21 @@ def test_transaction_labels_list_micro_operations() -> None:
 def test_long_values_are_truncated() -> None:
     assert format_op_error("x" * 100 + "new", 10) == "xxxxxxx..."
     assert format_unquoted("x" * 100 + "new", 20) == "..." + "x" * 14 + "new"
+
+
+@pytest.mark.parametrize(
+    ("outcome", "fields", "expected"),
+    [
+        ("ok", {"id": 7}, 'order {"id": 7} by process 0 was acknowledged'),
+        ("info", {"id": 7}, 'order {"id": 7} by process 0 got no response'),
+        ("ok", {}, "order by process 0 was acknowledged"),
+    ],
+)
+def test_operation_without_arguments_is_described_by_its_fields(
+    outcome: str, fields: dict[str, int], expected: str
+) -> None:
+    call = Call(
+        Op(index=0, time=0, type="invoke", process=0, f="order", value={}),
+        Op(index=1, time=1, type=outcome, process=0, f="order", value=fields),
+    )
+    assert describe_call(call, is_timed=False).full_text == expected
