@@ -24,6 +24,10 @@ _CREDENTIAL_NAME = re.compile(
     rf"(?:{_CREDENTIAL_WORDS}|(?<![a-z])(?:auth|sid))s?[-_]?(?:id|key|value)?$", re.IGNORECASE
 )
 _CREDENTIAL_MEMBER = re.compile(rf"{_CREDENTIAL_WORDS}|auth|sid".encode())
+_SESSION_COOKIE_NAME = re.compile("sess|sid", re.IGNORECASE)  # Such as PHPSESSID.
+MIN_CAPTURED_LENGTH = 8
+# Properties treat a numeral as equal to its number, and a word may be a key of the history format.
+_ORDINARY_VALUE = re.compile(r"-?\d+(\.\d+)?|[a-z]{,9}")
 _subscribers: list[Callable[[str], object]] = []
 
 
@@ -34,6 +38,22 @@ def is_credential_name(name: str) -> bool:
     [True, True, False, False]
     """
     return bool(_CREDENTIAL_NAME.search(name))
+
+
+def is_ordinary_value(value: str) -> bool:
+    """Return whether a value may occur by chance, so that it cannot be redacted everywhere."""
+    return len(value) < MIN_CAPTURED_LENGTH or bool(_ORDINARY_VALUE.fullmatch(value))
+
+
+def is_short_session_cookie(pair: str) -> bool:
+    """Return whether "name=value" is a credential that can be recognized only by its name.
+
+    >>> [*map(is_short_session_cookie, ("PHPSESSID=a1", "theme=dark", "sid=", "sid=9f8a7b6c5d"))]
+    [True, False, False, False]
+    """
+    name, _, value = pair.partition("=")
+    is_session = is_credential_name(name) or _SESSION_COOKIE_NAME.search(name)
+    return bool(is_session and value.strip('"')) and is_ordinary_value(value.strip('"'))
 
 
 def register_captured_secret(value: object) -> None:
@@ -63,7 +83,10 @@ def register_http_secrets(response: httpx.Response) -> None:
     """
     for name, value in (*response.request.headers.multi_items(), *response.headers.multi_items()):
         if name == "set-cookie":
-            cookie = value.partition(";")[0].partition("=")[2].strip().strip('"')
+            pair = value.partition(";")[0].strip()
+            if is_short_session_cookie(pair):
+                register_captured_secret(pair)
+            cookie = pair.partition("=")[2].strip().strip('"')
             register_captured_secret(unquote(cookie))
             register_captured_secret(cookie)
         elif name != "cookie" and is_credential_name(name):

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from weaklink.harness.base.captured_secrets import is_short_session_cookie
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.log import redact
 
@@ -53,7 +54,7 @@ def trace_http_request(request: httpx.Request) -> None:
         trace_request(request.method, request.url.raw_path.decode())
         for name, value in request.headers.multi_items():
             if name not in _ROUTINE_REQUEST_HEADERS:
-                trace_request(f"{name}: {value}")
+                trace_request(_format_header(name, value))
         if body := request.read():
             trace_request(_PASSWORD_VALUE.sub(r"\1***", body.decode(errors="replace")))
 
@@ -66,9 +67,19 @@ def trace_http_response(response: httpx.Response) -> None:
         trace_response(response.status_code, httpx.codes.get_reason_phrase(response.status_code))
         for name, value in response.headers.multi_items():
             if name in _SHOWN_RESPONSE_HEADERS:
-                trace_response(f"{name}: {value}")
+                trace_response(_format_header(name, value))
         if response.content:
             trace_response(response.text)
+
+
+def _format_header(name: str, value: str) -> str:
+    """Format a header, without the values of session cookies that redaction could miss."""
+    if name in ("cookie", "set-cookie"):
+        value = "; ".join(
+            f"{pair.partition('=')[0]}=***" if is_short_session_cookie(pair) else pair
+            for pair in map(str.strip, value.split(";"))
+        )
+    return f"{name}: {value}"
 
 
 def _add_line(direction: str, parts: tuple[object, ...]) -> None:

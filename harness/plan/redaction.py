@@ -26,6 +26,7 @@ from urllib.parse import quote, quote_plus, unquote
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from weaklink.harness.base.captured_secrets import MIN_CAPTURED_LENGTH, is_ordinary_value
 from weaklink.harness.base.errors import TRUNCATION_MARKER, ErrorInfo
 from weaklink.harness.base.file_names import RUN_LOG_FILE
 from weaklink.harness.base.literal_braces import restore_braces
@@ -44,9 +45,6 @@ _JSON_ESCAPE_TABLES = (
     {ord(sign): f"\\u{ord(sign):04X}" for sign in "<>&+'`"},
     {ord("/"): "\\/"},
 )
-MIN_CAPTURED_LENGTH = 8
-# Properties treat a numeral as equal to its number, and a word may be a key of the history format.
-_ORDINARY_VALUE = re.compile(r"-?\d+(\.\d+)?|[a-z]{,9}")
 
 
 class _SubstringIndex:
@@ -142,8 +140,7 @@ class SecretRedactor:
         if value in self._placeholders or value in self._sent_values:
             return
         self._saved_plan = self._saved_plan or dump_plan(self._plan)
-        is_ordinary = len(value) < MIN_CAPTURED_LENGTH or _ORDINARY_VALUE.fullmatch(value)
-        if is_ordinary or value in self._saved_plan:
+        if is_ordinary_value(value) or value in self._saved_plan:
             return
         number = next(self._pseudonym_numbers)
         variants = _encode_variants(value) | {b64encode(os.fsencode(value)).decode()}

@@ -394,11 +394,15 @@ def _coerce_parameter(value: Any, type_name: str) -> Any:
     ('5', 5)
     >>> _coerce_parameter([5], "jsonb")
     '[5]'
+    >>> _coerce_parameter([5], "text[]")
+    ['5']
     >>> _coerce_parameter("09:30:00.3772", "time")
     datetime.time(9, 30, 0, 377200)
     """
     if value is None or (type_name == "bool" and isinstance(value, bool)):
         return value
+    if isinstance(value, list) and type_name.endswith("[]"):
+        return [_coerce_parameter(item, type_name.removesuffix("[]")) for item in value]
     is_text = isinstance(value, str) and (
         isinstance(value, sql.SqlStringLiteral) or "json" not in type_name
     )

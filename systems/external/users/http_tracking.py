@@ -163,6 +163,11 @@ class RequestLog:
             if problem is None
         }
         for index, (exchange, problem) in enumerate(results):
+            if problem is None and exchange.is_write and exchange.is_rejected:
+                if not (exchange.is_accepted or any(it.is_write for it, _ in results[index + 1 :])):
+                    assert exchange.response is not None  # Its status is 307 or 308.
+                    detail = f"{exchange.describe()}: the redirect was not followed"
+                    yield RequestProblem(f"status-{exchange.response.status_code}", detail)
             retry = last_success.get(exchange.identity, -1)
             if problem is None or retry > index:
                 continue

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import linecache
 import os
+import re
 from traceback import walk_tb
 from types import ModuleType
 from typing import NamedTuple
@@ -24,6 +26,8 @@ from weaklink.systems.external.users.http_tracking import RequestLog
 _BUG_TYPES = (NameError, ImportError, SyntaxError, ApiMisuseError, SystemExit)
 # These are bugs, unless the system returned something unexpected.
 _POSSIBLE_BUG_TYPES = (LookupError, TypeError, AttributeError, ValueError, ArithmeticError)
+# The start of Python's message about a call with the wrong arguments.
+_API_CALL = re.compile(r"(PropertyRun|User)\.\w+\(\) ")
 
 
 class OperationOutcome(NamedTuple):
@@ -83,7 +87,24 @@ def is_certainly_bug(error: BaseException | None) -> bool:
     if isinstance(error, AttributeError):
         is_api = isinstance(error.obj, User | ModuleType | httpx.Client | httpx.Response)
         return is_api or type(error.obj).__module__.startswith("weaklink.")
+    if isinstance(error, TypeError):
+        return bool(_API_CALL.match(str(error)))
     return isinstance(error, _BUG_TYPES)
+
+
+def is_failed_check(error: BaseException | None) -> bool:
+    """Return whether an exception is an assertion of the user's, and not of a library's own.
+
+    A fault can break an `assert` statement inside a client library. Helpers for tests, such as
+    `unittest` and `numpy.testing`, use `raise` instead.
+    """
+    if not isinstance(error, AssertionError):
+        return False
+    *_, (frame, line) = walk_tb(error.__traceback__)
+    origin = frame.f_code.co_filename, line
+    if "__weaklink_assertions__" in frame.f_globals or find_user_code_location(error) == origin:
+        return True
+    return not re.match(r"\s*assert\b", linecache.getline(*origin))
 
 
 def may_be_bug(error: BaseException) -> bool:

@@ -37,6 +37,7 @@ from weaklink.systems.external.users.json_values import OperationRecord, to_json
 from weaklink.systems.external.users.outcomes import (
     describe_user_exception,
     is_certainly_bug,
+    is_failed_check,
     make_code_error,
 )
 from weaklink.systems.external.users.session import Activity, CallResult, ServiceUrls, UserSession
@@ -425,7 +426,7 @@ def _build_report(run: PropertyRun, activity: Activity, result: CallResult) -> F
         if exchange.response
     ]
     failure, error = None, ""
-    if isinstance(result.error, AssertionError):
+    if result.error and is_failed_check(result.error):
         trace = result.failed_assertion
         failure = FailedAssertion(
             message=result.describe_assertion(),

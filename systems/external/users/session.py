@@ -31,7 +31,7 @@ from weaklink.systems.external.users.api import ApiMisuseError, User
 from weaklink.systems.external.users.assertions import HOOKS, AssertionTrace
 from weaklink.systems.external.users.http_tracking import HttpExchange, RequestLog
 from weaklink.systems.external.users.json_values import to_json_data
-from weaklink.systems.external.users.outcomes import describe_user_exception
+from weaklink.systems.external.users.outcomes import describe_user_exception, is_failed_check
 
 # HTTP requests time out at the deadline. The thread has this much longer to return.
 UNWIND_TIMEOUT_S = 0.5
@@ -157,7 +157,7 @@ class CallResult(NamedTuple):
 
     def describe_assertion(self) -> str:
         """Return the location, message and values of a failed assertion, or ""."""
-        if not isinstance(self.error, AssertionError):
+        if self.error is None or not is_failed_check(self.error):
             return ""
         trace = self.failed_assertion
         parts = filter(None, (str(self.error)[:400], trace.describe() if trace else ""))

@@ -37,6 +37,7 @@ class Handler(BaseHTTPRequestHandler):
             if self.path == "/login":
                 cookie = f"session={len(orders)}-{len(sessions)}"
                 sessions.add(cookie)
+                sys.stderr.write(f"got cookie {cookie}\n")
                 self.respond(200 if body == b"password=secret" else 401, Set_Cookie=cookie)
             elif self.headers["Cookie"] not in sessions:
                 self.respond(302, Location="/login")

@@ -9,12 +9,20 @@ from typing import Any
 import pytest
 import yaml
 
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_USAGE
+from weaklink.harness.cli.main import main
+from weaklink.harness.history.history import History
 from weaklink.harness.runner import build
 from weaklink.harness.runner.plan_builder import BuiltPlan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.runner.smoke import SmokeResult, make_smoke_plan, run_smoke
 from weaklink.harness.runner.subprocess_run import run_in_user_namespace
+from weaklink.harness.store.run_result import RunResult
 
 SERVER = [sys.executable, str(Path(__file__).with_name("shop_server.py")), "{client}", "{data}"]
+KILL = {"fault": "kill", "at": "500ms", "duration": "200ms"}
+DRIVERS = ["sim", pytest.param("live", marks=pytest.mark.real)]
 SHOPPER = """
 import weaklink
 
@@ -48,6 +56,8 @@ def write_plan(directory: Path, code: str = SHOPPER, bug: str = "none", **keys: 
         "time_limit": "2s",
         **keys,
     }
+    if "system" not in keys:
+        plan["nodes"] = 1
     (directory / "shop_test.py").write_text(code)
     (directory / "shop.yaml").write_text(yaml.safe_dump(plan))
     return directory / "shop.yaml"
@@ -74,7 +84,8 @@ def test_smoke_run_shows_on_start_and_properties_that_compare_nothing(tmp_path: 
     assert order.trace[:2] == ("* on_start", "> POST /login")
     assert order.trace[order.trace.index("* started") + 1] == "> POST /orders"
     assert order.value == {"ref": 1, "id": "order-0"}
-    assert show.trace[0] == "> GET /orders/order-0"
+    assert show.trace[:2] == ("> GET /orders/order-0", "> cookie: session=***")
+    assert "< set-cookie: session=***" in order.trace
     assert (order.outcome, show.outcome, stored_once.outcome) == ("ok", "ok", "valid")
     assert unchecked.outcome == "unknown" and "no `assert`" in unchecked.detail
 
@@ -99,3 +110,156 @@ def test_smoke_run_does_not_pass_a_lookup_whose_capture_failed(tmp_path: Path) -
     found = result.steps[-1]
     assert (found.name, found.outcome, found.trace) == ("found", "unknown", ())
     assert "have no `id`" in found.detail
+
+
+def run_shop(directory: Path, code: str = SHOPPER, **keys: Any) -> RunResult:
+    options = RunOptions(results_dir=directory / "results", replay_failure=True)
+    return run_plan(build_shop(directory, code, **keys), options)
+
+
+def read_saved_text(result: RunResult) -> str:
+    assert result.directory
+    files = [path for path in result.directory.rglob("*") if path.is_file()]
+    return "\n".join(path.read_text(errors="replace") for path in files)
+
+
+@pytest.mark.usefixtures("skip_plots")
+def test_lost_orders_are_found_replayed_and_checked_without_the_module(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    result = run_shop(tmp_path, bug="volatile", nemesis=KILL)
+
+    assert [it.code for it in result.results["stored_once"].findings] == ["property-items-missing"]
+    assert result.replay and result.replay.status == "identical"
+    saved = read_saved_text(result)
+    assert 'order {"ref": 1, "id": "order-0"} was acknowledged' in saved
+    assert "order {}" not in saved
+    assert "got cookie <secret-" in saved and "session=0-0" not in saved
+
+    (tmp_path / "shop_test.py").write_text("raise SystemExit('imported')")
+    assert main(["check", str(result.directory)]) == EXIT_FAILED
+    assert "acknowledged orders lost" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+def test_correct_shop_passes_under_request_faults(tmp_path: Path, driver: str) -> None:
+    fault = {"fault": "http", "targets": "all", "path": "/orders", "duration": "1s"}
+    faults = [
+        {**fault, "at": "500ms", "status": 503},
+        {**fault, "at": "2s", "effect": "lose-response"},
+    ]
+    histories: list[History] = []
+    result = run_plan(
+        build_shop(tmp_path, nemesis=faults, time_limit="4s", driver=driver),
+        RunOptions(on_checked=lambda history, _: histories.append(history)),
+    )
+
+    assert result.exit_code == EXIT_OK, (result.error, result.results)
+    (history,) = histories
+    outcomes = {(it.outcome, it.last_op.code) for it in history.calls if it.invoke.f == "order"}
+    assert outcomes >= {("ok", None), ("fail", "unavailable"), ("info", "connection-lost")}
+
+
+@pytest.mark.real
+@pytest.mark.usefixtures("skip_plots")
+def test_assertions_see_a_cookie_that_is_redacted_from_their_failures(tmp_path: Path) -> None:
+    code = SHOPPER.replace(
+        'self.http.get(f"/orders/{order.id}")',
+        'assert "session=0" not in self.http.get("/orders").request.headers["cookie"]',
+    )
+    result = run_shop(tmp_path, code, concurrency=1, time_limit="1s")
+
+    (finding,) = result.results["operation-assertions"].findings
+    assert "is '<secret-1>'" in finding.message
+    assert "session=0-0" not in read_saved_text(result)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "line"),
+    [
+        ("self.unique()", "self.uniq()", 10),
+        pytest.param("run.http", "run.htp", 19, marks=pytest.mark.real),
+    ],
+)
+def test_bug_in_the_module_is_an_error_with_its_line(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], old: str, new: str, line: int
+) -> None:
+    plan = write_plan(tmp_path, SHOPPER.replace(old, new))
+
+    assert main(["run", str(plan), "--results-dir", str(tmp_path / "results")]) == EXIT_USAGE
+    assert f"shop_test.py:{line}: AttributeError" in "".join(capsys.readouterr())
+
+
+@pytest.mark.real
+def test_mutations_of_python_operations_are_detected(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    plan = write_plan(tmp_path)
+    main(["mutate", str(plan), "--runs-per-mutation", "1", "--jobs", "1"])
+    assert capsys.readouterr().out.count("  detected, by `stored") == 2
+
+
+CHARGES = """
+import weaklink
+
+class Shopper(weaklink.User):
+    @weaklink.operation
+    def order(self):
+        self.record(ref=(ref := self.unique()))
+        self.http.post(self.url("pay") + "/charges", json={"ref": ref})
+
+@weaklink.eventually(within="5s", settle="0s")
+def charged_once(run):
+    run.assert_exactly_once("order", [call.json["ref"] for call in run.stub("pay").applied])
+"""
+
+
+def test_property_reads_the_calls_of_a_stub(tmp_path: Path) -> None:
+    services = {
+        "pay": {"stub": {"POST /charges": {"status": 201}}},
+        "api": {"command": [*SERVER, "none"]},
+    }
+    result = run_shop(tmp_path, CHARGES, system={"services": services})
+    assert result.exit_code == EXIT_OK, (result.error, result.results)
+
+
+QUERIES = """
+@weaklink.always
+def sql(run):
+    assert run.sql("select {n}::int + 1, {text}", n=1, text="it's") == [(2, "it's")]
+    assert run.sql("select 'a' like 'a%', '{}'::jsonb") == [(True, {})]
+    assert run.sql("select 1 where false") == []
+    assert run.sql("select 2 = any({ids})", ids=[1, 2]) == [(True,)]
+    assert run.sql("create table if not exists empty (id int)") == []
+
+@weaklink.always
+def redis(run):
+    assert run.redis("GET", "missing") is None
+    assert run.redis("SET", "{tag}:n", 5) == "OK"
+    assert run.redis("GET", "{tag}:n") == "5"
+    assert run.redis("SCAN", 0) == ["{tag}:n"]
+    assert run.redis("EXISTS", "{tag}:n") == 1
+    assert run.redis("LRANGE", "missing", 0, -1) == []
+    run.redis("DEL", "{tag}:n")
+
+@weaklink.always(within="0s")
+def caught(run):
+    try:
+        rows = run.sql("select id from misspelled")
+    except Exception:
+        rows = []
+    assert rows
+"""
+
+
+@pytest.mark.real
+@pytest.mark.needs("system: postgres", "system: redis")
+@pytest.mark.parametrize("driver", ["sim", "live"])
+def test_property_queries_databases(tmp_path: Path, driver: str) -> None:
+    services = {"db": "postgres", "cache": "redis", "api": {"command": [*SERVER, "none"]}}
+    result = smoke(tmp_path, SHOPPER + QUERIES, system={"services": services}, driver=driver)
+
+    assert not result.error
+    *others, caught = result.steps
+    assert [step.detail for step in others if not step.is_ok] == []
+    assert caught.outcome == "unknown" and "misspelled" in caught.detail
