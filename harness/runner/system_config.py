@@ -92,6 +92,13 @@ def log_rules(plan: Plan) -> LogRules:
     return combined
 
 
+def check_single_program(plan: Plan) -> Iterator[OptionError]:
+    """Yield an error if a single program sets `replicas`, which the plan's `nodes` overrides."""
+    if runs_as_service(plan) and plan.system.name == PROGRAM and REPLICAS in plan.system.options:
+        message = "only a service has `replicas`; set `nodes` at the top level of the plan instead"
+        yield OptionError(("system", REPLICAS), message, OptionCode.CONFLICT)
+
+
 def check_log_services(plan: Plan) -> Iterator[OptionError]:
     """Yield an error for each unknown service in the `logs` of a plan whose system is valid."""
     sections: dict[OptionPath, Any] = {("logs",): plan.logs.services}

@@ -52,7 +52,7 @@ from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.faults.triggers import check_triggers
 from weaklink.harness.plan.schema import OPERATIONS, ComponentSpec, Plan, ScheduledOp
 from weaklink.harness.properties.functions import SupportsPropertyFunctions
-from weaklink.harness.runner.system_config import check_log_services
+from weaklink.harness.runner.system_config import check_log_services, check_single_program
 from weaklink.systems import get_system_traits
 
 
@@ -474,6 +474,7 @@ def check_checkers(
 
     if system:
         yield from check_log_services(plan)
+        yield from check_single_program(plan)
     for i, name in enumerate(plan.checkers):
         if name not in REGISTRY and not is_import_path(name):
             message = f"unknown checker {name!r}: {suggest_spelling(name, set(REGISTRY))}"

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
+from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_USAGE
 from weaklink.harness.cli.main import main
 from weaklink.harness.history.history import History
@@ -110,6 +111,11 @@ def test_smoke_run_does_not_pass_a_lookup_whose_capture_failed(tmp_path: Path) -
     found = result.steps[-1]
     assert (found.name, found.outcome, found.trace) == ("found", "unknown", ())
     assert "have no `id`" in found.detail
+
+
+def test_replicas_of_a_single_program_are_not_silently_ignored(tmp_path: Path) -> None:
+    with pytest.raises(PlanError, match=r"system\.replicas: .* set `nodes`"):
+        build_shop(tmp_path, system={"command": [*SERVER, "none"], "replicas": 1})
 
 
 def run_shop(directory: Path, code: str = SHOPPER, **keys: Any) -> RunResult:
