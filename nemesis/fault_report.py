@@ -112,6 +112,14 @@ def get_package_name(op: Op) -> str:
     return str(op.value["package"])
 
 
+def is_report_of(event: Op, package: str) -> bool:
+    """Return whether the nemesis event `event` completes an operation of the named package."""
+    report = event.value
+    if not isinstance(report, dict) or "state" not in report:
+        return False
+    return bool(report.get("package", report.get("fault")) == package)
+
+
 def _reported_package_name(op: Op, fault: str) -> str:
     """Return the name of the nemesis package that emitted `op`, for its fault report.
 

@@ -7,7 +7,7 @@ from functools import partial
 from random import Random
 from typing import Annotated, Any
 
-from msgspec import UNSET, Meta
+from msgspec import UNSET, Meta, Struct
 from msgspec.structs import replace
 
 from weaklink.harness import generator as gen
@@ -26,7 +26,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.op import NEMESIS, Op
 from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.membership import ActionGenerator
 from weaklink.nemesis.options import FaultDefinition, TargetedOptions
@@ -34,6 +34,42 @@ from weaklink.nemesis.process import ProcessNemesis
 
 DEFAULT_DOWNTIME = 100 * MS  # Per node, unless the plan gives a `duration`.
 NEXT_NODE = "next"  # As the target of a stop op: roll back only the next node.
+
+
+class RolloutGenerator(Struct, frozen=True):
+    """Repeats the steps for one node until the fault reports that no nodes remain.
+
+    It reads the fault's reports instead of the nemesis's state, because the `process-sim` driver
+    runs the generator and the nemesis in different processes.
+
+    Attributes:
+        package: The name of the fault in the history.
+        current: What is left of the steps for the current node.
+        next_node: The steps for each further node.
+        has_remaining: Whether the fault's latest report listed remaining nodes.
+    """
+
+    package: str
+    current: gen.Generator
+    next_node: gen.Generator
+    has_remaining: bool = False
+
+    wants_events = True
+
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Emit the next operation for the current node, or else move on to the next node."""
+        step = self.current.op(ctx)
+        if step is not None:
+            return step[0], replace(self, current=step[1])
+        if not self.has_remaining:
+            return None
+        return replace(self, current=self.next_node, has_remaining=False).op(ctx)
+
+    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
+        """Note whether nodes remain, if `event` is a report of this fault."""
+        if event.process != NEMESIS or not fault_report.is_report_of(event, self.package):
+            return self
+        return replace(self, has_remaining="remaining" in event.value)
 
 
 class RollingNemesis:
@@ -83,19 +119,16 @@ class RollingNemesis:
         Each node is healed after `duration`. For an upgrade, `duration` instead separates the last
         node's upgrade from the first rollback.
         """
-        wait, hold, rollback = gen.sleep(self._node_interval), gen.sleep(duration), self._rollback
-        if rollback is None:
-            cycle = (start_op, hold, stop_op)
-            return (*cycle, lambda _: (wait, *cycle) if self._remaining else None)
+        wait, hold = gen.sleep(self._node_interval), gen.sleep(duration)
+
+        def for_each_node(*steps: gen.GeneratorLike) -> RolloutGenerator:
+            package = fault_report.get_package_name(start_op)
+            return RolloutGenerator(package, gen.sequence(steps), gen.sequence((wait, *steps)))
+
+        if self._rollback is None:
+            return (for_each_node(start_op, hold, stop_op),)
         roll_back_next = replace(stop_op, value={**stop_op.value, "targets": NEXT_NODE})
-        return (
-            *(start_op, lambda _: (wait, start_op) if self._remaining else None),
-            hold,
-            *(
-                roll_back_next,
-                lambda _: (wait, roll_back_next) if rollback.rollback_nodes else None,
-            ),
-        )
+        return for_each_node(start_op), hold, for_each_node(roll_back_next)
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
         """Return the wrapped nemesis's actions for `op`, limiting a start op to the next node."""
@@ -113,7 +146,7 @@ class RollingNemesis:
         """Return the completion of `op` that the wrapped nemesis builds.
 
         If a node failed to start, or the final administrative operation failed, the fault is not
-        applied to the remaining nodes.
+        applied to the remaining nodes. Otherwise the report lists them, for `RolloutGenerator`.
         """
         failed = [a for a, r in zip(actions, results, strict=True) if not r.applied]
         admin_op_failed = (
@@ -121,7 +154,13 @@ class RollingNemesis:
         )
         if admin_op_failed or any(isinstance(action, StartNode) for action in failed):
             self._remaining = ()
-        return self._inner.complete_op(op, actions, results)
+        completion = self._inner.complete_op(op, actions, results)
+        remaining = self._remaining
+        if self._rollback is not None and op.f != self._start_f:
+            remaining = self._rollback.rollback_nodes
+        if not remaining:
+            return completion
+        return replace(completion, value={**completion.value, "remaining": list(remaining)})
 
 
 def make_restart_nemesis(grace_period: Nanos, start_f: str = "restart") -> ProcessNemesis:

@@ -528,6 +528,7 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
         proof: The combined evidence of the actions.
         blocked: For a partition that does not have two sides, maps each node to the nodes from
             which it receives nothing.
+        remaining: For a rolling fault, the nodes that it has yet to affect or to roll back.
     """
 
     fault: str
@@ -538,6 +539,7 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
     why: str = ""
     proof: dict[str, Any] = {}
     blocked: dict[NodeId, tuple[NodeId, ...]] = {}
+    remaining: tuple[NodeId, ...] = ()
 
 
 CUSTOM_FAULT = "fault"  # The kind of all user-defined faults.

@@ -72,14 +72,14 @@ def test_commands_report_roles_and_health_also_after_restarts() -> None:
         },
     }
     nemesis = [
-        {"fault": "restart", "targets": "api2", "at": "100ms"},
+        {"fault": "restart", "targets": "all", "at": "100ms"},
         {"fault": "pause", "targets": "leader", "at": "3s", "duration": "500ms"},
     ]
     write_plan(service=service, nemesis=nemesis, time_limit="4s", rate=20)
     process = run_plan("sim")
     assert process.returncode == EXIT_OK, process.stdout
     steps = [Path(f"results/latest/{node}/steps").read_text().split() for node in ("api1", "api2")]
-    assert [lines.count("checked") for lines in steps] == [1, 2]
+    assert [lines.count("checked") for lines in steps] == [2, 2]
     assert sum(lines.count("formed") for lines in steps) == 1
     events = map(json.loads, Path("results/latest/history.jsonl").read_text().splitlines())
     pauses = str([event["value"] for event in events if event["f"] == "pause"])

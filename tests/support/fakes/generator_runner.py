@@ -31,6 +31,7 @@ def run_generator(
     *,
     latency: Callable[[Random], int] = lambda rng: MS,
     respond: Responder = respond_ok,
+    inject: Callable[[Op], Op] = lambda op: info(op, "done"),
     seed: int = 1,
     max_events: int = 20_000,
 ) -> list[Op]:
@@ -61,7 +62,7 @@ def run_generator(
         if op is None:
             commands = interpreter.on_wake(now) if now == wake_time else ()
         elif isinstance(op.process, str):
-            commands = interpreter.on_completion(info(op, "done"), now)
+            commands = interpreter.on_completion(inject(op), now)
         else:
             commands = interpreter.on_completion(respond(op, rng), now)
 

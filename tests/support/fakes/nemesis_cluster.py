@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from copy import deepcopy
 from random import Random
 from typing import Any
 
@@ -232,14 +233,16 @@ def run_fault_packages(
 ) -> list[tuple[Op, FaultReport]]:
     """Run packages through final healing, and return each invocation with its report."""
     composed = compose_packages(packages)
+    # As with the process-sim driver, the generator cannot see the state of the nemesis.
+    nemesis = deepcopy(composed.nemesis)
     reports: list[tuple[Op, FaultReport]] = []
 
     def inject_and_record(op: Op) -> Op:
-        reports.append((op, cluster.inject(composed.nemesis, op)[1]))
-        return op
+        completion, report = cluster.inject(nemesis, op)
+        reports.append((op, report))
+        return completion
 
-    main = gen.time_limit(time_limit, gen.nemesis(gen.map(inject_and_record, composed.generator)))
-    run_generator(
-        gen.phases(main, gen.nemesis(gen.map(inject_and_record, composed.final_generator))), 1
-    )
+    main = gen.time_limit(time_limit, gen.nemesis(composed.generator))
+    schedule = gen.phases(main, gen.nemesis(composed.final_generator))
+    run_generator(schedule, 1, inject=inject_and_record)
     return reports

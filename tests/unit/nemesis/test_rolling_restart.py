@@ -35,6 +35,19 @@ def test_rolling_restart_waits_node_interval_between_nodes():
     assert times[0] == 2 * SECOND and gaps == [0.1, 3, 0.1, 3, 0.1]
 
 
+def test_overlapping_rollouts_each_reach_all_their_targets():
+    faults = [
+        make_fault_package("restart", targets="all", at="1s", node_interval="3s"),
+        make_fault_package("restart", "second", targets="n1", at="2s"),
+        make_fault_package("pause", targets="n2", at="3s", duration="100ms"),
+    ]
+    reports = run_fault_packages(FakeFaultCluster(3), faults, 30 * SECOND)
+    restarts = [
+        (report.package, len(report.remaining)) for op, report in reports if op.f == "restart"
+    ]
+    assert restarts == [("", 2), ("second", 0), ("", 1), ("", 0)]
+
+
 def test_every_repeats_the_restart():
     cluster = FakeFaultCluster(3)
     run_fault_packages(
