@@ -8,6 +8,7 @@ import re
 import shutil
 import subprocess
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -124,6 +125,7 @@ def test_unmatched_log_healthcheck_is_reported(
 REQUIRED_PROGRAMS = {  # Keyed by the first word of the plan's name.
     "json": "json-server",
     "mariadb": "mariadbd",
+    "mongodb": "mongod",
     "pouchdb": "pouchdb-server",
     "pysyncobj": "/usr/lib/python3/dist-packages/pysyncobj",
     "redis": "redis-server",
@@ -153,9 +155,11 @@ def test_third_party_program_has_expected_verdict(name: str, tmp_path: Path) -> 
     if shutil.which(required) is None and not Path(required).is_dir():
         related_plans = sorted(ROOT.glob(f"plans/programs/{first}*.yaml"))
         install_hint = re.search(
-            r"From (Debian|PyPI|npm): .+", " ".join(map(Path.read_text, related_plans))
+            r"From (Debian|PyPI|npm|conda-forge): .+", " ".join(map(Path.read_text, related_plans))
         )
         pytest.skip(f"{required} is not installed. {install_hint[0] if install_hint else ''}")
+    if first == "mongodb" and find_spec("pymongo") is None:
+        pytest.skip("pymongo is not installed. From PyPI: pymongo.")
     assert (
         run_until_conclusive(load_plan(ROOT / f"plans/programs/{name}.yaml"), tmp_path).exit_code
         == 0
