@@ -52,6 +52,7 @@ BLOCKING_OPS = frozenset(
 OUTAGE_ERROR_PREFIXES = (
     "connection-lost", "unavailable", "not-leader", "odd-answer", "failed", "invalid-statement",
     "status-401", "status-403", "status-407", "status-408", "status-429", "status-5",
+    "unexplained-exception",
 )  # fmt: skip
 # Rejections that usually come from a business rule, such as that an item is sold out.
 BUSINESS_ERRORS = frozenset(

@@ -126,6 +126,7 @@ class FindingCode(StrEnum):
     PROPERTY_WRONG_COUNT = "property-wrong-count"
     PROPERTY_FUNCTION_FAILED = "property-function-failed", "message"
     OPERATION_ASSERTION_FAILED = "operation-assertion-failed", "operation"
+    OPERATION_EXCEPTION_UNEXPLAINED = "operation-exception-unexplained"
     PROPERTY_QUERY_FAILED = "property-query-failed"
     PROPERTY_NOT_EVALUATED = "property-not-evaluated"
     PROPERTY_SHAPE_MISMATCH = "property-shape-mismatch"

@@ -267,9 +267,9 @@ class HttpInterceptor:
     def _read_request(self) -> bool:
         """Process the available bytes of the request, and return whether a part was completed."""
         request = self._request
-        if request.part is _Part.END:
+        if (part := request.part) is _Part.END:
             return False
-        if request.part is _Part.HEAD and not _may_start_request(request.pending):
+        if part is _Part.HEAD and not _may_start_request(request.pending):
             self._stop_parsing()
             return False
         event, data = request.read()

@@ -48,7 +48,9 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
             list_declared_operations(built, required_ops),
             plan.thresholds,
             nodes,
-            has_checks=bool(built.properties) or _names_any_check(plan),
+            has_checks=bool(built.properties)
+            or _names_any_check(plan)
+            or any(it.checks_inputs for it in built.python.operations),
         )
     if reports_state:
         checkers["convergence"] = ConvergenceChecker(nodes)

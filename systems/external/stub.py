@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import re
+import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import count
 from typing import Any, NamedTuple
@@ -46,6 +47,7 @@ from weaklink.systems.external.stub_options import PATH_PARAMETER, StubRoute
 
 # Far from the `{unique}` values of operations, so that one kind of ID cannot pass for the other.
 FIRST_UNIQUE = 1_000_001
+MAX_DECOMPRESSED_BYTES = 16 << 20
 REDACTED = "[redacted]"
 REQUEST_PARTS = ("json", "form", "query", "headers")
 _PLACEHOLDER = re.compile(r"\{([^\W\d]\w*(?:\.[\w-]+)*)\}")
@@ -240,10 +242,11 @@ def _parse_request(service: str, request: StubRequest) -> StubCall:
     for name, value in request.headers:
         headers[name] = f"{headers[name]}, {value}" if name in headers else value
     content_type = headers.get("content-type", "")
-    text = request.body.decode(errors="replace")
-    body, form = _parse_json(request.body), None
+    content = _decompress(request.body, headers.get("content-encoding", ""))
+    text = content.decode(errors="replace")
+    body, form = _parse_json(content), None
     if content_type.lower().startswith("multipart/form-data"):
-        form = _group_fields(_parse_multipart(content_type, request.body))
+        form = _group_fields(_parse_multipart(content_type, content))
     elif content_type.lower().startswith("application/x-www-form-urlencoded") and body is None:
         form = _group_fields(parse_qsl(text, keep_blank_values=True))
     return StubCall(
@@ -257,6 +260,18 @@ def _parse_request(service: str, request: StubRequest) -> StubCall:
         text=text,
         caller=request.caller,
     )
+
+
+def _decompress(body: bytes, encoding: str) -> bytes:
+    """Decode a gzip or deflate body. Return it unchanged if it is invalid or too large."""
+    if encoding.lower() not in ("gzip", "deflate"):
+        return body
+    decompressor = zlib.decompressobj(zlib.MAX_WBITS | 32)  # Accept both headers.
+    try:
+        content = decompressor.decompress(body, MAX_DECOMPRESSED_BYTES)
+    except zlib.error:
+        return body
+    return content if decompressor.eof else body
 
 
 def _parse_json(body: bytes) -> Any:

@@ -10,10 +10,12 @@ pytest's own rewriter is not used, because it is not a public API and needs a py
 from __future__ import annotations
 
 import ast
+import inspect
 import reprlib
+import sys
 import threading
 from collections import Counter
-from collections.abc import Mapping, Set
+from collections.abc import Callable, Mapping, Set
 from importlib.machinery import SourceFileLoader
 from types import CodeType, ModuleType
 from typing import Any
@@ -162,6 +164,22 @@ def _keep(operand: ast.expr) -> ast.expr:
 def _call_hook(name: str, *arguments: ast.expr) -> ast.expr:
     hook = ast.Attribute(ast.Name(_HOOKS_NAME, ast.Load()), name, ast.Load())
     return ast.Call(hook, [*arguments], [])
+
+
+def has_assertion(function: Callable[..., Any]) -> bool:
+    """Return whether a function of an instrumented module contains an `assert` statement."""
+    return _HOOKS_NAME in inspect.unwrap(function).__code__.co_names
+
+
+def convert_pytest_failure(error: BaseException) -> BaseException:
+    """Return the exception of `pytest.fail` or `pytest.raises` as an AssertionError.
+
+    Any other exception is returned unchanged.
+    """
+    pytest = sys.modules.get("pytest")
+    if pytest and type(error) is pytest.fail.Exception:
+        return AssertionError(str(error)).with_traceback(error.__traceback__)
+    return error
 
 
 class InstrumentingLoader(SourceFileLoader):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import threading
 from collections.abc import Iterator
 from typing import NamedTuple
 from urllib.parse import urlsplit
@@ -50,6 +51,7 @@ class HttpExchange:
 
     def __init__(self, request: httpx.Request) -> None:
         self.request = request
+        self._thread = threading.current_thread()
         self.response: httpx.Response | None = None
         self.error: Exception | None = None
         self.is_accepted = False  # The user has declared that the response is expected.
@@ -79,9 +81,9 @@ class HttpExchange:
 
     @property
     def identity(self) -> tuple[object, ...]:
-        """What a retry has in common with the original request."""
+        """What a retry has in common with the original request. Another thread does not retry."""
         try:
-            return self.request.method, self.request.url, self.request.content
+            return self._thread, self.request.method, self.request.url, self.request.content
         except httpx.RequestNotRead:  # A streamed body cannot be compared.
             return (self,)
 
@@ -143,6 +145,11 @@ class RequestLog:
     def may_have_written(self) -> bool:
         """Whether any request may have changed something. A GET may have, if it has no answer."""
         return not all(it.is_rejected or it.is_successful_read for it in self.exchanges)
+
+    @property
+    def has_only_successes(self) -> bool:
+        """Whether there was a request, and none had a problem, not even one that was handled."""
+        return bool(self.exchanges) and not any(it.find_problem() for it in self.exchanges[:])
 
     def accept(self, response: httpx.Response) -> None:
         """Treat a response, and the redirects that led to it, as successes."""

@@ -19,7 +19,7 @@ from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.contracts.properties import PythonProperty
 from weaklink.harness.contracts.python_workload import PythonOperation
 from weaklink.systems.external.users.api import MARK_ATTRIBUTE, OperationMark, PropertyMark, User
-from weaklink.systems.external.users.assertions import InstrumentingLoader
+from weaklink.systems.external.users.assertions import InstrumentingLoader, has_assertion
 from weaklink.systems.external.users.outcomes import describe_user_exception
 
 # By search path and name: the module, and its source when it was imported.
@@ -144,11 +144,8 @@ def describe_operations(user_class: type[User]) -> tuple[PythonOperation, ...]:
             raise _definition_error(method, problem)
         assert isinstance(mark, OperationMark)
         inputs = tuple(_list_required_parameters(method)[1:])
-        operations.append(
-            PythonOperation(
-                name, mark.weight, mark.read_only, mark.min_ok_ops, mark.timeout, inputs
-            )
-        )
+        settings = mark.weight, mark.read_only, mark.min_ok_ops, mark.timeout
+        operations.append(PythonOperation(name, *settings, inputs, has_assertion(method)))
     if all(operation.inputs for operation in operations):
         problem = "every operation takes another operation as a parameter, so none can run first"
         raise _definition_error(user_class, problem)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import linecache
 import os
 import re
+from json import JSONDecodeError
 from traceback import walk_tb
 from types import ModuleType
 from typing import NamedTuple
@@ -17,7 +18,7 @@ from weaklink.harness.base.errors import (
     stable_exception_name,
     truncate_middle,
 )
-from weaklink.harness.contracts.python_workload import ASSERTION_FAILED
+from weaklink.harness.contracts.python_workload import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 from weaklink.harness.history.op import FAIL, INFO, OK
 from weaklink.systems.external.users.api import ApiMisuseError, Rejected, User
 from weaklink.systems.external.users.http_tracking import RequestLog
@@ -77,6 +78,10 @@ def classify_operation(
         code = "timeout"
     elif isinstance(error, OSError | EOFError | httpx.TransportError):
         code = "connection-lost"
+    elif isinstance(error, JSONDecodeError):  # A crash can truncate a body that has no length.
+        code = "odd-answer"
+    elif requests.has_only_successes and not uses_other_clients:
+        code = UNEXPLAINED_EXCEPTION
     else:
         code = "odd-answer" if may_be_bug(error) else "failed"
     return OperationOutcome(outcome, (code, describe_user_exception(error)), may_be_bug(error))

@@ -7,6 +7,7 @@ abandoned: whatever it still does through Weaklink raises `CallAbandoned`.
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -28,7 +29,11 @@ from weaklink.harness.base.request_trace import trace_http_request, trace_http_r
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external.clients.http_session import AnyOriginPolicy
 from weaklink.systems.external.users.api import ApiMisuseError, User
-from weaklink.systems.external.users.assertions import HOOKS, AssertionTrace
+from weaklink.systems.external.users.assertions import (
+    HOOKS,
+    AssertionTrace,
+    convert_pytest_failure,
+)
 from weaklink.systems.external.users.http_tracking import HttpExchange, RequestLog
 from weaklink.systems.external.users.json_values import to_json_data
 from weaklink.systems.external.users.outcomes import describe_user_exception, is_failed_check
@@ -227,7 +232,9 @@ class _AnyOriginJar(CookieJar):
 class _TrackingClient(httpx.Client):
     """The HTTP client of a user. Its transport reads each response, unless the user streams it."""
 
-    def __init__(self, base_url: str, transport: _TrackingTransport) -> None:
+    def __init__(
+        self, base_url: str, transport: _TrackingTransport, population: UserPopulation
+    ) -> None:
         super().__init__(
             base_url=base_url,
             transport=transport,
@@ -236,7 +243,18 @@ class _TrackingClient(httpx.Client):
             timeout=None,
             trust_env=False,
         )
-        self._tracker = transport
+        self._tracker, self._population = transport, population
+
+    @property
+    def base_url(self) -> httpx.URL:
+        """The base URL. Code outside httpx that reads it may pass it to another client."""
+        if sys._getframe(1).f_globals.get("__package__") != "httpx":
+            self._population.uses_other_clients = True
+        return super().base_url
+
+    @base_url.setter
+    def base_url(self, url: httpx.URL | str) -> None:
+        vars(httpx.Client.__base__)["base_url"].fset(self, url)
 
     def send(
         self, request: httpx.Request, *, stream: bool = False, **options: Any
@@ -269,7 +287,7 @@ class UserSession:
         self.user = user = object.__new__(population.user_class)
         user._weaklink_session, user.number, user.random = self, number, Random()
         user.http = self._http = _TrackingClient(
-            urls.base_url, _TrackingTransport(self, request_timeout_s)
+            urls.base_url, _TrackingTransport(self, request_timeout_s), population
         )
         self._jobs: Queue[Callable[[], None] | None] = Queue()
         threading.Thread(target=self._serve, name=f"user-{number}", daemon=True).start()
@@ -348,7 +366,7 @@ class UserSession:
                 activity.require_active()
                 result = CallResult(function(), None, HOOKS.passed)
             except BaseException as error:
-                result = CallResult(None, error, HOOKS.passed, HOOKS.failed)
+                result = CallResult(None, convert_pytest_failure(error), HOOKS.passed, HOOKS.failed)
             future.set_result(result)
 
         self._jobs.put(run)

@@ -147,6 +147,27 @@ def test_lost_orders_are_found_replayed_and_checked_without_the_module(
     assert "acknowledged orders lost" in capsys.readouterr().out
 
 
+@pytest.mark.usefixtures("skip_plots")
+@pytest.mark.parametrize(
+    ("statement", "codes"),
+    [
+        ("assert response.is_success", []),
+        ("pass", ["nothing-checked"]),
+        ("assert response.is_success; 1 / (order.ref % 2)", ["operation-exception-unexplained"]),
+    ],
+)
+def test_workload_without_properties_passes_only_if_it_checks_results(
+    tmp_path: Path, statement: str, codes: list[str]
+) -> None:
+    request = 'self.http.get(f"/orders/{order.id}")'
+    code = SHOPPER.partition("@weaklink.eventually")[0]
+    code = code.replace(request, f"response = {request}; {statement}").replace("weight=3", "")
+    result = run_shop(tmp_path, code)
+
+    assert [it.code for check in result.results.values() for it in check.findings] == codes
+    assert (result.exit_code == EXIT_OK) == (not codes)
+
+
 @pytest.mark.parametrize("driver", DRIVERS)
 def test_correct_shop_passes_under_request_faults(tmp_path: Path, driver: str) -> None:
     fault = {"fault": "http", "targets": "all", "path": "/orders", "duration": "1s"}

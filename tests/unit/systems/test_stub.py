@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import json
 import socket
+import zlib
 from typing import Any
 
 import pytest
@@ -78,6 +80,21 @@ def test_form_fields_are_recorded(headers: dict[str, str], body: str) -> None:
     stub = make_stub({"POST /c": {"text": "{form.metadata.order}"}})
     call = send(stub, "POST /c", body, headers)
     assert (call.form, call.json, call.response) == ({"metadata[order]": "7"}, None, "7")
+
+
+@pytest.mark.parametrize(
+    ("encoding", "body", "expected"),
+    [
+        ("gzip", gzip.compress(b"[7]", mtime=0), [7]),
+        ("deflate", zlib.compress(b"[7]"), [7]),
+        ("gzip", gzip.compress(b"[7]", mtime=0)[:-4], None),
+        ("gzip", b"[7]", [7]),
+    ],
+    ids=["gzip", "deflate", "truncated", "mislabeled"],
+)
+def test_compressed_body_is_decoded(encoding: str, body: bytes, expected: Any) -> None:
+    request = StubRequest("POST", "/c", (("content-encoding", encoding),), body)
+    assert make_stub({"POST /c": None}).respond(request)[0].json == expected
 
 
 @pytest.mark.parametrize(

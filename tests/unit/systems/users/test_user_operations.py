@@ -37,6 +37,7 @@ class Shopper(weaklink.User):
         {on_start}
 """
 POST, GET = "self.http.post('/orders')", "self.http.get('/orders')"
+IN_THREAD = f"import threading; t = threading.Thread(target=lambda: {POST}); t.start(); t.join()"
 REFUSED, RESET = httpx.ConnectError("refused"), httpx.ReadError("reset")
 INJECTED = {"status_code": 503, "headers": {INJECTED_RESPONSE_HEADER: "true"}, "json": {}}
 ENVELOPE = {"status_code": 200, "json": {"errors": [{"message": "no"}], "data": None}}
@@ -129,6 +130,16 @@ def summarize(op: Op) -> str:
         (f"{POST}; self.http.post('/orders', json=1)", [500, 201], "info status-500"),
         (f"self.accept_response({POST})", [409], "ok"),
         (f"self.url(); {POST}", [409], "info status-409"),
+        (f"self.http.base_url; {POST}", [409], "info status-409"),
+        ("self.http.base_url = 'http://api/v1'; " + POST, [409], "fail status-409"),
+        # The request of another thread is not a retry.
+        (f"{POST}; {IN_THREAD}; assert False", [INJECTED, 201], "info unavailable"),
+        # Exceptions that no response explains.
+        (f"{POST}; raise RuntimeError('wrong')", [200], "info unexplained-exception"),
+        (f"{POST}; raise TimeoutError", [200], "info timeout"),
+        (f"{POST}.json()", [200], "info odd-answer"),
+        (f"self.url(); {POST}; raise RuntimeError", [200], "info failed"),
+        (f"{POST}; {POST}; raise RuntimeError", [500, 200], "info failed"),
         # Redirects.
         (POST, [redirect(303, "/orders/1"), 200], "ok"),
         (POST, [redirect(303, "/orders/1"), 404], "info status-404"),
@@ -149,6 +160,8 @@ def summarize(op: Op) -> str:
         (f"assert {POST}.status_code == 201", [429], "fail status-429"),
         (f"assert {POST}.status_code == 201", [INJECTED], "fail unavailable"),
         ("import unittest; unittest.TestCase().assertEqual(1, 2)", [], "info assertion-failed"),
+        ("import pytest; pytest.fail('wrong')", [], "info assertion-failed"),
+        ("import pytest\nwith pytest.raises(KeyError): pass", [], "info assertion-failed"),
         # An `assert` inside a library says nothing about the system.
         ("import http.cookiejar as jar; jar.split_header_words('text')", [], "info failed"),
     ],
@@ -250,7 +263,7 @@ def test_possible_bug_ends_the_run_only_if_it_repeats_without_a_success(perform:
     body, empty = f"{POST}.json()['id']", {"status_code": 200, "json": {}}
     complete = {"status_code": 200, "json": {"id": 1}}
 
-    assert {*map(summarize, perform(body, 4 * [empty], times=4))} == {"info odd-answer"}
+    assert {*map(summarize, perform(body, 4 * [empty], times=4))} == {"info unexplained-exception"}
     assert len(perform(body, [complete, *9 * [empty]], times=10)) == 10
     assert len(perform(body, 9 * [INJECTED], times=9)) == 9
     with pytest.raises(WorkloadCodeError, match=r"shopper\.py:5: KeyError: 'id'"):
