@@ -61,6 +61,18 @@ if __name__ == "__main__":
     breakpoint()
     time.sleep(2)
 """
+FINALIZER_PROGRAM = """
+import weakref
+
+def work():
+    resource = set()
+    weakref.finalize(resource, print, "finalized")
+    breakpoint()
+    print("working")
+
+work()
+print("returned")
+"""
 SIMULATION_SOURCE = """
 import sys, weaklink
 with weaklink.simulation() as world:
@@ -134,6 +146,13 @@ def test_program_stops_at_its_breakpoints(tmp_path: Path) -> None:
     output = run_in_terminal([sys.executable, "scene.py"], "(a) ", lines, tmp_path)
     assert "('x', 2)" in output and "('y', 2)" in output and "Task-3: work (program.py:6)" in output
     assert "x is done\r\ny is done" in output
+
+
+def test_stop_in_a_function_does_not_delay_the_finalizers_of_its_variables(tmp_path: Path) -> None:
+    (tmp_path / "program.py").write_text(FINALIZER_PROGRAM)
+    (tmp_path / "scene.py").write_text(SIMULATION_SOURCE)
+    output = run_in_terminal([sys.executable, "scene.py"], "(a) ", ["p resource", "c"], tmp_path)
+    assert "working\r\nfinalized\r\nreturned" in output
 
 
 def test_debugger_lists_and_enters_child_processes(tmp_path: Path) -> None:

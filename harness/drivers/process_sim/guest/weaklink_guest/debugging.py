@@ -130,6 +130,16 @@ class GuestDebugger(pdb.Pdb):
         if not self.breaks:
             threads.on_resume = None
 
+    def forget(self) -> None:
+        """Release the inspected frame's variables.
+
+        pdb would keep them until its next stop. That delays finalizers, such as the one that
+        closes the socket of an HTTP response, and so changes the run.
+        """
+        super().forget()
+        if "curframe_locals" in vars(self):  # A read-only property since Python 3.14.
+            self.curframe_locals = {}
+
     def set_quit(self) -> None:
         """Abort the whole simulation."""
         channel.request("quit")
