@@ -54,7 +54,11 @@ class Mutation:
         `read_ops` names the workload's custom read-only operations.
         """
         self.start_time = round(random_stream(plan.seed, "lie").uniform(0.1, 0.5) * plan.time_limit)
-        self.read_ops = READ_OPS | frozenset(read_ops)
+        self._has_custom_operations = plan.has_custom_operations
+        if self._has_custom_operations:
+            self.read_ops = frozenset(f"`{name}`" for name in read_ops)
+        else:
+            self.read_ops = READ_OPS | frozenset(read_ops)
         self.effect = ""
 
     @classmethod
@@ -65,6 +69,23 @@ class Mutation:
         classes that its faults use.
         """
         return True
+
+    def handle(self, op: Op, now: Nanos) -> Interception:
+        """Call `intercept`, which sees the name of a user's operation in backticks.
+
+        A name such as `insert` or `read` then implies nothing about what the operation does.
+        """
+        if not self._has_custom_operations:
+            return (yield from self.intercept(op, now))
+        steps = self.intercept(replace(op, f=f"`{op.f}`"), now)
+        try:
+            request = next(steps)
+            while True:
+                response = yield replace(request, f=request.f.strip("`"))
+                request = steps.send(replace(response, f=f"`{response.f}`"))
+        except StopIteration as stop:
+            completion: Op = stop.value
+            return replace(completion, f=op.f)
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
         """Handle one client operation, possibly injecting the anomaly.
@@ -107,7 +128,7 @@ class MutatingClient:
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
         """Pass a new operation to the mutation, which decides what the wrapped client sends."""
-        return self._resume(self._mutation.intercept(op, now), None, now)
+        return self._resume(self._mutation.handle(op, now), None, now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
         """Forward a message to the wrapped client, letting the mutation alter completions."""

@@ -96,7 +96,6 @@ class DroppedWrite(WriteMutation):
         # The last ok (invocation, completion), by `f` and by `(f, key)`.
         self._last_calls: dict[Any, tuple[Op, Op]] = {}
         self._last_completions: dict[Any, Op] = {}  # The last ok completion of each process.
-        self._has_custom_operations = plan.has_custom_operations
         self._fields: dict[str, list[Mapping[str, Any]]] = {}  # Of ok custom operations, by `f`.
 
     def intercept(self, op: Op, now: Nanos) -> Interception:

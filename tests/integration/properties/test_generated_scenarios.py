@@ -36,6 +36,7 @@ from weaklink.harness.history.history import encode_jsonl_line, load_line_by_lin
 from weaklink.harness.history.op import Op
 from weaklink.harness.properties import (
     counting,
+    evidence,
     expectations,
     operations,
     result_shapes,
@@ -304,7 +305,7 @@ MUTANTS = {
         result_shapes.is_absence_message, "not has_data(value)", "False", "correct"
     ),
     "a pass needs compared values": Mutant(
-        PropertyChecker._find_missing_evidence, "not name or compared", "True", "rejects all"
+        evidence._find_missing_query_evidence, "not name or compared", "True", "rejects all"
     ),
     # Time
     "always covers every evaluation": Mutant(

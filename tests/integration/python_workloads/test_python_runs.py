@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -218,10 +219,11 @@ def test_bug_in_the_module_is_an_error_with_its_line(
 
 
 @pytest.mark.real
+@pytest.mark.parametrize("name", ["order", "insert", "read", "close", "txn"])
 def test_mutations_of_python_operations_are_detected(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str
 ) -> None:
-    plan = write_plan(tmp_path)
+    plan = write_plan(tmp_path, re.sub(r"\border\b(?!-)", name, SHOPPER))
     main(["mutate", str(plan), "--runs-per-mutation", "1", "--jobs", "1"])
     assert capsys.readouterr().out.count("  detected, by `stored") == 2
 
