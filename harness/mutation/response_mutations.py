@@ -223,7 +223,7 @@ class DuplicateRequest(WriteMutation):
     """
 
     description = "a request is executed twice"
-    inapplicable_reason = "no client sends a write that can be duplicated"
+    inapplicable_reason = "no write can be repeated, or the system rejected every repetition"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
         """Create a mutation that makes the system execute one write twice.

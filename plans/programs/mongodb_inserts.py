@@ -1,5 +1,6 @@
 """Insert documents into a MongoDB replica set, and require that none is lost."""
 
+from typing import Any
 from urllib.parse import urlsplit
 
 import pymongo
@@ -14,7 +15,9 @@ class Writer(weaklink.User):
 
     def on_start(self) -> None:
         hosts = [urlsplit(url).netloc for url in self.urls()]
-        self.client = pymongo.MongoClient(hosts, w=self.write_concern, timeoutMS=2000)
+        self.client = pymongo.MongoClient[dict[str, int]](
+            hosts, w=self.write_concern, timeoutMS=2000
+        )
         self.items = self.client.test.items
 
     def on_stop(self) -> None:
@@ -34,5 +37,5 @@ class MajorityWriter(Writer):
 
 
 @weaklink.eventually(name="no acknowledged insert is lost", within="10s")
-def no_acknowledged_insert_is_lost(run) -> None:
+def no_acknowledged_insert_is_lost(run: Any) -> None:
     run.assert_exactly_once("insert.id", run.user.items.distinct("_id"))

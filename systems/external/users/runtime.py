@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
@@ -101,9 +102,14 @@ class PythonRuntime:
     ) -> ServiceUrls:
         """Return the URLs for a user that connects to `addresses`.
 
-        Its HTTP client names `http_addresses` in requests, because applications validate `Host`.
+        Its HTTP client names `http_addresses` in requests, as they are advertised to the nodes,
+        because applications validate `Host`.
         """
         system = self._system
+        http_addresses = {
+            name: replace(node, address=node.advertised_address or node.address)
+            for name, node in http_addresses.items()
+        }
         listening = {name: node for name, node in addresses.items() if "client" in node.ports}
         detours: dict[tuple[str, int | None], tuple[str, int]] = {
             (http_addresses[name].address, http_addresses[name].ports[port]): (node.address, number)

@@ -92,6 +92,15 @@ def test_smoke_run_shows_on_start_and_properties_that_compare_nothing(tmp_path: 
     assert unchecked.outcome == "unknown" and "no `assert`" in unchecked.detail
 
 
+@pytest.mark.live
+def test_host_header_has_the_address_that_the_node_was_given(tmp_path: Path) -> None:
+    host = 'self.http.get("/orders").request.headers["host"].partition(":")[0]'
+    code = SHOPPER.replace('self.http.get(f"/orders/{order.id}")', f"return {host}")
+    show = smoke(tmp_path, code, driver="live").steps[1]
+
+    assert (show.outcome, show.value["result"]) == ("ok", "127.0.0.1")
+
+
 def test_smoke_run_shows_a_rejected_login(tmp_path: Path) -> None:
     result = smoke(tmp_path, SHOPPER.replace('"secret"', '"wrong"'))
 
