@@ -256,9 +256,12 @@ def _ends_step(op: Op) -> bool:
 
 
 def _find_unfinished_trace(events: Sequence[Op]) -> tuple[str, ...]:
-    """Return the trace since the last completion or property result."""
+    """Return the trace since the last completion or property result, without repeated steps."""
     start = max((i + 1 for i, op in enumerate(events) if _ends_step(op)), default=0)
-    return tuple(op.value for op in events[start:] if _is_smoke_event(op))
+    lines = [op.value for op in events[start:] if _is_smoke_event(op)]
+    if lines and lines[0].startswith("* "):  # A step such as `on_start` may have been retried.
+        lines = lines[max(i for i, line in enumerate(lines) if line == lines[0]) :]
+    return tuple(lines)
 
 
 def _describe_error(error: object) -> str:

@@ -109,6 +109,13 @@ def test_smoke_run_shows_a_rejected_login(tmp_path: Path) -> None:
     assert {"> POST /login", "> password=***", "< 401 Unauthorized"} <= set(step.trace)
 
 
+def test_smoke_run_shows_only_the_last_attempt_of_on_start(tmp_path: Path) -> None:
+    code = SHOPPER.replace('"secret"})', '"secret"}); assert not self.number + 1')
+    (step,) = smoke(tmp_path, code).steps
+
+    assert step.trace.count("> POST /login") == 1 and step.trace[-1] == "* on_start failed"
+
+
 def test_smoke_run_does_not_pass_a_lookup_whose_capture_failed(tmp_path: Path) -> None:
     operation = {"get": "/login", "capture": {"id": "misspelled"}}
     lookup = {"get": "/orders/{visit.id}", "expect": "not_empty"}
