@@ -27,6 +27,7 @@ from weaklink.harness.base.request_trace import SMOKE_RESULT_F, TRACE_F
 from weaklink.harness.contracts.checker import Checker, Verdict
 from weaklink.harness.contracts.driver import DriverResult
 from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.properties import QueryProperty
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
@@ -57,6 +58,7 @@ class SmokeStep(Struct, frozen=True):
         detail: The reason for the outcome.
         value: The value of an operation's completion.
         trace: The requests and responses; see `harness.base.request_trace`.
+        dependencies: The names of the operations whose values it uses.
     """
 
     kind: str
@@ -66,6 +68,7 @@ class SmokeStep(Struct, frozen=True):
     detail: str = ""
     value: object = None
     trace: tuple[str, ...] = ()
+    dependencies: tuple[str, ...] = ()
 
 
 class SmokeResult(Struct, frozen=True):
@@ -136,6 +139,8 @@ def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
         log_tails = _read_log_tails(directory)
     errors = ending.infrastructure_errors
     steps = [*_list_steps(built, [*map(secrets.redact_op, events)], is_complete=not errors)]
+    dependencies = _find_dependencies(built)
+    steps = [replace(it, dependencies=dependencies.get((it.kind, it.name), ())) for it in steps]
     steps += [
         SmokeStep("check", "node-crashes", Verdict.INVALID, False, secrets.redact(crash.message))
         for crash in ending.node_failures
@@ -234,6 +239,19 @@ def _list_steps(
         step = _check_history("check", name, checker, history)
         if step.outcome == Verdict.INVALID:  # So few operations may not be enough for a verdict.
             yield step
+
+
+def _find_dependencies(built: BuiltPlan) -> dict[tuple[str, str], tuple[str, ...]]:
+    """Return the operations whose values each step uses, by the step's kind and name."""
+    names = sorted(built.workload.workload_operations or built.workload.required_operations)
+    dependencies = {
+        ("operation", name): tuple(sorted(operation.dependencies))
+        for name, operation in list_declared_operations(built, names).items()
+    }
+    for prop in built.properties:
+        if isinstance(prop, QueryProperty) and (name := prop.for_each or prop.counted_operation):
+            dependencies["property", prop.name] = (name,)
+    return dependencies
 
 
 def _is_smoke_event(op: Op) -> bool:

@@ -57,11 +57,7 @@ def find_credentials(
 
     `endpoints` are all those of the document, among which there may be one for logging in.
     """
-    declared = as_mapping(document.data.get("components")).get("securitySchemes")
-    schemes = {
-        name: document.resolve(scheme)
-        for name, scheme in as_mapping(declared or document.data.get("securityDefinitions")).items()
-    }
+    schemes = {name: document.resolve(it) for name, it in document.security_schemes.items()}
     counts = Counter(
         names for it in enabled for names in it.security if names and {*names} <= schemes.keys()
     )
@@ -73,6 +69,12 @@ def find_credentials(
     credentials = PlanCredentials()
     for name in chosen:
         _add_scheme(credentials, name, schemes[name], endpoints)
+    if not schemes:  # A login operation shows that the server needs credentials all the same.
+        logins = [it for it in endpoints if re.search("(log|sign)-?in", it.path, re.IGNORECASE)]
+        if _add_login(credentials, logins, needs_token=True):
+            credentials.headers["Authorization"] = "Bearer {login.token}"
+        else:
+            _add_login(credentials, logins, needs_token=False)
     if unused := [name for name in schemes if name not in chosen]:
         credentials.notes.append(f"Security schemes that this plan omits: {', '.join(unused)}.")
     return credentials
@@ -150,8 +152,9 @@ def _add_login(
 ) -> bool:
     """Add a login step if an endpoint takes a user and a password. Return whether one does."""
     for endpoint in endpoints:
-        body = endpoint.body
-        if endpoint.method != "post" or endpoint.path_parameters or not body:
+        if endpoint.method != "post" or endpoint.path_parameters or endpoint.is_deprecated:
+            continue
+        if not (body := endpoint.body):
             continue
         fields = {to_snake_case(name): name for name in body.schema["properties"]}
         users = [name for snake_name, name in fields.items() if _USER_FIELD.search(snake_name)]

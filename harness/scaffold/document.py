@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 from urllib.parse import urljoin, urlsplit
 from urllib.request import url2pathname
 
+import regex
 import yaml
 from jsonschema.exceptions import best_match
 from openapi_spec_validator import schemas
@@ -29,6 +31,7 @@ _VALIDATORS: Mapping[str, Any] = {
 }
 _YAML_LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _NUMBER_TAGS = {"tag:yaml.org,2002:int": int, "tag:yaml.org,2002:float": float}
+_LITERAL_KEY = re.compile("examples?|const|enum|x-.*")  # Its value is data, not a schema.
 
 KeyPath = tuple[str | int, ...]
 
@@ -42,12 +45,14 @@ class _SourceFile:
 
     Attributes:
         data: The contents, in which each `$ref` is a `_Reference`.
+        mistakes: The keys and description of each duplicate key and invalid pattern.
     """
 
     def __init__(self, path: Path) -> None:
         """Read and parse the file. Raises InvalidDocumentError."""
         self.path = path
         self.uri = path.absolute().as_uri()
+        self.mistakes: list[tuple[KeyPath, str]] = []
         self._value_count = 0
         self._tree: yaml.Node | None = None
         try:
@@ -72,7 +77,7 @@ class _SourceFile:
     def _parse(self) -> Any:
         """Return the file's data if it is JSON, and otherwise its tree of YAML nodes."""
         try:
-            return json.loads(self._text, parse_constant=str)
+            return json.loads(self._text, parse_constant=str, object_pairs_hook=_JsonObject)
         except json.JSONDecodeError as error:
             if self.path.suffix == ".json":
                 raise self._error(f"invalid JSON: {error.msg}", error.lineno) from None
@@ -93,7 +98,11 @@ class _SourceFile:
         if isinstance(value, yaml.ScalarNode):
             value = _convert_scalar(value)
         elif isinstance(value, yaml.MappingNode):
+            self._note_duplicates((str(key.value) for key, _ in value.value), keys)
             value = _merge_entries(value)
+        elif isinstance(value, _JsonObject):
+            self._note_duplicates((key for key, _ in value.entries), keys)
+            value = dict(value.entries)
         elif isinstance(value, yaml.SequenceNode):
             value = value.value
         if isinstance(value, dict):
@@ -104,7 +113,22 @@ class _SourceFile:
             reference = _Reference(value)
             reference.file, reference.keys = self, keys
             return reference
+        if isinstance(value, str) and keys[-1:] == ("pattern",):
+            self._check_pattern(value, keys)
         return value
+
+    def _note_duplicates(self, names: Iterable[str], keys: KeyPath) -> None:
+        for name, count in Counter(names).items():
+            if count > 1 and name != "<<":
+                self.mistakes.append(((*keys, name), "duplicate key; only this last value is used"))
+
+    def _check_pattern(self, pattern: str, keys: KeyPath) -> None:
+        if keys[-2:-1] == ("default",) or any(_LITERAL_KEY.fullmatch(str(key)) for key in keys):
+            return
+        try:
+            regex.compile(pattern)
+        except regex.error as error:
+            self.mistakes.append((keys, f"cannot parse the regular expression: {error}"))
 
     def _find_line(self, keys: KeyPath) -> int:
         """Return the line of the value at `keys` or of its nearest parent, or 0 if unknown."""
@@ -115,7 +139,7 @@ class _SourceFile:
         line = 0
         for key in keys:
             if isinstance(node, yaml.MappingNode):
-                entry = next((entry for entry in node.value if entry[0].value == key), None)
+                entry = next((it for it in reversed(node.value) if it[0].value == key), None)
                 if entry is None:
                     break
                 line, node = entry[0].start_mark.line, entry[1]
@@ -123,6 +147,13 @@ class _SourceFile:
                 node = node.value[key]
                 line = node.start_mark.line
         return line + 1
+
+
+class _JsonObject:
+    """The entries of a JSON object, including those with duplicate keys."""
+
+    def __init__(self, entries: list[tuple[str, Any]]) -> None:
+        self.entries = entries
 
 
 class _Reference(str):
@@ -172,6 +203,7 @@ class OpenApiDocument:
             InvalidDocumentError: If it is not an OpenAPI document of a supported version.
         """
         self._file = _SourceFile(path)
+        self._files = [self._file]
         self._registry: Registry[Any] = Registry().with_resource(
             self._file.uri, Resource.opaque(self._file.data)
         )
@@ -190,6 +222,31 @@ class OpenApiDocument:
         """Return an error about the value at `keys` in the main file."""
         return self._file.error_at(keys, message)
 
+    @property
+    def security_schemes(self) -> Mapping[str, Any]:
+        """The declared security schemes by name. Each may be a reference."""
+        declared = as_mapping(self.data.get("components")).get("securitySchemes")
+        return as_mapping(declared or self.data.get("securityDefinitions"))
+
+    def find_mistakes(self) -> Iterator[InvalidDocumentError]:
+        """Yield duplicate keys, invalid patterns and uses of undefined security schemes.
+
+        The JSON Schema of the specification detects none of these. Only the files that have been
+        read so far are included.
+        """
+        for file in self._files:
+            yield from (file.error_at(keys, message) for keys, message in file.mistakes)
+        owners: dict[KeyPath, Any] = {(): self.data}
+        for path, item in self.data["paths"].items():
+            owners |= {("paths", path, method): it for method, it in as_mapping(item).items()}
+        known = {*self.security_schemes}
+        for keys, owner in owners.items():
+            for index, requirement in enumerate(as_list(as_mapping(owner).get("security"))):
+                for name in sorted(as_mapping(requirement).keys() - known):
+                    known.add(name)
+                    message = "undefined security scheme; the plan sends no credentials for it"
+                    yield self.error_at((*keys, "security", index, name), message)
+
     def find_violations(self) -> Iterator[InvalidDocumentError]:
         """Yield the places where the main file violates the JSON Schema of the specification.
 
@@ -198,6 +255,9 @@ class OpenApiDocument:
         for error in _VALIDATORS[self.version].iter_errors(self.data):
             cause = best_match([error])
             message = re.sub(r"^[{\[].*[}\]] (?=is |does |has )", "the value ", cause.message)
+            if match := re.match("(.*) (do|does) not match any of the regexes", message):
+                message = f"unknown {'key' if match[2] == 'does' else 'keys'} {match[1]}"
+            message = message.replace("under any of the given schemas", "here")
             yield self.error_at(tuple(cause.absolute_path), truncate_middle(message, 160))
 
     def resolve(self, value: Any) -> Mapping[str, Any]:
@@ -235,7 +295,8 @@ class OpenApiDocument:
                 and path.suffix in DOCUMENT_SUFFIXES
                 and path.is_file()
             ):
-                resource = Resource.opaque(_SourceFile(path).data)
+                self._files.append(_SourceFile(path))
+                resource = Resource.opaque(self._files[-1].data)
                 self._registry = self._registry.with_resource(file_uri, resource)
             return self._registry.resolver().lookup(uri).contents
         except (Unresolvable, ValueError, TypeError):  # A malformed URL or JSON pointer.

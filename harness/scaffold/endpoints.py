@@ -61,6 +61,8 @@ class Endpoint(Struct, frozen=True):
 
     Attributes:
         base_path: The path of the server's URL, which precedes `path`.
+        operation_id: The document's name for the operation, or "".
+        statuses: The keys of its documented responses, such as "201".
         response: The schema of the first successful response.
         response_fields: The fields of that response; see `list_fields`.
         has_location: Whether that response has a Location header.
@@ -71,6 +73,8 @@ class Endpoint(Struct, frozen=True):
     path: str
     base_path: str
     summary: str
+    operation_id: str
+    statuses: frozenset[str]
     parameters: Sequence[EndpointParameter]
     body: EndpointBody | None
     response: Schema
@@ -127,6 +131,8 @@ def _read_endpoint(
         path="/" + path.partition("#")[0].removeprefix("/"),
         base_path=_find_base_path(as_list(servers), document.data.get("basePath")),
         summary=str(operation.get("summary") or ""),
+        operation_id=str(operation.get("operationId") or ""),
+        statuses=frozenset(status for status, _ in responses),
         parameters=[
             _read_parameter(document, name, location, parameter)
             for (name, location), parameter in parameters.items()
@@ -207,6 +213,7 @@ def build_request(
     endpoint: Endpoint,
     path_values: Mapping[str, str],
     references: Mapping[str, str],
+    own_id: str = "",
 ) -> Request:
     """Build a request for a plan, with example values for everything that is required.
 
@@ -216,11 +223,12 @@ def build_request(
         path_values: Templates for parameters in the path. Each other parameter has the value that
             the document gives, or is BLANK.
         references: The placeholders for fields that refer to another record, such as `user_id`.
+        own_id: The field that identifies the new record itself, in snake case.
 
     Raises:
         InvalidDocumentError: If a schema has a reference that cannot be resolved.
     """
-    generator = ExampleGenerator(document, references)
+    generator = ExampleGenerator(document, references, own_id)
     values = {"query": dict[str, str](), "header": dict[str, str]()}
     for parameter in endpoint.parameters:
         is_set_elsewhere = parameter.name.lower() in ("authorization", "content-type")

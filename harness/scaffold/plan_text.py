@@ -101,7 +101,8 @@ def format_api_plan(
         header += ["#", "# Set these environment variables, or replace them in the requests below."]
         header += ["# Each run starts a new system, which must accept these credentials."]
     for name, description in credentials.variables.items():
-        header += _format_comment(f"{BLANK}: {name} is {description}")
+        # `init` prints each line that starts with BLANK, so it must not be wrapped.
+        header += _format_comment(f"{BLANK}: {name} is {description}", width=1000)
     header += [line for note in credentials.notes for line in _format_comment(note)]
     header += [f"title: {format_flow(' '.join(title.split()).replace('${', '$${'))}", ""]
     workload = ["workload:"]
@@ -180,11 +181,9 @@ def _format_properties(
     if any(it.is_enabled for it in properties):
         yield "properties:  # see docs/reference/properties.md"
     else:
-        yield from _format_comment(
-            f"{BLANK}: add a property; see docs/reference/properties.md. The document has no "
-            "resource that can be created with example values and then read."
-        )
-        yield "# properties:"
+        yield f"# {BLANK}: add a property. Without one, the plan cannot detect a lost write."
+        yield "# The document has no resource that can be created with example values and read."
+        yield "# properties:  # see docs/reference/properties.md"
     for draft in sorted(properties, key=lambda it: not it.is_enabled):
         query = credentials.authenticate(draft.query)
         if draft.is_enabled:
@@ -199,10 +198,10 @@ def _format_entries(mapping: Mapping[str, Any]) -> list[str]:
     return [f"{key}: {format_flow(value)}" for key, value in mapping.items()]
 
 
-def _format_comment(text: str) -> list[str]:
+def _format_comment(text: str, width: int = COMMENT_WIDTH) -> list[str]:
     """Format text, which may come from the document, as at most four lines of a comment."""
     printable = " ".join("".join(char if char.isprintable() else " " for char in text).split())
-    return [f"# {line}" for line in textwrap.wrap(printable, COMMENT_WIDTH - 6, max_lines=4)]
+    return [f"# {line}" for line in textwrap.wrap(printable, width - 6, max_lines=4)]
 
 
 def _indent(lines: Iterable[str], width: int) -> list[str]:

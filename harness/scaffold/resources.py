@@ -1,7 +1,8 @@
 """Find the resources of an API, and derive operations and create-then-read properties for them.
 
 A resource is a collection such as `/orders` with items such as `/orders/{id}`. Its records are
-created by a POST to the collection, or by a PUT to an item.
+created by a POST to the collection, or by a PUT or POST to an item that the document describes as
+creating it.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.harness.scaffold import intent
 from weaklink.harness.scaffold.document import InvalidDocumentError, OpenApiDocument
 from weaklink.harness.scaffold.endpoints import (
     PATH_PARAMETER,
@@ -80,11 +82,19 @@ def draft_workload(
     """Return an operation for each endpoint, and a property for each resource.
 
     The operations and properties of the simplest, best specified resources are enabled. If there is
-    no resource, the first requests that have no blanks are enabled instead.
+    no resource, the first harmless requests that have no blanks are enabled instead.
+
+    Raises:
+        InvalidDocumentError: If every endpoint is destructive.
     """
     finder = _ResourceFinder(document, endpoints)
     resources = finder.find_resources()
-    complete = [it for it in resources if not any(has_blank(op.request) for op in it.operations)]
+    complete = [
+        it
+        for it in resources
+        if not any(has_blank(op.request) for op in it.operations)
+        and not intent.manages_credentials(it.operations[0].endpoint)
+    ]
     enabled = _select_routes([*filter(_is_well_specified, complete)]) or _select_routes(complete)
     operations = [
         replace(it, is_enabled=resource.route in enabled)
@@ -98,7 +108,7 @@ def draft_workload(
             request = finder.build_request(endpoint)
             is_enabled = (
                 remaining > 0
-                and endpoint.method != "delete"
+                and intent.is_routine(endpoint)
                 and not (endpoint.path_parameters or has_blank(request))
                 and not any(f"{{{it.operations[0].name}." in str(request) for it in resources)
             )
@@ -106,7 +116,11 @@ def draft_workload(
             name = finder.claim_name(f"{endpoint.method}_{_describe_path(endpoint.path)}")
             operations.append(OperationDraft(name, endpoint, request, is_enabled))
     if not any(it.is_enabled for it in operations):  # A plan needs an operation.
-        operations[0] = replace(operations[0], is_enabled=True)
+        harmless = [i for i, it in enumerate(operations) if not intent.is_destructive(it.endpoint)]
+        if not harmless:
+            message = "every operation may delete data or stop the server; omit --openapi"
+            raise document.error_at(("paths",), f"{message} to get a template")
+        operations[harmless[0]] = replace(operations[harmless[0]], is_enabled=True)
     properties = [replace(it.property, is_enabled=it.route in enabled) for it in resources]
     return operations, properties
 
@@ -176,7 +190,9 @@ class _ResourceFinder:
         self._names.add(chosen)
         return chosen
 
-    def build_request(self, endpoint: Endpoint, ancestry: Sequence[str] | None = None) -> Request:
+    def build_request(
+        self, endpoint: Endpoint, ancestry: Sequence[str] | None = None, own_id: str = ""
+    ) -> Request:
         """Build a request. `ancestry` fills its path, by default with a created record."""
         if ancestry is None:
             parent = self._find_parent(_to_route(endpoint.path))
@@ -188,7 +204,7 @@ class _ResourceFinder:
             if len(resource.ancestry) > resource.route.count("{}")
         }
         path_values = dict(zip(endpoint.path_parameters, ancestry, strict=False))
-        return build_request(self._document, endpoint, path_values, references)
+        return build_request(self._document, endpoint, path_values, references, own_id)
 
     def _find_parent(self, route: str) -> _Resource | None:
         """Return the innermost resource that has an item in `route`."""
@@ -201,11 +217,19 @@ class _ResourceFinder:
         """Return the resource at a collection's route, if it can be both created and read."""
         item = f"{route}/{{}}"
         read, listing = self._endpoints.get(("get", item)), self._endpoints.get(("get", route))
-        keys = ("post", route), ("post", item), ("put", item)
-        creates = [self._endpoints[key] for key in keys if key in self._endpoints]
-        if creates and not (creates[0].response["type"] or creates[0].has_location):
-            # The identifier in the response would be a guess, so let the client choose it.
-            creates.sort(key=lambda it: _to_route(it.path) == route)
+        keys = [("post", route + suffix) for suffix in ("", "/create", "/add", "/new")]
+        # In `/fields/{table}`, which returns a list, the parameter names a parent.
+        keys += [("put", item), ("post", item)] if read and not intent.returns_list(read) else []
+        creates = [
+            self._endpoints[key]
+            for key in keys
+            if key in self._endpoints
+            and intent.can_create(self._endpoints[key], is_item=key[1] == item)
+        ]
+        first = creates[0] if creates else None
+        if first and first.response["type"] in ("", "array") and not first.has_location:
+            # The response is undescribed or is that of a batch, so let the client choose the ID.
+            creates.sort(key=lambda it: _to_route(it.path) != item)
         for create in creates:
             names = set(self._names)
             try:
@@ -219,7 +243,8 @@ class _ResourceFinder:
     def _draft_with_create(
         self, route: str, create: Endpoint, read: Endpoint | None, listing: Endpoint | None
     ) -> _Resource | None:
-        noun = _to_singular(_describe_path(route.rpartition("/")[2]))
+        segment = route.replace("/{}", "").rpartition("/")[2]
+        noun = _to_singular(to_snake_case(segment)) or "root"
         name = self.claim_name(f"create_{noun}")
         parent = self._find_parent(route)
         # The new record remembers its parents, so that one operation provides a whole path.
@@ -232,19 +257,20 @@ class _ResourceFinder:
             value = find_path_value(create, parameter)
             path_values.append(value)
             ancestry.append(value)
-        request = self.build_request(create, path_values)
+        request = self.build_request(create, path_values, f"{noun}_id")
         sent = _find_unique_fields(request)
-        note = ""
-        if read and _to_route(create.path) != route:
+        note, echoed = "", {}
+        if read and _to_route(create.path) == _to_route(read.path):
             identifier = self._choose_identifier(create, noun)
             if identifier is None:
                 return None
             path_values.append(identifier.replace("{", "{serial="))
-            request = self.build_request(create, path_values)
+            request = self.build_request(create, path_values, f"{noun}_id")
             ancestry.append(PATH_PARAMETER.sub(f"{{{name}.serial}}", identifier))
             _replace_identifier(request, create.path_parameters[-1], identifier)
             sent = _find_unique_fields(request)
-        elif read and (source := _find_identifier(create, read, sent)):
+            echoed = _expect_identifier(read, noun, ancestry[-1])
+        elif read and (source := _find_identifier(self._document, create, read, sent)):
             field, capture_path, note = source
             request |= {"capture": {field: capture_path}} if capture_path else {}
             ancestry.append(f"{{{name}.{field}}}")
@@ -254,7 +280,7 @@ class _ResourceFinder:
         if read:
             query = self.build_request(read, ancestry)
             operations.append(OperationDraft(self.claim_name(f"read_{noun}"), read, query))
-            check = _draft_lookup(name, read, query, sent)
+            check = _draft_lookup(name, read, query, sent, echoed)
         elif listing and (expectation := self._expect_in_list(name, listing, sent)) and not parent:
             query = self.build_request(listing)
             operations.append(OperationDraft(self.claim_name(f"list_{noun}"), listing, query))
@@ -292,10 +318,28 @@ class _ResourceFinder:
         return None
 
 
+def _expect_identifier(read: Endpoint, noun: str, identifier: str) -> Request:
+    """Return the expectation that a record has the identifier from its path, if a field holds it.
+
+    `not_empty` recognizes a record by the operation's values. Those include only the number in an
+    identifier such as `group{serial=unique}`.
+    """
+    parameter = to_snake_case(read.path_parameters[-1])
+    kind = "integer" if PATH_PARAMETER.fullmatch(identifier) else "string"
+    for name in (parameter, parameter.removeprefix(f"{noun}_")):
+        for path, schema in read.response_fields.items():
+            if to_snake_case(path[-1]) == name and schema["type"] == kind:
+                return {"value_path": _format_path(path), "expect": identifier}
+    return {}
+
+
 def _draft_lookup(
-    create_name: str, read: Endpoint, query: Request, sent: Mapping[FieldPath, str]
+    create_name: str, read: Endpoint, query: Request, sent: Mapping[FieldPath, str], echoed: Request
 ) -> PropertyDraft:
-    """Return the property that each created record can be read, with a value that was sent."""
+    """Return the property that each created record can be read, with a value that was sent.
+
+    `echoed` is the expectation to use if the response repeats no field of the body. It may be {}.
+    """
     name = f"every created {create_name.removeprefix('create_').replace('_', ' ')} can be read"
     if match := _match_sent_field(sent, read.response_fields):
         expectation = {
@@ -303,6 +347,8 @@ def _draft_lookup(
             "expect": f"{{{create_name}.{match[1]}}}",
         }
         return PropertyDraft(name, query | expectation, True)
+    if echoed:
+        return PropertyDraft(name, query | echoed, True)
     note = (
         "This checks only that a record exists. If IDs can be reused after a crash, compare a "
         "field that was sent, with `value_path` and `expect`."
@@ -311,7 +357,7 @@ def _draft_lookup(
 
 
 def _find_identifier(
-    create: Endpoint, read: Endpoint, sent: Mapping[FieldPath, str]
+    document: OpenApiDocument, create: Endpoint, read: Endpoint, sent: Mapping[FieldPath, str]
 ) -> tuple[str, str, str] | None:
     """Find the value that identifies a created record in the last path parameter of `read`.
 
@@ -321,20 +367,25 @@ def _find_identifier(
     """
     parameter = read.path_parameters[-1]
     wanted = to_snake_case(parameter)
-    received = [
-        path for path, it in create.response_fields.items() if it["type"] not in ("object", "array")
-    ]
+    response, fields, prefix = create.response, create.response_fields, ""
+    if len(fields) == 1:  # A wrapper, as in {"data": [...]}.
+        [(key, member)] = fields.items()
+        response, prefix = (member, _format_path(key)) if "items" in member else (response, "")
+    if response["type"] == "array":  # A batch, of which the request creates one record.
+        response, prefix = flatten_schema(document, response.get("items")), f"{prefix}[0]"
+        fields = list_fields(document, response)
+    received = [path for path, it in fields.items() if it["type"] not in ("object", "array")]
     for is_match in (
         lambda name: name == wanted,
         lambda name: wanted.endswith(name) or name.endswith(f"_{wanted}"),
         lambda name: name in wanted.split("_")[-3:] and "_or_" in wanted,
     ):
         if path := next((it for it in received if is_match(to_snake_case(it[-1]))), None):
-            return "created_id", _format_path(path), ""
+            return "created_id", _format_path(path, prefix), ""
         if path := next((it for it in sent if is_match(to_snake_case(it[-1]))), None):
             return sent[path], "", ""
-    if create.response["type"] in ("string", "integer"):
-        return "created_id", "@", ""
+    if response["type"] in ("string", "integer"):
+        return "created_id", prefix or "@", ""
     if create.has_location:
         return "created_id", "split(headers.location, '/')[-1]", ""
     # In `/teams/{team}`, a parameter that is text stands for a name rather than a numeric ID.
@@ -342,13 +393,14 @@ def _find_identifier(
     candidates = [
         path for name in ("id", "uuid", "slug", "name") for path in received if path[-1] == name
     ]
-    candidates.sort(key=lambda it: is_text and create.response_fields[it]["type"] == "integer")
+    candidates.sort(key=lambda it: is_text and fields[it]["type"] == "integer")
     if candidates:
-        return "created_id", _format_path(candidates[0]), ""
+        return "created_id", _format_path(candidates[0], prefix), ""
     if is_text and (path := next((it for it in sent if it[-1] in ("slug", "name")), None)):
         return sent[path], "", ""
     if not received and create.body:
-        return "created_id", "id", "The document does not describe the response. Check `capture`."
+        note = "The document does not say where the response has the ID. Check `capture`."
+        return "created_id", _format_path(("id",), prefix), note
     return None
 
 
@@ -412,12 +464,20 @@ def _to_singular(noun: str) -> str:
 
     >>> [_to_singular(noun) for noun in ("orders", "entries", "boxes", "status", "address")]
     ['order', 'entry', 'box', 'status', 'address']
+    >>> [_to_singular(noun) for noun in ("time_series", "movies", "statuses")]
+    ['time_series', 'movie', 'status']
     """
+    if noun.endswith(("series", "species", "news", "alias")):
+        return noun
+    if noun.endswith(("movies", "cookies")):
+        return noun[:-1]
+    if noun.endswith(("statuses", "aliases")):
+        return noun[:-2]
     return re.sub(r"(?<=x)es$|(?<=ss|ch|sh)es$|(?<=[^su])s$", "", re.sub("ies$", "y", noun))
 
 
-def _format_path(path: FieldPath) -> str:
-    return ".".join(map(_quote_key, path))
+def _format_path(path: FieldPath, prefix: str = "") -> str:
+    return ".".join(filter(None, (prefix, *map(_quote_key, path))))
 
 
 def _quote_key(key: str) -> str:

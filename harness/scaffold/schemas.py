@@ -157,9 +157,11 @@ class ExampleGenerator:
     that cannot be generated is BLANK.
     """
 
-    def __init__(self, document: OpenApiDocument, references: Mapping[str, str]) -> None:
-        """Use the placeholders in `references` for fields such as `user_id`, in snake case."""
-        self._document, self._references = document, references
+    def __init__(
+        self, document: OpenApiDocument, references: Mapping[str, str], own_id: str
+    ) -> None:
+        """Create a generator. See `endpoints.build_request` for the arguments."""
+        self._document, self._references, self._own_id = document, references, own_id
         self._remaining_values = MAX_EXAMPLE_VALUES
 
     def generate(self, name: str, raw_schema: Any, example: Any = None, depth: int = 0) -> Any:
@@ -173,6 +175,8 @@ class ExampleGenerator:
         if schema["type"] == "object" or (not schema["type"] and (schema["required"] or not name)):
             return self._generate_object(schema, example, depth)
         snake_name = to_snake_case(name)
+        if name and snake_name == self._own_id and (unique := make_unique_value(name, schema)):
+            return unique
         if reference := self._references.get(snake_name):
             is_related = snake_name.endswith("_id") or schema["type"] == "integer"
             if is_related and schema["type"] != "array":
@@ -201,10 +205,11 @@ class ExampleGenerator:
         examples = as_mapping(example)
         if not schema["properties"] and example is not None:
             return escape_literal(example)
+        minimum = int(min(_get_number(schema, "minProperties", 0), MAX_EXAMPLE_VALUES))
         fields = {
             name: flatten_schema(self._document, field)
             for name, field in (dict.fromkeys(schema["required"]) | schema["properties"]).items()
-            if name in schema["required"] or depth < 2
+            if name in schema["required"] or depth < 2 or minimum
         }
         fields = {name: field for name, field in fields.items() if not field.get("readOnly")}
         names = [name for name in fields if name in schema["required"]]
@@ -213,8 +218,14 @@ class ExampleGenerator:
         body = {
             name: self.generate(name, fields[name], examples.get(name), depth + 1) for name in names
         }
-        if depth < 2 and UNIQUE not in str(body) and (name := _choose_optional_field(fields)):
+        wants_name = depth < 2 and UNIQUE not in str(body)
+        has_room = len(body) < _get_number(schema, "maxProperties", math.inf)
+        if wants_name and has_room and (name := _choose_optional_field(fields)):
             body[name] = make_unique_value(name, fields[name])
+        extra = {f"key{n + 1}": schema.get("additionalProperties") for n in range(minimum)}
+        for name, field in ({**fields} | extra).items():
+            if len(body) < minimum and name not in body:
+                body[name] = self.generate(name, field, examples.get(name), depth + 1)
         if not body and not depth and "data" in fields:
             body["data"] = self.generate("data", fields["data"], None, depth + 1)
         return {escape_literal(name): value for name, value in body.items()}
@@ -222,7 +233,7 @@ class ExampleGenerator:
 
 def _choose_optional_field(fields: Mapping[str, Schema]) -> str | None:
     """Return a text field by which a record can be recognized later."""
-    for pattern in (re.compile("^(name|title)$"), _FREE_TEXT_NAME):
+    for pattern in (re.compile("^(name|title|username)$"), _FREE_TEXT_NAME):
         for name, field in fields.items():
             is_text = field["type"] == "string" and pattern.search(to_snake_case(name))
             if is_text and make_unique_value(name, field):

@@ -88,8 +88,9 @@ def _draft_api_plan(
     enabled = [it.endpoint for it in operations if it.is_enabled]
     credentials = find_credentials(document, endpoints, enabled)
     skipped = [f"{text}; operations that need it are omitted" for text in map(str, errors)]
+    mistakes = [*map(str, islice(document.find_mistakes(), MAX_WARNINGS + 1))]
     violations = [*map(str, islice(document.find_violations(), MAX_WARNINGS + 1))]
-    for warnings in (skipped, violations):
+    for warnings in (skipped, mistakes, violations):
         distinct = list(dict.fromkeys(warnings))
         for warning in distinct[:MAX_WARNINGS]:
             echo(f"warning: {warning}", err=True)

@@ -15,7 +15,9 @@ import yaml
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli.commands.init import init_plan
+from weaklink.harness.cli.commands.smoke import format_advice
 from weaklink.harness.runner import plan_loader
+from weaklink.harness.runner.smoke import SmokeStep
 
 NOTES = ROOT / "docs/examples/notes-openapi.yaml"
 COMMAND = [sys.executable, "server.py", "{address}", "{client}"]
@@ -177,6 +179,198 @@ def test_document_cannot_make_the_plan_read_a_variable() -> None:
     create = make_operation({"name": TEXT, "motto": {**TEXT, "example": "${HOME}"}}, id=INTEGER)
     generate_plan(make_document(make_resource("/teams", create)))
     assert "$${{HOME}}" in Path("plan.yaml").read_text()
+
+
+def describe(summary: str, *statuses: int, sent: Mapping[str, Any] | None = None) -> dict[str, Any]:
+    """Return an operation with a summary, and with undescribed responses."""
+    responses = {str(status): {"description": ""} for status in statuses}
+    return make_operation(sent) | {"summary": summary, "responses": responses}
+
+
+def generate_operations(paths: Mapping[str, Any]) -> dict[str, Any]:
+    return dict(generate_plan(make_document(paths))["workload"]["operations"])
+
+
+def test_record_that_is_named_in_the_path_is_recognized_by_that_name() -> None:
+    read = make_operation(name=TEXT, members={"type": "array", "items": TEXT})
+    paths = {"/teams/{team_name}": {"post": describe("Create a team", 201), "get": read}}
+    assert generate_plan(make_document(paths))["properties"][0]["eventually"] == {
+        "get": "/teams/team{create_team.serial}",
+        "value_path": "name",
+        "expect": "team{create_team.serial}",
+    }
+
+
+@pytest.mark.parametrize(
+    ("summary", "statuses", "is_create"),
+    [
+        ("Create or update a job", [200, 404], True),
+        ("Replace a job", [200, 201], True),
+        ("", [201], True),
+        ("Store a job", [204], True),
+        ("Updates a job", [201], False),
+        ("Pause a job", [201, 404], False),
+        ("", [200], False),
+    ],
+)
+def test_put_is_a_create_only_with_evidence(
+    summary: str, statuses: list[int], is_create: bool
+) -> None:
+    job = {"put": describe(summary, *statuses, sent={"name": TEXT}), "get": make_operation()}
+    assert ("create_job" in generate_operations(TEAMS | {"/jobs/{id}": job})) == is_create
+
+
+def test_post_to_the_collection_is_preferred_to_an_update() -> None:
+    paths = make_resource("/teams", describe("", 200, sent={"name": TEXT}))
+    paths["/teams/{item}"]["post"] = make_operation({"name": TEXT}) | {"operationId": "updateTeam"}
+    assert generate_operations(paths)["create_team"]["post"] == "/teams"
+
+
+def test_parameter_that_selects_a_list_is_not_an_identifier() -> None:
+    create = describe("Create a column", 200, sent={"name": TEXT})
+    columns = {"/columns/{table}": {"post": create, "get": describe("List columns", 200)}}
+    assert "create_column" not in generate_operations(TEAMS | columns)
+
+
+RECORDS = {"type": "array", "items": {"properties": {"id": INTEGER}}}
+
+
+@pytest.mark.parametrize(
+    ("schema", "capture"),
+    [
+        (RECORDS, "[0].id"),
+        ({"properties": {"data": RECORDS}}, "data[0].id"),
+        ({"type": "array", "items": INTEGER}, "[0]"),
+    ],
+)
+def test_identifier_is_captured_from_an_array(schema: dict[str, Any], capture: str) -> None:
+    create = make_operation({"name": TEXT})
+    create["responses"]["200"]["content"] = {"application/json": {"schema": schema}}
+    operations = generate_operations(make_resource("/teams", create, INTEGER))
+    assert operations["create_team"]["capture"] == {"created_id": capture}
+    assert "Check `capture`" not in Path("plan.yaml").read_text()
+
+
+def test_deprecated_operation_is_not_the_login() -> None:
+    login = {"/login": {"post": LOGIN["/login"]["post"] | {"deprecated": True}}}
+    assert "login" not in generate_plan(make_document(TEAMS | login, a=BEARER))["workload"]
+
+
+@pytest.mark.parametrize(("path", "has_login"), [("/login", True), ("/registry/auth", False)])
+def test_login_operation_is_used_without_a_security_scheme(path: str, has_login: bool) -> None:
+    plan = generate_plan(make_document(TEAMS | {path: LOGIN["/login"]}))
+    assert ("login" in plan["workload"]) == has_login
+
+
+def test_fallback_enables_only_harmless_operations_that_can_succeed() -> None:
+    body = {"force": {"type": "boolean"}}
+    paths = {
+        "/error": {"get": describe("", 500)},
+        "/images/prune": {"post": describe("", 200, sent=body)},
+        "/admin": {"post": describe("Shut down the server", 200, sent=body)},
+        "/compact": {"post": describe("", 200)},
+        "/old": {"get": describe("", 200) | {"deprecated": True}},
+        "/events": {"post": describe("", 200, sent=body), "get": describe("", 200)},
+    }
+    assert [*generate_operations(paths)] == ["post_events", "get_events"]
+
+
+def test_document_with_only_destructive_operations_is_rejected() -> None:
+    with pytest.raises(UserError, match="every operation may delete data"):
+        generate_operations({"/shutdown": {"post": describe("", 200)}})
+
+
+def test_create_may_have_its_own_path() -> None:
+    paths = {"/teams/create": TEAMS["/teams"], "/teams/{item}": TEAMS["/teams/{item}"]}
+    operations = generate_operations(paths)
+    assert operations["create_team"]["post"] == "/teams/create"
+    assert operations["read_team"]["get"] == "/teams/{create_team.created_id}"
+
+
+@pytest.mark.parametrize(
+    ("limits", "expected"),
+    [
+        ({"minProperties": 1, "properties": {"a": INTEGER, "b": INTEGER}}, {"a": 1}),
+        ({"minProperties": 2, "additionalProperties": INTEGER}, {"key1": 1, "key2": 1}),
+        (
+            {"maxProperties": 1, "required": ["a"], "properties": {"a": INTEGER, "name": TEXT}},
+            {"a": 1},
+        ),
+    ],
+)
+def test_object_has_an_allowed_number_of_fields(limits: dict[str, Any], expected: Any) -> None:
+    create = make_operation({"quota": {"type": "object", **limits}}, id=INTEGER)
+    operations = generate_operations(make_resource("/teams", create))
+    assert operations["create_team"]["json"] == {"quota": expected}
+
+
+def test_own_identifier_is_unique_but_a_foreign_one_is_blank() -> None:
+    links = make_resource("/links", make_operation({"link_id": TEXT}, id=TEXT))
+    jobs = make_resource("/jobs", make_operation({"owner_id": TEXT}, id=TEXT))
+    operations = generate_operations(links | jobs)
+    assert operations["create_link"]["json"] == {"link_id": "linkid{unique}"}
+    assert "create_job" not in operations
+
+
+@pytest.mark.parametrize("path", ["/api_keys", "/user/accessTokens", "/sessions"])
+def test_credentials_are_not_an_enabled_resource(path: str) -> None:
+    paths = make_resource(path, TEAMS["/teams"]["post"]) | TEAMS
+    assert [*generate_operations(paths)] == ["create_team", "read_team"]
+
+
+def test_listed_blank_is_a_whole_sentence(capsys: pytest.CaptureFixture[str]) -> None:
+    generate_operations({"/status": {"get": make_operation()}})
+    assert "cannot detect a lost write.\n" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("suffix", "addition", "warning"),
+    [
+        ("yaml", '"x-a": 1, "x-a": 2', "x-a: duplicate key"),
+        ("json", '"x-a": 1, "x-a": 2', "x-a: duplicate key"),
+        ("json", '"security": [{"key": []}]', "security.0.key: undefined security scheme"),
+        ("json", '"components": {"schemas": {"A": {"pattern": "(["}}}', "A.pattern: cannot parse"),
+        ("json", '"component": {}', "unknown key 'component'"),
+        ("json", '"components": {"schemas": {"A": {"example": {"pattern": "*"}}}}', ""),
+    ],
+)
+def test_mistake_in_the_document_is_a_warning(
+    suffix: str, addition: str, warning: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    document = {key: make_document(TEAMS)[key] for key in ("openapi", "info", "paths")}
+    text = f"{json.dumps(document)[:-1]},\n{addition}}}"
+    Path(f"api.{suffix}").write_text(text if suffix == "json" else f"---\n{text}")
+    init_plan(COMMAND, f"api.{suffix}", Path("plan.yaml"))
+    warnings = capsys.readouterr().err.splitlines()
+    assert [warning in line for line in warnings] == ([True] if warning else [])
+
+
+def test_smoke_run_says_what_to_remove_if_one_resource_fails() -> None:
+    Path("server.py").write_text(
+        SERVER.replace('self.headers["Authorization"] != "Bearer granted"', '"teams" in self.path')
+    )
+    notes = make_resource("/notes", make_operation({"title": TEXT}, id=INTEGER), INTEGER)
+    generate_plan(make_document(TEAMS | notes))
+    weaklink = Path(sys.executable).with_name("weaklink")
+    run = subprocess.run([weaklink, "run", "plan.yaml", "--smoke"], capture_output=True, text=True)
+    assert run.stdout.splitlines()[-4:] == [
+        "Other requests worked. Correct these parts of the plan, or remove them:",
+        "  operation `create_team`",
+        "    if you remove it, also remove operation `read_team`",
+        "    if you remove it, also remove property `every created team can be read`",
+    ]
+
+
+def test_smoke_run_does_not_blame_the_plan_for_a_violation_or_a_crash() -> None:
+    works, fails = (
+        SmokeStep("operation", "a", "ok", True),
+        SmokeStep("operation", "b", "fail", False),
+    )
+    assert [*format_advice([works, fails])]
+    assert not [*format_advice([works, SmokeStep("property", "c", "invalid", False)])]
+    assert not [
+        *format_advice([works, fails, SmokeStep("check", "node-crashes", "invalid", False)])
+    ]
 
 
 @pytest.mark.parametrize(("argument", "key"), [("{data}", "services"), ("{peers}", "client")])
