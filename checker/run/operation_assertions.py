@@ -38,8 +38,8 @@ def _check_exceptions(history: History) -> CheckResult:
     if not raised:
         return CheckResult(Verdict.VALID)
     message = (
-        f"{pluralize(len(raised), 'operation')} raised an exception although every request "
-        f"succeeded, first `{raised[0].invoke.f}`: {raised[0].last_op.error[-1]} (use `assert` if "
+        f"{pluralize(len(raised), 'operation')} raised an exception although no request "
+        f"failed, first `{raised[0].invoke.f}`: {raised[0].last_op.error[-1]} (use `assert` if "
         "the response was wrong; if it is expected, raise TimeoutError or weaklink.Rejected)"
     )
     finding = FindingCode.OPERATION_EXCEPTION_UNEXPLAINED.finding(message)

@@ -22,6 +22,7 @@ from weaklink.checker.run.value_references import (
 )
 from weaklink.harness.analysis.fault_intervals import FaultInterval, nemesis_events
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.contracts.python_workload import UNEXPLAINED_EXCEPTION
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op
@@ -52,7 +53,6 @@ BLOCKING_OPS = frozenset(
 OUTAGE_ERROR_PREFIXES = (
     "connection-lost", "unavailable", "not-leader", "odd-answer", "failed", "invalid-statement",
     "status-401", "status-403", "status-407", "status-408", "status-429", "status-5",
-    "unexplained-exception",
 )  # fmt: skip
 # Rejections that usually come from a business rule, such as that an item is sold out.
 BUSINESS_ERRORS = frozenset(
@@ -72,9 +72,9 @@ NOT_SENT_ERROR = "not-asked"
 
 def is_served(completion: Op) -> bool:
     """Return whether an operation succeeded, or failed in a way that a healthy system allows."""
-    if completion.type == OK:
-        return True
     error_code = str(completion.code)
+    if completion.type == OK or error_code == UNEXPLAINED_EXCEPTION:  # No request failed.
+        return True
     # The plan chooses the name of a custom operation, so the name implies nothing.
     f = "" if isinstance(completion.value, dict) else completion.f
     if error_code == "timeout":

@@ -18,7 +18,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import DECLARATIONS_F, Op, observation
 
 ASSERTION_FAILED = "assertion-failed"  # The error code of an operation whose `assert` failed.
-# The error code of an operation that raised an exception although all its requests succeeded.
+# The error code of an operation that raised an exception although none of its requests failed.
 UNEXPLAINED_EXCEPTION = "unexplained-exception"
 
 

@@ -302,7 +302,6 @@ def _describe_applied(prop: QueryProperty, tally: ValueTally, values: list[Any])
         related_values=values,
         label="rejected, but applied",
         summary=f"{len(values):,} of {tally.rejected.total():,} rejected {names} took effect",
-        hint=OTHERS_HINT,
     )
 
 

@@ -17,7 +17,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Mapping, Set
 from importlib.machinery import SourceFileLoader
-from types import CodeType, ModuleType
+from types import CodeType, FrameType, ModuleType
 from typing import Any
 
 from weaklink.harness.base.value_types import is_number
@@ -164,6 +164,11 @@ def _keep(operand: ast.expr) -> ast.expr:
 def _call_hook(name: str, *arguments: ast.expr) -> ast.expr:
     hook = ast.Attribute(ast.Name(_HOOKS_NAME, ast.Load()), name, ast.Load())
     return ast.Call(hook, [*arguments], [])
+
+
+def is_instrumented(frame: FrameType) -> bool:
+    """Return whether a stack frame belongs to one of the user's modules."""
+    return _HOOKS_NAME in frame.f_globals
 
 
 def has_assertion(function: Callable[..., Any]) -> bool:

@@ -24,6 +24,7 @@ from weaklink.harness.history.op import OK, Op, fail
 from weaklink.systems.external.users.api import User
 from weaklink.systems.external.users.json_values import OperationRecord
 from weaklink.systems.external.users.outcomes import (
+    LIBRARY_ERRORS,
     OperationOutcome,
     classify_operation,
     describe_user_exception,
@@ -46,6 +47,8 @@ START_RETRY_DELAY_S = 0.5
 RESTART_TIMEOUT_S = 10.0  # The least time limit of `on_start` during the workload.
 # An operation that has never succeeded has a bug if it raises this often at the same line.
 MAX_UNEXPLAINED_EXCEPTIONS = 5
+# A user is replaced after this many exceptions in a row, because its connection may be dead.
+MAX_CONSECUTIVE_EXCEPTIONS = 3
 _TRANSIENT_STATUSES = (408, 423, 425, 429)
 
 
@@ -118,12 +121,12 @@ class UserClientFactory:
 
 
 class UserClient:
-    """One user. Its instance is replaced if a call is abandoned, or its login has expired."""
+    """One user. Its instance is replaced if it hangs, keeps failing or needs a new login."""
 
     def __init__(self, factory: UserClientFactory, urls: ServiceUrls, number: int) -> None:
         self._factory, self._urls, self._number = factory, urls, number
         self._session: UserSession | None = None
-        self._start_count = 0
+        self._start_count = self._exception_streak = 0
         # A mutation that repeats an invocation must send the same values again.
         self._last_index, self._unique_numbers = -1, list[int]()
 
@@ -148,7 +151,7 @@ class UserClient:
     async def _start(self, activity: Activity) -> tuple[CallResult, str]:
         """Create an instance and call `on_start`. Return its result, and why it failed or ""."""
         self._session = session = UserSession(self._factory.population, self._urls, self._number)
-        self._start_count += 1
+        self._start_count, self._exception_streak = self._start_count + 1, 0
         session.seed_random(f"start/{self._number}/{self._start_count}")
         trace_step("on_start")
         result = await session.call(activity, session.start_user)
@@ -200,7 +203,12 @@ class UserClient:
             assertion=result.describe_assertion(),
         )
         factory.check_for_bug(op.f, result.error, outcome)
-        if (problem := activity.requests.find_problem()) and problem.needs_login:
+        problem = activity.requests.find_problem()
+        is_library_error = not problem and outcome.error and outcome.error[0] in LIBRARY_ERRORS
+        self._exception_streak = self._exception_streak + 1 if is_library_error else 0
+        if (problem and problem.needs_login) or (
+            self._exception_streak >= MAX_CONSECUTIVE_EXCEPTIONS
+        ):
             self._discard_session()
         completion = replace(
             op, type=outcome.type, value={**op.value, **activity.fields}, node=self._urls.home

@@ -143,13 +143,19 @@ class RequestLog:
 
     @property
     def may_have_written(self) -> bool:
-        """Whether any request may have changed something. A GET may have, if it has no answer."""
-        return not all(it.is_rejected or it.is_successful_read for it in self.exchanges)
+        """Whether the call may have changed something. A GET may have, if it has no answer.
+
+        After a successful read, it may also have passed a URL from the response to another client,
+        unless its own write is known to be rejected.
+        """
+        if any(it.is_write for it in self.exchanges):
+            return not all(it.is_rejected or it.is_successful_read for it in self.exchanges)
+        return not all(it.is_rejected for it in self.exchanges)
 
     @property
     def has_only_successes(self) -> bool:
-        """Whether there was a request, and none had a problem, not even one that was handled."""
-        return bool(self.exchanges) and not any(it.find_problem() for it in self.exchanges[:])
+        """Whether no request had a problem, not even one that was handled."""
+        return not any(it.find_problem() for it in self.exchanges[:])
 
     def accept(self, response: httpx.Response) -> None:
         """Treat a response, and the redirects that led to it, as successes."""

@@ -21,12 +21,18 @@ from weaklink.harness.base.errors import (
 from weaklink.harness.contracts.python_workload import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 from weaklink.harness.history.op import FAIL, INFO, OK
 from weaklink.systems.external.users.api import ApiMisuseError, Rejected, User
+from weaklink.systems.external.users.assertions import is_instrumented
 from weaklink.systems.external.users.http_tracking import RequestLog
 
+# The error codes that an exception from another client library can get.
+LIBRARY_ERRORS = ("timeout", "connection-lost", "odd-answer", "failed")
 # No response of the system can cause these.
 _BUG_TYPES = (NameError, ImportError, SyntaxError, ApiMisuseError, SystemExit)
 # These are bugs, unless the system returned something unexpected.
-_POSSIBLE_BUG_TYPES = (LookupError, TypeError, AttributeError, ValueError, ArithmeticError)
+_POSSIBLE_BUG_TYPES = (
+    LookupError, TypeError, AttributeError, ValueError, ArithmeticError, StopIteration,
+    FileNotFoundError,
+)  # fmt: skip
 # The start of Python's message about a call with the wrong arguments.
 _API_CALL = re.compile(r"(PropertyRun|User)\.\w+\(\) ")
 
@@ -76,15 +82,25 @@ def classify_operation(
     assert error is not None
     if isinstance(error, TimeoutError | httpx.TimeoutException):
         code = "timeout"
-    elif isinstance(error, OSError | EOFError | httpx.TransportError):
+    elif isinstance(error, OSError | EOFError | httpx.TransportError) and not _names_file(error):
         code = "connection-lost"
     elif isinstance(error, JSONDecodeError):  # A crash can truncate a body that has no length.
         code = "odd-answer"
-    elif requests.has_only_successes and not uses_other_clients:
+    elif requests.has_only_successes and (not uses_other_clients or _is_users_own(error)):
         code = UNEXPLAINED_EXCEPTION
     else:
         code = "odd-answer" if may_be_bug(error) else "failed"
     return OperationOutcome(outcome, (code, describe_user_exception(error)), may_be_bug(error))
+
+
+def _names_file(error: BaseException) -> bool:
+    return isinstance(error, OSError) and error.filename is not None
+
+
+def _is_users_own(error: BaseException) -> bool:
+    """Return whether a typical bug was raised in the user's code, and not because of a library."""
+    frames = [frame for frame, _ in walk_tb(error.__traceback__)]
+    return may_be_bug(error) and not error.__context__ and is_instrumented(frames[-1])
 
 
 def is_certainly_bug(error: BaseException | None) -> bool:
@@ -125,7 +141,7 @@ def locate_exception(error: BaseException) -> tuple[str, int]:
         file, line = find_user_code_location(error) or ("", 0)
     if not file:  # The user's module may be installed.
         for frame, number in walk_tb(error.__traceback__):
-            if "__weaklink_assertions__" in frame.f_globals:
+            if is_instrumented(frame):
                 file, line = frame.f_code.co_filename, number
     is_below_cwd = file.startswith(os.path.join(os.getcwd(), ""))
     return (os.path.relpath(file) if is_below_cwd else file), line

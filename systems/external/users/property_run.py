@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from copy import deepcopy
@@ -389,7 +390,14 @@ class PropertyEvaluator:
         self._raise_if_bug(result)
         problems = (exchange.find_problem() for exchange in activity.requests.exchanges[:])
         outage = next((problem for problem in problems if problem and problem.is_outage), None)
-        if (outage and outage.needs_login) or (run._query_error and not session.is_started):
+        is_library_error = result.error and not isinstance(result.error, AssertionError)
+        if (
+            (outage and outage.needs_login)
+            or (run._query_error and not session.is_started)
+            or (
+                is_library_error and not (outage or run._query_error)
+            )  # Its connection may be dead.
+        ):
             self.close()
         if outage or run._query_error:  # The function may have taken the error for data.
             reason = f"{outage.code}: {outage.detail}" if outage else ""
@@ -405,6 +413,9 @@ class PropertyEvaluator:
         if result.value is not None:
             code = self._function.__code__
             message = f"a property must use `assert`, but it returned {result.value!r:.80}"
+            if inspect.iscoroutine(result.value):
+                result.value.close()
+                message = "a property must not use `async def`"
             error = SyntaxError(message, (code.co_filename, code.co_firstlineno, 0, None))
             raise make_code_error(error, where)
 

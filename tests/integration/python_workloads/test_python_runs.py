@@ -185,6 +185,16 @@ def test_workload_without_properties_passes_only_if_it_checks_results(
     assert (result.exit_code == EXIT_OK) == (not codes)
 
 
+@pytest.mark.usefixtures("skip_plots")
+def test_workload_that_runs_out_of_data_is_not_blamed_on_the_system(tmp_path: Path) -> None:
+    code = SHOPPER.replace("self.unique()", "next(REFS)")
+    result = run_shop(tmp_path, f"{code}REFS = iter(range(1, 6))", nemesis=KILL)
+
+    verdicts = {name: it.verdict for name, it in result.results.items() if it.verdict != "valid"}
+    assert verdicts["operation-assertions"] == "unknown" and "invalid" not in verdicts.values()
+    assert "StopIteration" in str(result.results["operation-assertions"].message)
+
+
 @pytest.mark.parametrize("driver", DRIVERS)
 def test_correct_shop_passes_under_request_faults(tmp_path: Path, driver: str) -> None:
     fault = {"fault": "http", "targets": "all", "path": "/orders", "duration": "1s"}

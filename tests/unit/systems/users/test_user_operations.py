@@ -122,6 +122,7 @@ def summarize(op: Op) -> str:
         (f"{POST}; {POST}", [INJECTED, 201], "ok"),
         # Several requests.
         (f"{GET}; {POST}", [200, 422], "fail status-422"),
+        (f"{GET}; self.http.get('/upload')", [200, INJECTED], "info unavailable"),
         (f"{POST}; {GET}", [201, 404], "info status-404"),
         (f"{GET}; {POST}", [404, 201], "ok"),
         (f"{GET}; {POST}", [503, 201], "info status-503"),
@@ -136,6 +137,10 @@ def summarize(op: Op) -> str:
         (f"{POST}; {IN_THREAD}; assert False", [INJECTED, 201], "info unavailable"),
         # Exceptions that no response explains.
         (f"{POST}; raise RuntimeError('wrong')", [200], "info unexplained-exception"),
+        ("next(iter(()))", [], "info unexplained-exception"),
+        ("self.url(); next(iter(()))", [], "info unexplained-exception"),
+        ("self.url(); import json; json.dumps(self)", [], "info odd-answer"),
+        ("open('/no/such/fixture')", [], "info unexplained-exception"),
         (f"{POST}; raise TimeoutError", [200], "info timeout"),
         (f"{POST}.json()", [200], "info odd-answer"),
         (f"self.url(); {POST}; raise RuntimeError", [200], "info failed"),
@@ -147,7 +152,7 @@ def summarize(op: Op) -> str:
         (POST, [redirect(307, "/orders/"), 400], "fail status-400"),
         (POST, [redirect(301, "/orders/"), 200], "info status-301"),
         (POST, [redirect(302, "/accounts/login/?next=/"), 200], "info unavailable"),
-        (GET, [redirect(302, "/sign-in"), 200], "fail unavailable"),
+        (GET, [redirect(302, "/sign-in"), 200], "info unavailable"),
         (
             "self.http.post('/orders', follow_redirects=False)",
             [redirect(307, "/orders/")],
@@ -163,7 +168,7 @@ def summarize(op: Op) -> str:
         ("import pytest; pytest.fail('wrong')", [], "info assertion-failed"),
         ("import pytest\nwith pytest.raises(KeyError): pass", [], "info assertion-failed"),
         # An `assert` inside a library says nothing about the system.
-        ("import http.cookiejar as jar; jar.split_header_words('text')", [], "info failed"),
+        ("self.url(); import http.cookiejar as j; j.split_header_words('a')", [], "info failed"),
     ],
 )
 def test_outcome(perform: Perform, body: str, script: list[Any], expected: str) -> None:
@@ -220,6 +225,14 @@ def test_user_logs_in_again_after_its_session_has_expired(
 
     assert [*map(summarize, completions)] == ["fail status-401", "ok"]
     assert [it.headers.get("cookie") for it in requests] == [None, None, "sid=a", None, "sid=b"]
+
+
+def test_user_reconnects_after_repeated_exceptions_from_another_client(perform: Perform) -> None:
+    connect = "Shopper.starts = getattr(self, 'starts', 0) + 1"
+    body = "if self.starts == 1: raise BrokenPipeError"
+    completions = perform(body, times=4, on_start=connect)
+
+    assert [*map(summarize, completions)] == [*3 * ["info connection-lost"], "ok"]
 
 
 def test_tokens_and_cookies_are_registered_for_redaction(perform: Perform) -> None:
