@@ -33,7 +33,7 @@ from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.history.op import ASSERTION_F, INVOKE, LOGGED_F, NEMESIS, Op
 from weaklink.harness.plan.env_files import find_file_secrets
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.plan.secret_variables import DSN_PASSWORD, URL_PASSWORD
+from weaklink.harness.plan.secret_variables import DSN_PASSWORD, URL_PASSWORD, has_secret_name
 from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variable_values
 
 T = TypeVar("T")
@@ -94,6 +94,17 @@ class _SubstringIndex:
         return self._candidates.sub(replace_in_candidate, text)
 
 
+def _find_code_secrets(plan: Plan) -> list[tuple[str, str]]:
+    """Return the secret variables that a plan's Python code could read from `os.environ`."""
+    if not (plan.has_user_class or plan.python_properties):
+        return []
+    return [
+        (name, value)
+        for name, value in sorted(os.environ.items())
+        if name in plan.secrets or (has_secret_name(name) and not is_ordinary_value(value))
+    ]
+
+
 class SecretRedactor:
     """Replaces the values of a plan's variables with `${NAME}`, and captured ones with pseudonyms.
 
@@ -110,7 +121,7 @@ class SecretRedactor:
         ]
         candidates = [
             (name, part)
-            for name, value in (*find_file_secrets(plan), *from_shell)
+            for name, value in (*find_file_secrets(plan), *from_shell, *_find_code_secrets(plan))
             for part in (*_split_secret(value), *_split_secret(restore_braces(value)))
             if len(part) >= MIN_SECRET_LENGTH and not part.isdigit()
         ]

@@ -81,3 +81,15 @@ def to_json_data(value: Any) -> Any:
     if isinstance(value, float):
         return float(value)
     return value.encode(errors="backslashreplace").decode()
+
+
+def is_opaque_object(value: Any) -> bool:
+    """Return whether a value is neither JSON data nor has a text form of its own.
+
+    >>> from types import SimpleNamespace
+    >>> from uuid import UUID
+    >>> [*map(is_opaque_object, (SimpleNamespace(id=1), UUID(int=1), (1,), None))]
+    [True, False, False, False]
+    """
+    is_data = isinstance(value, Mapping | Set | list | tuple | int | float | None)
+    return not is_data and type(value).__str__ is object.__str__

@@ -34,7 +34,11 @@ from weaklink.harness.properties.values import format_query_value, unwrap_single
 from weaklink.systems.external.users.api import ApiMisuseError, User
 from weaklink.systems.external.users.assertions import HOOKS
 from weaklink.systems.external.users.client import UserClientFactory, describe_start_failure
-from weaklink.systems.external.users.json_values import OperationRecord, to_json_data
+from weaklink.systems.external.users.json_values import (
+    OperationRecord,
+    is_opaque_object,
+    to_json_data,
+)
 from weaklink.systems.external.users.outcomes import (
     describe_user_exception,
     is_certainly_bug,
@@ -283,6 +287,10 @@ class PropertyRun:
             raise TypeError(f"expected a list of values, got {truncate_middle(repr(values), 80)}")
         if isinstance(values, set | frozenset):
             values = to_json_data(values)
+        values = [*values]
+        if opaque := next(filter(is_opaque_object, values), None):
+            kind = type(opaque).__name__
+            raise ApiMisuseError(f"cannot compare {field} with a {kind}: pass one of its fields")
         elements = [unwrap_single(to_json_data(value)) for value in values]
         self._comparisons.append(
             ValueComparison(operation, name, elements, None, occurs, distinct, ignore_others)

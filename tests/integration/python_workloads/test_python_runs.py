@@ -101,6 +101,17 @@ def test_host_header_has_the_address_that_the_node_was_given(tmp_path: Path) -> 
     assert (show.outcome, show.value["result"]) == ("ok", "127.0.0.1")
 
 
+@pytest.mark.parametrize(("name", "declared"), [("API_TOKEN", []), ("LICENSE", ["LICENSE"])])
+def test_secret_that_the_code_reads_from_the_environment_is_redacted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, declared: list[str]
+) -> None:
+    monkeypatch.setenv(name, "sk_live_9f8a7b6c")
+    code = SHOPPER.replace('{"ref": ref}', f'{{"ref": ref, "via": os.environ["{name}"]}}')
+    order = smoke(tmp_path, f"import os{code}", secrets=declared).steps[0]
+
+    assert f'> {{"ref":1,"via":"${{{name}}}"}}' in order.trace
+
+
 def test_smoke_run_shows_a_rejected_login(tmp_path: Path) -> None:
     result = smoke(tmp_path, SHOPPER.replace('"secret"', '"wrong"'))
 

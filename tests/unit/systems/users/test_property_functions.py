@@ -189,6 +189,7 @@ def test_operations_are_grouped_by_their_state_when_the_evaluation_began(
         (lambda run: run.assert_exactly_once("order.id"), "TypeError"),
         (lambda run: run.assert_exactly_once("order.id", [], unique=True), "TypeError"),
         (lambda run: run.assert_exactly_once([1], [1]), "must name a field"),
+        (lambda run: run.assert_exactly_once("order.id", [object()]), "one of its fields"),
         (lambda run: run.redis("GET key"), "each word separately"),
         (lambda run: False, "must use `assert`"),
     ],
