@@ -92,4 +92,4 @@ def is_opaque_object(value: Any) -> bool:
     [True, False, False, False]
     """
     is_data = isinstance(value, Mapping | Set | list | tuple | int | float | None)
-    return not is_data and type(value).__str__ is object.__str__
+    return not is_data and not any("__str__" in vars(it) for it in type(value).__mro__[:-1])
