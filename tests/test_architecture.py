@@ -196,7 +196,9 @@ def test_product_imports_are_declared() -> None:
 )
 def test_development_imports_are_declared(directory: str, extra: str) -> None:
     local_modules = {"bench", "docs", "tests", "tiny"}  # The last is docs/examples/tiny.py.
-    undeclared = find_undeclared_imports((ROOT / directory).rglob("*.py"), [extra])
+    applications = ROOT / "bench/applications"  # They have their own requirements.txt.
+    paths = (path for path in (ROOT / directory).rglob("*.py") if applications not in path.parents)
+    undeclared = find_undeclared_imports(paths, [extra])
     assert {name: paths for name, paths in undeclared.items() if name not in local_modules} == {}
 
 
