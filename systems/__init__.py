@@ -36,9 +36,19 @@ EXTERNAL_SYSTEMS: dict[str, str] = {
 
 # The modules that define each system's seeded bugs, which the plan key `bug` selects.
 SEEDED_BUG_MODULES: dict[str, tuple[str, ...]] = {
-    "craq": ("bench.bugs.craq", "bench.bugs.craq_rare"),
-    "raft": ("bench.bugs.raft", "bench.bugs.raft_kv_store", "bench.bugs.raft_rare"),
-    "zookeeper": ("bench.bugs.zookeeper", "bench.bugs.zookeeper_rare", "bench.bugs.raft"),
+    "craq": ("bench.bugs.craq", "bench.bugs.craq_rare", "bench.bugs.craq_coordinated"),
+    "raft": (
+        "bench.bugs.raft",
+        "bench.bugs.raft_kv_store",
+        "bench.bugs.raft_rare",
+        "bench.bugs.raft_coordinated",
+    ),
+    "zookeeper": (
+        "bench.bugs.zookeeper",
+        "bench.bugs.zookeeper_rare",
+        "bench.bugs.zookeeper_coordinated",
+        "bench.bugs.raft",
+    ),
 }
 
 # Systems that add custom commands to `weaklink shell` (see harness.shell.command_set_interface).
