@@ -19,7 +19,6 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from statistics import median
-from types import SimpleNamespace
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -106,7 +105,9 @@ def measure_shrinking(
     original = run_plan(plan, RunOptions(results_dir=results, retention=Retention.FAILURES))
     assert original.directory is not None
     start = time.process_time()
-    shrunk = shrink.shrink_saved_run(original.directory, parse_duration(budget), results)
+    shrunk = shrink.shrink_saved_run(
+        original.directory, parse_duration(budget), results, max_slowdown=shrink.MAX_SLOWDOWN
+    )
     cpu_s = time.process_time() - start
     before = after = count_faults_and_ops(plan, original.directory)
     if shrunk and shrunk.reproductions:
@@ -132,8 +133,7 @@ def main() -> int:
     parser.add_argument("--runs", type=int, default=400, help="maximum runs to find each failure")
     parser.add_argument("--results-dir", dest="results", type=Path, default=Path("results"))
     args = parser.parse_args()
-    # Use CPU time, so that results do not depend on the machine's load.
-    shrink.time = SimpleNamespace(monotonic=time.process_time)
+    # Confirm in this process, so that its CPU time includes the final run.
     shrink.imap_unordered = lambda fn, plans, *_: [(0, plan, fn(plan)) for plan in plans]
     print(ROW_FORMAT.format("", "before", "", "after", "", "", "without").rstrip())
     print(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -75,6 +75,9 @@ MIN_TRIAL_TIMEOUT_S, TRIAL_TIMEOUT_FACTOR = (10.0, 20)
 CONFIRMATION_RUNS = 5  # How often a shrunk live plan is run to measure its failure rate.
 # The fraction of the time that is reserved for shrinking the schedule of simulated programs.
 SCHEDULE_TIME_FRACTION = 0.4
+# The elapsed time that shrinking may take on a busy machine, as a multiple of its CPU time limit.
+# A campaign has a deadline, and gives the shrinker at most half of the remaining time.
+MAX_SLOWDOWN, MAX_CAMPAIGN_SLOWDOWN = 10, 2
 
 
 class _TrialTimeout(BaseException):
@@ -133,7 +136,7 @@ def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
     time_limit = parse_duration_option("--max-time", max_time)
     run_dir = plan_loader.find_run_directory(name, results_dir)
     echo_progress(f"{run_dir}: shrinking the plan for up to {format_duration(time_limit)}")
-    result = shrink_saved_run(run_dir, time_limit, results_dir)
+    result = shrink_saved_run(run_dir, time_limit, results_dir, max_slowdown=MAX_SLOWDOWN)
     if result is None:
         echo(
             f"no smaller failing plan was found in {format_duration(time_limit)}: the plan is "
@@ -147,16 +150,35 @@ def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
     return result.outcome.exit_code
 
 
-def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> ShrinkResult | None:
+def _start_stopwatch(driver: DriverKind, max_slowdown: float) -> Callable[[], float]:
+    """Return a function that gives the seconds which count against the time limit so far.
+
+    The `sim` driver runs in this process, so its CPU time counts, or the elapsed time divided by
+    `max_slowdown` if that is more. Other drivers wait for processes, so elapsed time counts.
+    """
+    start, cpu_start = time.monotonic(), time.process_time()
+    if driver is not DriverKind.SIM:
+        return lambda: time.monotonic() - start
+    return lambda: max(time.process_time() - cpu_start, (time.monotonic() - start) / max_slowdown)
+
+
+def shrink_saved_run(
+    run_dir: Path,
+    time_limit: Nanos,
+    results_dir: Path,
+    *,
+    max_slowdown: float = MAX_CAMPAIGN_SLOWDOWN,
+) -> ShrinkResult | None:
     """Find the smallest plan that reproduces a run's failure, and save it in `run_dir`.
 
     The shrunk run has no more faults and no more operations than the original. Return None if no
     such plan is found within `time_limit`. On KeyboardInterrupt, the best plan so far is saved, and
-    a note on the exception gives its path.
+    a note on the exception gives its path. `_start_stopwatch` explains how time is counted.
     """
-    start, search_time_s = time.monotonic(), time_limit / SECOND
+    search_time_s = time_limit / SECOND
     stored = load_run(run_dir)
     plan = build.load_saved_plan(run_dir / "plan.yaml").plan
+    seconds_spent = _start_stopwatch(plan_info.driver_kind(plan), max_slowdown)
     convert_signatures(results_dir, partial(has_same_components, others=[plan]))
     target_plan, signature = _select_target_failure(
         run_dir, plan, load_results_with_findings(run_dir, plan)
@@ -174,7 +196,7 @@ def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> Shr
     path, overrides = run_dir / SHRUNK_PLAN_FILE, plan_loader.PlanOverrides(results_dir=results_dir)
 
     def fraction_spent(budget_fraction: float = 1 - SCHEDULE_TIME_FRACTION * has_schedule) -> float:
-        return (time.monotonic() - start) / max(search_time_s * budget_fraction, 1e-9)
+        return seconds_spent() / max(search_time_s * budget_fraction, 1e-9)
 
     def save_plan(best: Plan) -> tuple[Plan, str]:
         shrunk_plan = replace(best, name=plan.name, path=path, expect=plan.expect)

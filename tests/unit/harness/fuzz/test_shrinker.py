@@ -6,6 +6,7 @@ import time
 from collections.abc import Mapping
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -19,6 +20,7 @@ from weaklink.harness.cli.commands import shrink
 from weaklink.harness.cli.execution import run_catching_errors
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.fuzz.shrinker import (
     FailingRun,
     _make_ops_explicit,
@@ -272,3 +274,17 @@ def test_shrunk_plan_reproduces_the_failure(
     assert main(["run", "toy-split-brain", "--set", "nemesis=[]", "--time-limit", "5s"]) == 1
     assert main(["shrink", "latest"]) == 254
     assert "no check of this run is invalid" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("driver", "elapsed_s", "expected_s"),
+    [(DriverKind.SIM, 8, 3), (DriverKind.SIM, 50, 5), (DriverKind.LIVE, 8, 8)],
+)
+def test_simulated_shrinking_counts_cpu_time_unless_the_machine_is_far_too_slow(
+    driver: DriverKind, elapsed_s: int, expected_s: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clocks = SimpleNamespace(
+        monotonic=iter((100, 100 + elapsed_s)).__next__, process_time=iter((20, 23)).__next__
+    )
+    monkeypatch.setattr(shrink, "time", clocks)
+    assert shrink._start_stopwatch(driver, max_slowdown=10)() == expected_s
