@@ -199,13 +199,10 @@ def merge_node_logs(states: Mapping[NodeId, NodeState]) -> CommittedLog:
     """Merge the nodes' final logs, and record the indexes at which they conflict."""
     logs: dict[NodeId, list[CommittedEntry]] = {}
     for node, state in sorted(states.items()):
-        # The first entry may be a marker for the snapshot that the log starts from.
-        first = state.log[0] if state.log else None
-        is_snapshot = isinstance(first, dict) and first.get("type") == "snapshot"
+        # A marker stands for the last entry of a snapshot, whose contents are unknown.
+        log = [e for e in state.log if not (isinstance(e, dict) and e.get("type") == "snapshot")]
         try:
-            if entries := convert(
-                state.log[1:] if is_snapshot else state.log, list[CommittedEntry]
-            ):
+            if entries := convert(log, list[CommittedEntry]):
                 logs[node] = entries
         except ValidationError:
             return CommittedLog(

@@ -256,8 +256,13 @@ def group_replicas(node_states: Mapping[NodeId, NodeState]) -> list[dict[NodeId,
     """
     groups: dict[tuple[str, str], dict[NodeId, NodeState]] = {}
     for name, state in sorted(node_states.items()):
-        groups.setdefault((name.rstrip("0123456789"), state.group), {})[name] = state
+        groups.setdefault(replica_group(name, state), {})[name] = state
     return list(groups.values())
+
+
+def replica_group(node: NodeId, state: NodeState) -> tuple[str, str]:
+    """Return a key that is equal for the nodes that `group_replicas` puts in one group."""
+    return node.rstrip("0123456789"), state.group
 
 
 def make_node_state(log: list[Any], state: Any) -> NodeState:

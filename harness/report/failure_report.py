@@ -62,7 +62,7 @@ from weaklink.harness.report.warnings import (
     describe_seeded_bugs,
     has_invariant_violation,
 )
-from weaklink.harness.store.causal_trace import TraceStep, load_causal_trace
+from weaklink.harness.store.causal_trace import ReplicaDivergence, TraceStep, load_causal_trace
 from weaklink.harness.store.file_ownership import (
     check_failure_report_files,
     delete_former_failure_report,
@@ -187,6 +187,7 @@ class FailureReport(Struct, frozen=True):
     evidence: RunEvidence | None = None
     replay: ReplayResult | None = None
     sequence: ItemSequence | None = None
+    divergence: ReplicaDivergence | None = None
 
 
 def write_failure_report(
@@ -233,6 +234,7 @@ def write_failure_report(
         excerpts[0].time if excerpts else _find_failure_time(anomaly, calls, findings, history)
     )
     faults, trace = find_fault_intervals(history), load_causal_trace(run_dir)
+    divergence = trace.divergence if trace and failures else None
     prior_faults, fault_events = (
         [fault for fault in faults if fault.start <= failure_time],
         nemesis_events(history),
@@ -265,8 +267,9 @@ def write_failure_report(
         errors=() if anomaly or check == INVARIANTS_CHECK else _summarize_errors(history),
         faults=tuple(_describe_fault(fault, fault_events) for fault in prior_faults[-MAX_FAULTS:]),
         earlier_faults=max(len(prior_faults) - MAX_FAULTS, 0),
-        steps=trace.steps if trace and (anomaly or check == INVARIANTS_CHECK) else (),
-        logs=_select_log_lines(logs, failure_time),
+        steps=trace.steps if trace and (anomaly or divergence or check == INVARIANTS_CHECK) else (),
+        divergence=divergence,
+        logs=_select_log_lines(logs, divergence.time if divergence else failure_time),
         ruled_out=tuple(
             blame.find_ruled_out_causes(
                 outcomes if failures else {},

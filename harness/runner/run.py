@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -33,7 +33,12 @@ from weaklink.harness.contracts.checker import (
     Verdict,
     ViolationAlarm,
 )
-from weaklink.harness.contracts.driver import DriverConfigHook, DriverResult, DriverStatus
+from weaklink.harness.contracts.driver import (
+    DriverConfig,
+    DriverConfigHook,
+    DriverResult,
+    DriverStatus,
+)
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
@@ -632,7 +637,7 @@ def _save_causal_trace(
         return []
     if outcome.replay and outcome.replay.differs:
         return []
-    from weaklink.harness.drivers.sim.tracer import replay_with_trace
+    from weaklink.harness.drivers.sim.tracer import replay_with_trace, sample_until_divergence
     from weaklink.harness.report.plots.swimlanes import find_related_observations, index_calls
 
     anomalies = next((results[name].anomalies for name in primary_failures(outcome.results)), ())
@@ -642,22 +647,30 @@ def _save_causal_trace(
         else []
     )
     calls = index_calls(history, set(op_indices))
-    if not (calls or driver_result.violation):
+    has_diverged = any(
+        outcome.results[name].has_code(FindingCode.REPLICAS_DIVERGED)
+        for name in primary_failures(outcome.results)
+    )
+    if not (calls or driver_result.violation or has_diverged):
         return []
     try:
-        test = _build_test(plan, run.test.driver_config.hook)
-        recorder = OpRecorder(None, test.online_checker, None)
-        interpreter = Interpreter(test.generator, plan.concurrency, recorder)
         failing_calls = [calls[i] for i in dict.fromkeys(op_indices) if i in calls]
         observations = find_related_observations(anomalies[0], history) if anomalies else []
-        try:
-            trace = replay_with_trace(
-                test.driver_config, interpreter, driver_result, failing_calls, observations[-2:]
+        samples = []
+        if not driver_result.violation:
+            end = max(
+                (call.last_op.time for call in failing_calls),
+                default=driver_result.metrics["simulated_end"],
             )
-        finally:
-            if test.online_checker:
-                test.online_checker.close()
-        if trace is None or recorder.ops != history.ops[: len(recorder.ops)]:
+            with _prepare_replay(run) as (config, interpreter, _):
+                samples = sample_until_divergence(config, interpreter, end)
+            if not (calls or samples):
+                return []
+        with _prepare_replay(run) as (config, interpreter, ops):
+            trace = replay_with_trace(
+                config, interpreter, driver_result, failing_calls, observations[-2:], samples
+            )
+        if trace is None or ops != history.ops[: len(ops)]:
             message = (
                 "a second run with the same seed differed: the system or workload is not "
                 "deterministic"
@@ -671,6 +684,19 @@ def _save_causal_trace(
         )
         return [RunNote(NoteCode.TRACE_FAILED, message)]
     return []
+
+
+@contextmanager
+def _prepare_replay(run: _FinishedRun) -> Iterator[tuple[DriverConfig, Interpreter, list[Op]]]:
+    """Build a test again. Yield its configuration, its interpreter and its growing history."""
+    test = _build_test(run.plan, run.test.driver_config.hook)
+    recorder = OpRecorder(None, test.online_checker, None)
+    try:
+        interpreter = Interpreter(test.generator, run.plan.concurrency, recorder)
+        yield test.driver_config, interpreter, recorder.ops
+    finally:
+        if test.online_checker:
+            test.online_checker.close()
 
 
 def _render_report(

@@ -4,6 +4,7 @@ A step is one call of a state machine, with its input (a message, timer, start o
 effects. A run has thousands of steps. The trace, saved as trace.json, has the most relevant:
 
 - the step that violated an invariant, or the steps that completed the conflicting operations;
+- the step after which the states of two replicas first differed;
 - the chain of messages that led to each of these;
 - the steps in which a field reached a number that the violation names, such as an index or term;
 - restarts, each with the node's last disk write before it;
@@ -112,10 +113,29 @@ class TraceStep(Struct, frozen=True):
     logged: tuple[str, ...] = ()
 
 
-class CausalTrace(Struct, frozen=True):
+class ReplicaDivergence(Struct, frozen=True):
+    """The first difference between the states of two replicas.
+
+    Attributes:
+        time: The time of the step that caused the difference.
+        step: The number of that step in the trace.
+        node: The replica that took the step.
+        other_node: A replica from which it differs.
+        position: The first log position at which the two were found to differ.
+    """
+
+    time: Nanos
+    step: int
+    node: NodeId
+    other_node: NodeId
+    position: int
+
+
+class CausalTrace(Struct, frozen=True, omit_defaults=True):
     """The selected steps, which were recorded in an identical second run with the same seed."""
 
     steps: tuple[TraceStep, ...]
+    divergence: ReplicaDivergence | None = None
 
 
 def load_causal_trace(run_dir: Path) -> CausalTrace | None:
@@ -150,6 +170,31 @@ def select_invariant_steps(
         selected, islice(_find_value_crossings(steps, set(tokens), nodes), MAX_STEPS_PER_HEURISTIC)
     )
     _extend_selection(selected, _find_rare_steps(steps, nodes, selected))
+    return selected
+
+
+def select_divergence_steps(
+    steps: Sequence[RecordedStep], first: int, other: int | None, symptom: Mapping[int, str]
+) -> dict[int, str]:
+    """Select the steps that best explain why two replicas differ.
+
+    Args:
+        steps: All steps of the run.
+        first: The index of the step after which the replicas first differed.
+        other: The index of the step in which the other replica reached its state, if traced.
+        symptom: The steps that explain what clients saw. The most important ones are kept.
+
+    Returns:
+        A map from step index to the reason for showing it (or ""), most important first.
+    """
+    selected = {first: "the replicas first differ after this step"}
+    if other is not None:
+        _extend_selection(selected, [(other, "the other replica's state after the same entry")])
+    _extend_selection(selected, _follow_causes(steps, first))
+    _extend_selection(selected, _find_restarts(steps[: first + 1], {steps[first].node}))
+    rare_steps = _find_rare_steps(steps[: first + 1], {steps[first].node}, selected)
+    _extend_selection(selected, islice(rare_steps, MAX_STEPS_PER_HEURISTIC // 2))
+    _extend_selection(selected, islice(symptom.items(), MAX_STEPS_PER_HEURISTIC))
     return selected
 
 

@@ -214,19 +214,19 @@ class ReplicatedService(NodeStateMachine):
     def dump(self) -> NodeState:
         """Return this node's applied log entries and its state machine's state.
 
-        Entries that compaction has discarded are missing. If no entries remain, one placeholder
-        stands for the last entry of the snapshot.
+        Entries that compaction has discarded are missing. If the last applied entry is among them,
+        a placeholder stands for it.
         """
         entries = [
             *self._archived_entries,
             *(self._describe_entry(*applied) for applied in self._applied_entries),
         ]
         # The node has applied nothing since it restored a snapshot.
-        if not entries and self.last_applied:
+        if self.last_applied > (entries[-1]["index"] if entries else 0):
             placeholder: RaftEntry[Any] = RaftEntry(self.raft.log.snapshot_term, "", 0, None)
-            entries = [
+            entries.append(
                 {**self._describe_entry(self.last_applied, placeholder, None), "type": "snapshot"}
-            ]
+            )
         return make_node_state(entries, self.machine.dump_state())
 
     def _describe_entry(self, index: int, entry: RaftEntry[Any], result: Any) -> dict[str, Any]:

@@ -185,6 +185,15 @@ class SimRun:
         )
         return DriverResult(self._final_dumps, violation, metrics)
 
+    def call_periodically(self, interval: Nanos, callback: Callable[[], None]) -> None:
+        """Call `callback` between events, once per `interval` of simulated time."""
+
+        def call(_a: None, _b: None) -> None:
+            callback()
+            self.call_periodically(interval, callback)
+
+        self._sim.schedule(self._sim.now + interval, call)
+
     def check_invariants(self) -> None:
         """Check the system's invariants against the current state of the running nodes.
 

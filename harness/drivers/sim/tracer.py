@@ -30,6 +30,12 @@ from weaklink.harness.contracts.system import (
     InvariantChecker,
     StateMachineSystem,
 )
+from weaklink.harness.drivers.sim.divergence import (
+    StateSample,
+    find_departure,
+    find_first_conflict,
+    make_sample,
+)
 from weaklink.harness.drivers.sim.driver import SimRun
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId, NodeState
@@ -43,12 +49,16 @@ from weaklink.harness.store.causal_trace import (
     CausalTrace,
     CollectionSize,
     RecordedStep,
+    ReplicaDivergence,
     describe_steps,
+    select_divergence_steps,
     select_invariant_steps,
     select_operation_steps,
 )
 
 TRACED_EVENTS = 8_000  # Roughly how many events before the failure are traced.
+STATE_SAMPLES = 200  # How often the replicas' states are sampled in the search for a divergence.
+COMPARED_EVENTS = 2_000  # Roughly how many events before a differing sample are compared singly.
 MAX_FIELD_DEPTH = 4  # How deeply nested fields are compared.
 MAX_COMPARED_ITEMS = 12  # Larger collections are compared by length only.
 MAX_FLIGHT_TIME = 50 * MS  # A message that takes longer counts as not received.
@@ -61,12 +71,39 @@ class _StopTracing(BaseException):
     """Ends the replay. It is a BaseException so that state machines do not catch it."""
 
 
+def sample_until_divergence(
+    config: DriverConfig, interpreter: InterpreterPort, end: Nanos
+) -> list[StateSample]:
+    """Replay a run, and sample the replicas' states until two differ after the same log entry.
+
+    Dumping a state is too slow to do after every step. The samples tell `replay_with_trace` where
+    to do so. Return [] if no difference was found by the time `end`.
+    """
+    run = SimRun(replace(config, directory=None), interpreter)
+    samples: list[StateSample] = []
+
+    def take_samples() -> None:
+        for name, node in run.cluster.nodes.items():
+            is_durable = node.pending_effects is None  # Otherwise a crash may undo the last step.
+            if node.state_machine and is_durable and (state := node.state_machine.dump()):
+                samples.append(make_sample(run.time(), name, state))
+        if run.time() >= end or find_first_conflict(samples):
+            raise _StopTracing
+
+    run.call_periodically(max(MS, end // STATE_SAMPLES), take_samples)
+    with suppress(_StopTracing):
+        final_states = run.drive(lambda status: None).node_states
+        samples += [make_sample(run.time(), *item) for item in final_states.items()]
+    return samples if find_first_conflict(samples) else []
+
+
 def replay_with_trace(
     config: DriverConfig,
     interpreter: InterpreterPort,
     first_run: DriverResult,
     calls: Sequence[Call],
     observations: Sequence[Op],
+    samples: Sequence[StateSample],
 ) -> CausalTrace | None:
     """Replay a failed run, and return the steps that led to the failure.
 
@@ -78,6 +115,7 @@ def replay_with_trace(
         first_run: The result of the failed run.
         calls: The operations of the anomaly. Used if the failed run violated no invariant.
         observations: Related events that complete no operation, such as watch notifications.
+        samples: The result of `sample_until_divergence`.
 
     Returns:
         The trace, or None if the failed run's invariant violation did not recur.
@@ -85,12 +123,17 @@ def replay_with_trace(
     end = first_run.metrics["simulated_end"]
     lookback = (end + 1) * TRACED_EVENTS // max(first_run.metrics["events"], 1)
     windows = [(end - lookback, end)]
-    if not first_run.violation:
+    if calls and not first_run.violation:
         ends = [(call.completion or call.invoke).time for call in calls[:MAX_TRACED_OPS]]
         windows = [(max(c.invoke.time, t - lookback), t) for c, t in zip(calls, ends, strict=False)]
         windows.append((ends[0] - lookback, ends[0]))
         windows += [(op.time - lookback // 4, op.time) for op in observations]
-    tracer = _TracingSystem(config, interpreter, windows)
+    compared = None
+    if samples:
+        seen_at = samples[-1].time
+        compared = (seen_at - lookback * COMPARED_EVENTS // TRACED_EVENTS, seen_at)
+        windows = [compared, *(windows if calls else ())]
+    tracer = _TracingSystem(config, interpreter, windows, compared)
     try:
         violation = tracer.run.drive(lambda status: None).violation
     except _StopTracing:
@@ -108,7 +151,24 @@ def replay_with_trace(
             step.is_near_end |= step.time > traced[-1].time - MAX_FLIGHT_TIME
     else:
         chosen = select_operation_steps(traced, calls, observations)
-    return CausalTrace(describe_steps(traced, chosen))
+    all_samples = sorted([*tracer.samples, *samples], key=lambda sample: sample.time)
+    return _trace_divergence(traced, all_samples, chosen) or CausalTrace(
+        describe_steps(traced, chosen)
+    )
+
+
+def _trace_divergence(
+    steps: Sequence[RecordedStep], samples: Sequence[StateSample], symptom: Mapping[int, str]
+) -> CausalTrace | None:
+    """Return a trace around the step after which replicas first differed, if it was recorded."""
+    conflict = find_first_conflict(samples)
+    if conflict is None or (first := find_departure(samples, conflict)).step is None:
+        return None
+    (other,) = (sample for sample in conflict if sample.node != first.node)
+    chosen = select_divergence_steps(steps, first.step, other.step, symptom)
+    number = sorted(chosen).index(first.step) + 1
+    divergence = ReplicaDivergence(first.time, number, first.node, other.node, other.position)
+    return CausalTrace(describe_steps(steps, chosen), divergence)
 
 
 class _TracingSystem(DelegatingSystem):
@@ -119,6 +179,7 @@ class _TracingSystem(DelegatingSystem):
     Attributes:
         steps: The recorded steps.
         suspect: The index of the step that was checked last or that raised an exception.
+        samples: Each new state of a replica within the time window `compared`.
     """
 
     def __init__(
@@ -126,10 +187,12 @@ class _TracingSystem(DelegatingSystem):
         config: DriverConfig,
         interpreter: InterpreterPort,
         windows: Sequence[tuple[Nanos, Nanos]],
+        compared: tuple[Nanos, Nanos] | None,
     ) -> None:
         """Wrap the system of `config`, to record its steps during a replay of the run.
 
-        Only steps within the `(start, end)` time `windows` are recorded.
+        Only steps within the `(start, end)` time `windows` are recorded. Within the window
+        `compared`, which is one of them, the state of the node is sampled after each step.
         """
         assert isinstance(config.system, StateMachineSystem)
         super().__init__(config.system)
@@ -138,6 +201,9 @@ class _TracingSystem(DelegatingSystem):
         self._windows, self._end = windows, max(end for _, end in windows)
         self.steps: list[RecordedStep] = []
         self.suspect = 0
+        self._compared = compared
+        self.samples: list[StateSample] = []
+        self._last_samples: dict[NodeId, StateSample] = {}
         self._unchecked: dict[NodeId, int] = {}  # Each node's latest step, if not yet checked.
         self._machines: dict[NodeId, Any] = {}  # Each node's latest incarnation.
         # Each node's fields after its latest step, if that step was traced.
@@ -236,11 +302,25 @@ class _TracingSystem(DelegatingSystem):
         step.changes = _diff_fields(before, after, now) if before else {}
         if node_id in self.run.cluster.nodes:
             self._unchecked[node_id] = step_index
+            if self._compared and self._compared[0] <= step.time <= self._compared[1]:
+                self._sample_state(wrapper, step_index)
         for index, effect in enumerate(step.effects):
             if type(effect) is Send:
                 link = self._in_flight.setdefault((node_id, effect.to), deque(maxlen=MAX_IN_FLIGHT))
                 link.append((step_index, index))
         return effects
+
+    def _sample_state(self, wrapper: _TracedMachine, step_index: int) -> None:
+        """Record a node's state after a step, unless it is unchanged."""
+        if (state := wrapper.dump()) is None:
+            return
+        step = self.steps[step_index]
+        sample = make_sample(step.time, step.node, state)
+        previous, self._last_samples[step.node] = self._last_samples.get(step.node), sample
+        if previous is None and step.kind != START:  # The state may be older than the step.
+            self.samples.append(sample)
+        elif previous is None or previous.state != sample.state:
+            self.samples.append(sample._replace(step=step_index))
 
     def _find_sending_step(self, step: RecordedStep) -> int | None:
         """Return the index of the traced step that sent the message that `step` receives.

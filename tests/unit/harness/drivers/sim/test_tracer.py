@@ -10,12 +10,15 @@ import pytest
 from tests.support.browser import Browser
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.cli.commands.report import regenerate_report
+from weaklink.harness.drivers.sim.tracer import sample_until_divergence
+from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.runner import run
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.build import assemble_test, load_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.causal_trace import TraceStep, load_causal_trace
 from weaklink.harness.store.run_directory import find_first_plot
 from weaklink.harness.store.run_result import RunResult
+from weaklink.systems.raft.kv_state_machine import KvStateMachine
 from weaklink.systems.raft.raft import RaftNode
 
 RESTART_ALL = {"fault": "kill", "targets": "all", "at": "1s", "duration": "100ms"}
@@ -156,3 +159,44 @@ def test_invariant_violation_has_a_plot_and_a_readable_failure_report(
     regenerate_report(str(failed_run_dir))
     assert plot.exists() and "RaftNode.grant_vote" in (failed_run_dir / "failure.md").read_text()
     assert 'href="failure.html"' in (failed_run_dir / "report.html").read_text()
+
+
+def test_report_leads_to_the_step_at_which_replicas_first_differed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    restore = KvStateMachine.restore
+
+    def restore_with_extra_key(self: KvStateMachine, chunks: Any) -> None:
+        restore(self, chunks)
+        self.values["never-read"] = 1
+
+    monkeypatch.setattr(KvStateMachine, "restore", restore_with_extra_key)
+    result = run_test_plan(
+        tmp_path,
+        system={"name": "raft", "snapshot_every": 5},
+        nemesis=[{"fault": "kill", "targets": "n3", "at": "800ms", "duration": "300ms"}],
+        driver_options={"invariants": False},
+        time_limit="2s",
+        rate=60,
+    )
+    assert result.directory and (trace := load_causal_trace(result.directory))
+    assert trace.divergence and trace.divergence.node == "n3"
+    assert "starts from its disk" in trace.steps[trace.divergence.step - 1].input
+    report = (result.directory / "failure.md").read_text()
+    assert "The replicas first differed at 1.10" in report
+    assert "the replicas first differ after this step" in report
+
+
+@pytest.mark.parametrize(
+    "system", [{"name": "zookeeper", "snapshot_every": 5, "keep_log": True}, {"name": "craq"}]
+)
+def test_replicas_that_only_lag_have_not_diverged(system: dict[str, Any]) -> None:
+    faults = [
+        {"fault": "partition", "targets": ["n1"], "at": "600ms", "duration": "1s"},
+        {"fault": "packet", "targets": "n1", "delay": "30ms", "at": "1s", "duration": "2s"},
+    ]
+    keys = {"workload": "register", "nemesis": faults, "time_limit": "3s", "rate": 30}
+    plan = load_plan({"system": system, **keys})
+    test = assemble_test(plan)
+    interpreter = Interpreter(test.generator, plan.concurrency, lambda op: None)
+    assert sample_until_divergence(test.driver_config, interpreter, plan.time_limit) == []

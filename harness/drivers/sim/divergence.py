@@ -1,0 +1,78 @@
+"""Find where the replicas of a simulated run first had different states.
+
+Replicas apply their log at different times, so their states are compared at equal log positions:
+two replicas have diverged if they report different states after the same entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.state_machine import replica_group
+from weaklink.harness.history.node_state import NodeId, NodeState
+
+
+class StateSample(NamedTuple):
+    """A replica's state at one time. `step` is the index of the traced step that produced it."""
+
+    time: Nanos
+    node: NodeId
+    group: tuple[str, str]
+    position: int
+    digest: str
+    step: int | None = None
+
+    @property
+    def state(self) -> tuple[object, ...]:
+        """A value that is equal for replicas that agree."""
+        return self.group, self.position, self.digest
+
+
+def make_sample(time: Nanos, node: NodeId, state: NodeState) -> StateSample:
+    """Summarize a node's state. Its position is the `index` of its last entry, or their count."""
+    last = state.log[-1] if state.log else None
+    index = last.get("index") if isinstance(last, dict) else None
+    position = index if type(index) is int else len(state.log)
+    return StateSample(time, node, replica_group(node, state), position, state.digest)
+
+
+def find_first_conflict(samples: Iterable[StateSample]) -> tuple[StateSample, StateSample] | None:
+    """Return the first two samples in which replicas differ after the same entry, earlier first.
+
+    `samples` are in time order. Replicas without a log have no position, and are not compared.
+    """
+    seen: dict[tuple[object, int], dict[tuple[NodeId, str], StateSample]] = {}
+    for sample in samples:
+        if sample.position:
+            earlier = seen.setdefault((sample.group, sample.position), {})
+            for other in earlier.values():
+                if other.node != sample.node and other.digest != sample.digest:
+                    return other, sample
+            earlier.setdefault((sample.node, sample.digest), sample)
+    return None
+
+
+def find_departure(
+    samples: Sequence[StateSample], conflict: tuple[StateSample, StateSample]
+) -> StateSample:
+    """Return the sample with which a replica in `conflict` left the states that others share.
+
+    This may precede the conflict. For example, a replica that restores a damaged snapshot has no
+    peer at that position, and is found to differ only when it has caught up. Unless exactly one
+    of the two replicas is alone with its state, the result is the later sample of `conflict`.
+    """
+    holders: dict[tuple[object, ...], set[NodeId]] = {}
+    for sample in samples:
+        holders.setdefault(sample.state, set()).add(sample.node)
+    departures = []
+    for last in conflict:
+        own = [s for s in samples if s.node == last.node and s.time <= last.time]
+        departure = None
+        for sample in reversed(own):
+            if len(holders[sample.state]) > 1:
+                break
+            departure = sample if sample.step is not None else departure
+        departures += [departure] if departure else []
+    return departures[0] if len(departures) == 1 else conflict[1]
