@@ -20,6 +20,7 @@ from weaklink.nemesis import (
     process,
     replace_node,
     rolling_restart,
+    steps,
 )
 from weaklink.nemesis.options import FaultDefinition
 
@@ -31,6 +32,7 @@ REGISTRY: dict[str, Callable[[Any], FaultDefinition]] = {
     "packet": network.packet_fault,
     "slow": network.packet_fault,  # A delay is the default of `packet`.
     "http": http_requests.http_fault,
+    "step": steps.step_fault,
     "kill": membership.kill_fault,
     "pause": process.pause_fault,
     "restart": rolling_restart.restart_fault,

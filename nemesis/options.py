@@ -33,6 +33,10 @@ class FaultOptions(ScheduleOptions):
         """
         return "one" if self.trigger is UNSET else TRIGGER_NODE
 
+    def effective_schedule(self) -> ScheduleOptions:
+        """Return when the fault is injected."""
+        return self
+
 
 class TargetedOptions(FaultOptions):
     """Options of a fault that targets nodes.

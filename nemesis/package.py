@@ -27,6 +27,7 @@ from weaklink.harness.contracts.nemesis import (
     RunAdminOp,
     StartNode,
 )
+from weaklink.harness.contracts.steps import STEP_TRIGGER_PREFIX
 from weaklink.harness.faults.triggers import PROGRAM_VERBS, ScheduleOptions, trigger_verb
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.history.node_state import NodeId
@@ -84,9 +85,8 @@ def build_package(
     options_class = options_type(factory)
     assert options_class is not None and issubclass(options_class, FaultOptions)
     options = convert_options(options_class, entry)
-    return schedule_fault(
-        factory(options), options, options.effective_targets(), rng, interval, name
-    )
+    schedule, targets = options.effective_schedule(), options.effective_targets()
+    return schedule_fault(factory(options), schedule, targets, rng, interval, name)
 
 
 def schedule_fault(
@@ -206,7 +206,10 @@ def _schedule_on_trigger(
         # Wait at least a nanosecond, so that the same fault at a fixed time also follows the
         # trigger. A simulated program is suspended until its fault is injected, so it must not wait
         # for a timer.
-        delay = schedule.trigger_delay or int(trigger_verb(trigger) not in PROGRAM_VERBS)
+        is_program = trigger_verb(trigger) in PROGRAM_VERBS or trigger.startswith(
+            STEP_TRIGGER_PREFIX
+        )
+        delay = schedule.trigger_delay or int(not is_program)
         start_op = replace(start_op, value=start_op.value | trigger_fields)
         return gen.sleep(delay), *cycle(start_op, duration, stop_op)
 

@@ -163,6 +163,11 @@ def _not_scheduled_finding(kind: str) -> Finding:
 
 def _describe_not_scheduled(kinds: Sequence[str]) -> str:
     """Say that the run ended before any fault of these kinds started, and what to change."""
+    if [*kinds] == ["step"]:
+        return (
+            "the step of a `step` fault was not reached (if the program has changed, run "
+            "`weaklink sweep` to list its steps)"
+        )
     names = join_with_conjunction([f"`{kind}`" for kind in kinds], "or")
     return (
         f"the run ended before the first {names} fault (increase --time-limit or schedule the "

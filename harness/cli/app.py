@@ -349,6 +349,66 @@ def fuzz(
     )
 
 
+@register_command(
+    "weaklink sweep shop.yaml --driver sim", "weaklink sweep shop.yaml --depth 2 --resume"
+)
+@click.argument("plan", metavar="PLAN")
+@click.option(
+    "--depth",
+    type=click.IntRange(1, 2),
+    default=1,
+    metavar="1|2",
+    help="With 2, also hold requests to find races, and add a second fault during recovery.",
+)
+@click.option("--max-time", default="1h", metavar="DURATION", help="Start no run after this time.")
+@click.option(
+    "--resume", is_flag=True, help="Skip the faults that the last sweep of the plan tried."
+)
+@time_limit_option
+@driver_option
+@seed_option
+@set_option
+@jobs_option
+@shard_option
+@dask_scheduler_option
+@results_dir_option
+@junit_xml_option
+def sweep(
+    plan: str,
+    depth: int,
+    max_time: str,
+    resume: bool,
+    time_limit: str | None,
+    driver: str | None,
+    seed: int | None,
+    set_: tuple[str, ...],
+    jobs: int | None,
+    shard: str,
+    dask_scheduler: str,
+    results_dir: Path,
+    junit_xml: Path | None,
+) -> int:
+    """Inject each kind of fault at each step of an application.
+
+    A short run without faults finds the steps: requests between services, syncs and renames. Each
+    further run injects one fault at one step, the most promising first. The plan's own faults are
+    ignored.
+    """
+    from weaklink.harness.cli.commands.sweep import run_sweep
+    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.plan_loader import PlanOverrides
+
+    return run_sweep(
+        plan,
+        PlanOverrides(driver, seed, time_limit, None, set_, results_dir),
+        depth=depth,
+        max_time=max_time,
+        resume=resume,
+        junit_path=junit_xml,
+        executor=ExecutorConfig(jobs, shard, dask_scheduler),
+    )
+
+
 @register_command("weaklink mutate raft-bank --runs-per-mutation 3")
 @plans_argument
 @click.option(

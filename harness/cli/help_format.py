@@ -11,7 +11,7 @@ import click
 # Section title -> command names, in the order of `weaklink --help`.
 COMMAND_SECTIONS = {
     "Run": ("run", "demo", "replay", "shell", "maelstrom"),
-    "Search": ("fuzz", "chaos", "shrink", "mutate"),
+    "Search": ("sweep", "fuzz", "chaos", "shrink", "mutate"),
     "Inspect": ("check", "report", "github", "list"),
     "Set up": ("init", "validate", "schema", "doctor"),
 }

@@ -28,7 +28,17 @@ from weaklink.harness.cli.renames import translate_arguments
 # These errors come from the machine, so they are not reported as bugs in Weaklink.
 RESOURCE_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 # The commands whose speed depends on the checker's kernels.
-CHECKING_COMMANDS = ("chaos", "check", "demo", "fuzz", "maelstrom", "mutate", "run", "shrink")
+CHECKING_COMMANDS = (
+    "chaos",
+    "check",
+    "demo",
+    "fuzz",
+    "maelstrom",
+    "mutate",
+    "run",
+    "shrink",
+    "sweep",
+)
 
 
 def run_app(command: click.Command, program_name: str, arguments: Sequence[str] | None) -> int:

@@ -14,7 +14,7 @@ from weaklink.harness.base.interpreter import tune_interpreter
 from weaklink.harness.cli.renames import resolve_name
 
 # These commands may simulate the user's code, which requires a fixed hash seed.
-SIMULATING_COMMANDS = frozenset({"run", "chaos", "fuzz", "mutate", "shrink", "replay"})
+SIMULATING_COMMANDS = frozenset({"run", "chaos", "fuzz", "mutate", "shrink", "replay", "sweep"})
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -24,6 +24,7 @@ from weaklink.harness.contracts.nemesis import ClusterView, Nemesis
 from weaklink.harness.contracts.properties import Property
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.state_machine import ClientStateMachine
+from weaklink.harness.contracts.steps import StepTracking
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
@@ -171,6 +172,7 @@ class DriverConfig(Struct, frozen=True):
             of the nodes. If empty, the driver selects them.
         has_unplanned_faults: Whether faults are chosen during the run. A network fault that the
             hosts cannot inject is then skipped, instead of preventing the start.
+        step_tracking: How to track the requests between services, or None if they are not tracked.
     """
 
     spec: SystemSpec
@@ -193,6 +195,7 @@ class DriverConfig(Struct, frozen=True):
     is_smoke: bool = False
     ports: Sequence[int] = ()
     has_unplanned_faults: bool = False
+    step_tracking: StepTracking | None = None
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:
         """Return this configuration with `hook` applied, or unchanged if it is None."""

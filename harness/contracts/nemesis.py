@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.request_faults import RequestEffect
+from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
@@ -200,6 +201,16 @@ class DisruptRequests(Struct, frozen=True, tag=True):
     probability: float = 1.0
 
 
+class MarkStepFault(Struct, frozen=True, tag=True):
+    """An action that records the start of a fault whose step was reached, or that ends the fault.
+
+    The end releases the affected connection. A step that was not reached is no longer awaited.
+    """
+
+    fault: StepFault
+    is_active: bool
+
+
 class HealLinks(Struct, frozen=True, tag=True):
     """An action that removes the `DropLinks`, `ShapeLinks` or `DisruptRequests` with this `tag`.
 
@@ -328,7 +339,8 @@ DiskAction = SlowDisk | FillDisk | HealDisk | CorruptRecord
 # These do not apply to state machine systems.
 ExternalSystemAction = (
     Reconfigure | Backup | RestoreBackup | StartCommand | AwaitCommand | DisruptRequests
-)
+    | MarkStepFault
+)  # fmt: skip
 Action = (
     StartNode | KillNode | TerminateNode | PowerFailure | PauseNode | ResumeNode | WipeNode
     | DropLinks | ShapeLinks | HealLinks | RunAdminOp | ClockAction | DiskAction
@@ -563,6 +575,7 @@ FAULT_KINDS: tuple[FaultKind, ...] = (
     FaultKind("partition", ("start-partition",), ("stop-partition",)),
     FaultKind("packet", ("start-packet",), ("stop-packet",)),
     FaultKind("http", ("start-http",), ("stop-http",)),
+    FaultKind("step", ("start-step",), ("stop-step",)),
     FaultKind("kill", ("kill",), ("start",)),
     FaultKind("pause", ("pause",), ("resume",)),
     FaultKind("restart", ("restart",), ("restarted",)),

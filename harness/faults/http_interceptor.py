@@ -366,17 +366,11 @@ class HttpInterceptor:
         If the client could keep it, a single-threaded server would wait on it for a request.
         """
         assert self._fault is not None
-        status = self._fault.status
-        reason = next((known.phrase for known in HTTPStatus if known == status), "Error")
-        lines = [
-            f"HTTP/1.1 {status} {reason}",
-            "content-type: application/json",
-            f"content-length: {len(_INJECTED_BODY)}",
-            "connection: close",
-            *([f"{INJECTED_RESPONSE_HEADER}: true"] if self._link[0] == CLIENTS else []),
-        ]
-        head = "".join(f"{line}\r\n" for line in (*lines, "")).encode()
-        self._send_to_client(head if self._method == "HEAD" else head + _INJECTED_BODY)
+        self._send_to_client(
+            format_injected_response(
+                self._fault.status, self._method, is_for_client=self._link[0] == CLIENTS
+            )
+        )
         self._mode, self._output.eof_to_client = _Mode.CLOSED, True
 
     def _reset(self) -> None:
@@ -394,6 +388,20 @@ class HttpInterceptor:
                 fault.tag, fault.effect, *self._link, self._method, self._path, status, fault.delay
             )
         )
+
+
+def format_injected_response(status: int, method: str, *, is_for_client: bool) -> bytes:
+    """Return the response with which a fault answers a request, and closes its connection."""
+    reason = next((known.phrase for known in HTTPStatus if known == status), "Error")
+    lines = [
+        f"HTTP/1.1 {status} {reason}",
+        "content-type: application/json",
+        f"content-length: {len(_INJECTED_BODY)}",
+        "connection: close",
+        *([f"{INJECTED_RESPONSE_HEADER}: true"] if is_for_client else []),
+    ]
+    head = "".join(f"{line}\r\n" for line in (*lines, "")).encode()
+    return head if method == "HEAD" else head + _INJECTED_BODY
 
 
 def _may_start_request(data: bytes) -> bool:

@@ -35,6 +35,7 @@ from weaklink.harness.contracts.nemesis import (
     HealDisk,
     HealLinks,
     KillNode,
+    MarkStepFault,
     Nemesis,
     PauseNode,
     PowerFailure,
@@ -212,7 +213,7 @@ def skip_reason(
             if action.tag in active_tags
             else f"no link fault with the tag {action.tag!r} is active"
         )
-    if isinstance(action, StartCommand | AwaitCommand):
+    if isinstance(action, StartCommand | AwaitCommand | MarkStepFault):
         return ""
     all_nodes = {*view.nodes, *view.managers}
     if isinstance(action, DropLinks | ShapeLinks | DisruptRequests):

@@ -373,6 +373,8 @@ class PlanDocument(Options, kw_only=False):
         driver_options: Options of the driver, such as `latency` or `base_port`.
         overrides: Other values for numeric settings of the system, by name.
         secrets: The environment variables to redact, besides those that look like secrets.
+        record_steps: Whether the history records the requests between services. A `step` fault
+            implies it.
     """
 
     name: _PlanName
@@ -405,6 +407,7 @@ class PlanDocument(Options, kw_only=False):
     overrides: Mapping[str, _Setting] = {}
     python_path: str = ""
     secrets: OneOrMany[str] = ()
+    record_steps: bool = False
 
 
 class Plan(PlanDocument):
@@ -430,6 +433,11 @@ class Plan(PlanDocument):
     def final_read_delay(self) -> Nanos:
         """The time between healing the last fault and the final reads."""
         return 5 * SECOND if self.recovery_time is None else self.recovery_time
+
+    @property
+    def tracks_steps(self) -> bool:
+        """Whether the driver must observe the requests between services."""
+        return self.record_steps or any(fault.name == "step" for fault in self.nemesis)
 
     @property
     def has_user_class(self) -> bool:
@@ -499,7 +507,7 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
     if not compact:
         document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
     unused = ("burst_on_role_change", "pinned_clients", "overrides", "python_path", "secrets")
-    omitted = [key for key in unused if not getattr(plan, key)]
+    omitted = [key for key in (*unused, "record_steps") if not getattr(plan, key)]
     omitted += ["recovery_time"] * (plan.recovery_time is None)
     for key in (*omitted, *(("title", "description") if compact else ())):
         document.pop(key, None)

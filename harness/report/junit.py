@@ -37,8 +37,12 @@ def write_junit_xml(
         suite = xml.SubElement(
             root, "testsuite", _count_results(runs, skipped_exit_codes), name=plan
         )
+        # The runs of a sweep share one seed, and differ in their titles.
+        shows_titles = len({run.title for run in runs}) > 1
         for run in runs:
-            suite.append(_build_test_case(run, skipped_exit_codes))
+            suite.append(case := _build_test_case(run, skipped_exit_codes))
+            if shows_titles:
+                case.set("name", _sanitize_xml(run.title))
     xml.indent(root)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)

@@ -25,6 +25,7 @@ from weaklink.harness.contracts.driver import Driver, DriverConfig
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.python_workload import PythonDeclarations, find_declarations
+from weaklink.harness.contracts.steps import StepTracking
 from weaklink.harness.contracts.system import System, all_node_ids, is_import_path
 from weaklink.harness.faults.triggers import parse_triggers
 from weaklink.harness.history.history import History
@@ -219,7 +220,14 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
         triggers=[trigger for fault in plan.nemesis for trigger in parse_triggers(fault.options)],
         wrap_client=workload.for_system(system.supports).wrap_client,
         is_smoke=plan.is_smoke,
+        step_tracking=_build_step_tracking(built) if plan.tracks_steps else None,
     )
+
+
+def _build_step_tracking(built: BuiltPlan) -> StepTracking:
+    services = {node: name for name, nodes in built.system.services.items() for node in nodes}
+    faults = (getattr(package.nemesis, "step_fault", None) for package in built.faults)
+    return StepTracking(services, (*filter(None, faults),))
 
 
 def _log_rules_by_node(plan: Plan, system: System) -> dict[NodeId, LogRules]:

@@ -50,7 +50,8 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         full_length = gen.concat(limited, gen.until(plan.time_limit))  # The faults may end early.
         nemesis = gen.concat(stoppable(full_length), faults.final_generator)
         # Listed operations have fixed times, so the faults between them must keep theirs.
-        startup_timeout = SERVICE_TIMEOUT if plan.ops is None else 0
+        # A step may be reached before the first response.
+        startup_timeout = SERVICE_TIMEOUT if plan.ops is None and not plan.tracks_steps else 0
         main = [
             gen.until_recovered(
                 stoppable(ops),

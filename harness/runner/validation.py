@@ -28,6 +28,7 @@ from weaklink.harness.contracts.external_system import (
     SupportsQueries,
 )
 from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
     CUSTOM_FAULT,
     EXTERNAL_SYSTEM_ACTIONS,
     QUORUM_SAFE,
@@ -40,6 +41,7 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.contracts.op_templates import OperationTemplate
 from weaklink.harness.contracts.properties import Property, QueryProperty
 from weaklink.harness.contracts.stdio_node import StdioSystem
+from weaklink.harness.contracts.steps import DISK
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.contracts.system import (
     System,
@@ -394,6 +396,8 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
     if stubs and not isinstance(plan.hosts, str):
         message = f"the stub {system.service_of(stubs[0]).name} cannot run on a remote host"
         yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
+    if plan.tracks_steps:
+        yield from _check_steps(plan, system)
     for path, fault, kind in _known_faults(plan):
         if kind == "clock" and (reason := system.capabilities.clock_faults_unsupported_reason):
             message = f"the clock of {name!r} cannot be moved: {reason}"
@@ -412,6 +416,26 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
                 f"the {disk_backend} backend cannot inject {fault.name}: use `disk_backend: fuse`"
             )
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
+
+
+def _check_steps(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
+    """Yield the errors of a plan that records steps or has `step` faults."""
+    if problem := _explain_no_relays(plan, system):
+        message = f"in a live run, steps are observed by TCP relays, which {problem}"
+        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+    names = [*(system.services or all_node_ids(system))]
+    for path, fault, kind in _known_faults(plan):
+        if kind == "http":
+            message = "cannot be combined with `step` faults or `record_steps`"
+            yield OptionError(path, message, OptionCode.CONFLICT)
+        for key, special in (("sender", CLIENTS), ("receiver", DISK)) if kind == "step" else ():
+            name = fault.options.get(key, special)
+            if name not in (*names, special):
+                message = f"there is no service {name!r}: {suggest_spelling(str(name), names)}"
+                yield OptionError((*path, key), message, OptionCode.UNKNOWN_NAME)
+        if fault.options.get("receiver") == DISK and not plan.driver.deterministic:
+            message = "syncs and renames are observed only in simulation: use `driver: sim`"
+            yield OptionError((*path, "receiver"), message, OptionCode.UNSUPPORTED)
 
 
 def _explain_no_relays(plan: Plan, system: ExternalSystem) -> str:

@@ -33,7 +33,8 @@ from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.signature import MAX_SCANNED, FailureSignature, normalize_summary
 
 if TYPE_CHECKING:
-    from weaklink.harness.plan.schema import Plan
+    from weaklink.harness.contracts.steps import StepEvent
+from weaklink.harness.plan.schema import Plan
 
 # Checks for which a plan cannot expect a failure.
 ALWAYS_EXPECTED_VALID = frozenset({"faults-applied"})
@@ -116,6 +117,7 @@ class RunResult(Struct, frozen=True):
         error: The error that prevented the run from finishing, if any.
         stop_reason: Why the run was stopped early, or None.
         state_coverage: The combinations of cluster state and fault that the run reached.
+        steps: The steps that the history records, if the plan tracks them.
         assertion_coverage: The coverage of each of the nodes' assertions.
         evidence: What the verdicts rest on, and which checks were disabled.
         replay: Whether a simulated failure reproduced, or None if the run was not replayed.
@@ -144,6 +146,7 @@ class RunResult(Struct, frozen=True):
     evidence: RunEvidence = field(default_factory=RunEvidence)
     replay: ReplayResult | None = None
     changed_settings: tuple[DatabaseSettings, ...] = ()
+    steps: tuple[StepEvent, ...] = ()
 
     @property
     def has_anomaly(self) -> bool:

@@ -10,6 +10,7 @@ from datetime import datetime
 from functools import partial
 from itertools import count
 from pathlib import Path
+from typing import Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -128,7 +129,7 @@ def run_chaos(
     plans = plan_loader.load_runnable_plans(names, overrides)
     convert_signatures(overrides.results_dir, partial(failure_db.is_covered_by, plans=plans))
     first_seed = _first_seed(overrides)
-    campaign = _Campaign(
+    campaign = Campaign(
         overrides,
         Retention.FAILURES_AND_UNKNOWNS,
         max_time,
@@ -136,7 +137,7 @@ def run_chaos(
         first_seed,
     )
     new_plans = (replace(plans[n % len(plans)], seed=first_seed + n) for n in count())
-    return campaign.run("chaos", executor.select_shard(new_plans), plans, executor, junit_path)
+    return campaign.run("chaos", [executor.select_shard(new_plans)], plans, executor, junit_path)
 
 
 def run_fuzz(
@@ -171,9 +172,9 @@ def run_fuzz(
         first_seed -= first_seed % (len(plans) * KEEP_BASE_PERIOD)
     overrides = replace(overrides, fuzz_targets=tuple(names))
     description = f"generated from {pluralize(len(plans), 'plan')}"
-    campaign = _Campaign(overrides, Retention.FAILURES, max_time, description, first_seed)
+    campaign = Campaign(overrides, Retention.FAILURES, max_time, description, first_seed)
     new_plans = (generate_plan(plans, seed) for seed in count(first_seed))
-    return campaign.run("explore", executor.select_shard(new_plans), plans, executor, junit_path)
+    return campaign.run("explore", [executor.select_shard(new_plans)], plans, executor, junit_path)
 
 
 def _load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
@@ -202,7 +203,20 @@ def _first_seed(overrides: PlanOverrides) -> int:
     return overrides.seed if overrides.seed is not None else secrets.randbelow(1_000_000_000)
 
 
-class _Campaign:
+class CampaignFeedback(Protocol):
+    """A source of plans that depends on results, and reports its own progress and findings.
+
+    Its plans are already minimal, so they are not shrunk.
+    """
+
+    def on_result(self, plan: Plan, outcome: RunResult) -> None:
+        """Receive the result of a run."""
+
+    def print_report(self) -> None:
+        """Print the findings. This is called once, even after an interrupt."""
+
+
+class Campaign:
     """A time-limited series of runs, with its failures and statistics."""
 
     def __init__(
@@ -212,18 +226,18 @@ class _Campaign:
         max_time: str,
         description: str,
         first_seed: int,
+        feedback: CampaignFeedback | None = None,
     ) -> None:
-        """Set up a campaign (one execution of `fuzz` or `chaos`), and print its first line.
+        """Set up a campaign (one execution of `fuzz`, `chaos` or `sweep`), and announce it.
 
         `retention` selects which runs keep their files. `max_time` is the unparsed value of
         `--max-time`, which counts from now. `description` tells the user what is being tested.
         """
         max_time_ns = parse_duration_option("--max-time", max_time)
-        seeds = (
-            f"seeds from {first_seed}, for {format_duration(max_time_ns)}"
-            if max_time_ns
-            else f"seed {first_seed}"
-        )
+        seeds = f"seeds from {first_seed}, for {format_duration(max_time_ns)}"
+        if feedback or not max_time_ns:
+            seeds = f"seed {first_seed}"
+        self._feedback = feedback
         echo_progress(f"{description}, {seeds}")
         self._overrides, self._retention = overrides, retention
         self._start = self._last_progress = time.monotonic()
@@ -243,13 +257,14 @@ class _Campaign:
     def run(
         self,
         command: str,
-        new_plans: Iterable[Plan],
+        batches: Iterable[Iterable[Plan]],
         plans: Sequence[Plan],
         executor: ExecutorConfig,
         junit_path: Path | None,
     ) -> int:
-        """Run `new_plans` and shrink failures until time is up, and return the combined exit code.
+        """Run plans and shrink failures until time is up, and return the combined exit code.
 
+        Each of the `batches` is requested when all runs of the previous one have finished.
         `plans` are the plans that the user named, and `command` is the subcommand's name for the
         statistics. The summary and the reports are written even after an interrupt.
         """
@@ -264,10 +279,20 @@ class _Campaign:
             failure_db.load_examples(results_dir, plans) if self._overrides.seed is None else ()
         )
         jobs = executor.parallelism(plans)
-        tasks = self._schedule_tasks(examples, iter(new_plans), len(plans), max(1, jobs))
         execute = partial(_execute_task, results_dir, self._retention)
+        task_lists = (
+            self._schedule_tasks(
+                () if i else examples, iter(batch), 0 if i else len(plans), max(1, jobs)
+            )
+            for i, batch in enumerate(batches)
+        )
+        results = (
+            item
+            for tasks in task_lists
+            for item in executor.imap_unordered(execute, tasks, jobs, _task_timeout)
+        )
         try:
-            for _, task, result in executor.imap_unordered(execute, tasks, jobs, _task_timeout):
+            for _, task, result in results:
                 if isinstance(task, RunTask):
                     assert result is not None and not isinstance(result, ShrinkResult)
                     saved_outcome = (
@@ -287,6 +312,7 @@ class _Campaign:
                     if isinstance(result, ShrinkResult):
                         self._record_shrink(task.signature, result)
         finally:
+            results.close()
             for task in [*self._in_flight.values()]:
                 if saved_outcome := self._load_saved_outcome(task):
                     self._record_run(task, saved_outcome, {})
@@ -334,7 +360,9 @@ class _Campaign:
 
     def _print_summary(self) -> None:
         """Print the failures, the reasons for unknown verdicts, the coverage and the totals."""
-        if self._outcomes:
+        if self._feedback:
+            self._feedback.print_report()
+        elif self._outcomes:
             unsaved_stats = None if self._stats_file.is_file() else self._stats
             if unsaved_stats:
                 echo(f"{self._stats_file} cannot be written: these runs are not counted", err=True)
@@ -413,9 +441,9 @@ class _Campaign:
                     )
         halfway = (time.monotonic() + self._deadline) / 2
         for i in range(plan_count):
-            if i and time.monotonic() >= halfway:
+            if (i and time.monotonic() >= halfway) or not (plan := next(new_plans, None)):
                 break
-            yield self._make_run_task(next(new_plans), self._overrides)
+            yield self._make_run_task(plan, self._overrides)
         while (remaining_s := self._deadline - time.monotonic()) > 0:
             used_s, now = sum(self._shrink_seconds.values()), time.monotonic()
             if self._shrink_queue and used_s <= SHRINK_TIME_FRACTION * jobs * (now - self._start):
@@ -434,12 +462,15 @@ class _Campaign:
                     err=True,
                 )
                 yield ShrinkTask(failed.signature, failed.directory, time_limit, now)
+            elif plan := next(new_plans, None):
+                yield self._make_run_task(plan, self._overrides)
             else:
-                yield self._make_run_task(next(new_plans), self._overrides)
+                return
 
     def _make_run_task(self, plan: Plan, overrides: PlanOverrides) -> RunTask:
         """Create the task that runs `plan`, and record it as in progress."""
-        task = RunTask(plan, format_repro_command(plan, overrides), frozenset(self._failures))
+        command = format_repro_command(plan, overrides)
+        task = RunTask(plan, command, frozenset(self._failures), is_minimal=bool(self._feedback))
         self._in_flight[task.command] = task
         return task
 
@@ -455,7 +486,9 @@ class _Campaign:
             return
         for point in outcome.state_coverage:
             self._coverage.setdefault(point, len(self._outcomes))
-        outcome = replace(outcome, state_coverage=frozenset())
+        if self._feedback:
+            self._feedback.on_result(task.plan, outcome)
+        outcome = replace(outcome, state_coverage=frozenset(), steps=())
         self._outcomes.append(replace(outcome, assertion_coverage={}))  # `_stats` has the totals.
         self._unknown_settings.append(settings if outcome.exit_code == EXIT_UNKNOWN else {})
         if task.retried_signature:
@@ -493,7 +526,8 @@ class _Campaign:
             self._last_progress = time.monotonic()
             self._save_stats()
             counts = format_exit_counts([run.exit_code for run in self._outcomes])
-            if self._last_progress < self._deadline:  # Otherwise the totals follow.
+            # After the deadline, the totals follow.
+            if self._last_progress < self._deadline and not self._feedback:
                 echo_progress(f"runs so far: {counts}", err=True)
 
     def _record_shrink(self, signature: str, shrink_result: ShrinkResult) -> None:

@@ -97,7 +97,8 @@ async def select_fabric(
     can_relay = (
         is_external and config.system.capabilities.supports_relays and backend != NetworkBackend.NFT
     )
-    if can_relay and (hosts.kind == "local" or has_request_faults(config.nemesis)):
+    intercepts = has_request_faults(config.nemesis) or config.step_tracking is not None
+    if can_relay and (hosts.kind == "local" or intercepts):
         return TcpRelayFabric(str(config.seed), hosts.controller_host.address)
     if backend == NetworkBackend.AUTO:
         backend = (

@@ -41,6 +41,7 @@ from weaklink.harness.contracts.nemesis import (
     DisruptRequests,
     ExternalSystemAction,
     KillNode,
+    MarkStepFault,
     Reconfigure,
     StartCommand,
     StartNode,
@@ -50,6 +51,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.contracts.request_faults import encode_affected_request
 from weaklink.harness.contracts.state_machine import make_node_state
+from weaklink.harness.contracts.steps import encode_step_report
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
@@ -154,7 +156,13 @@ class ExternalCluster(LiveCluster):
         )
         await self.fabric.open()
         await network.open(self.fabric)
-        if has_request_faults(config.nemesis):
+        if config.step_tracking:
+            network.separate_client_routes()
+            self.fabric.track_steps(
+                config.step_tracking,
+                lambda report: self.roles.on_observation(encode_step_report(report)),
+            )
+        elif has_request_faults(config.nemesis):
             network.separate_client_routes()
             self.fabric.intercept_http(
                 lambda request: self.roles.on_observation(encode_affected_request(request))
@@ -420,6 +428,13 @@ class ExternalCluster(LiveCluster):
         if isinstance(action, DisruptRequests):
             self.fabric.disrupt_requests(action)
             self.link_fault_tags.add(action.tag)
+            return ActionResult(True)
+        if isinstance(action, MarkStepFault):
+            if action.is_active:
+                self.link_fault_tags.add(action.fault.trigger)
+            else:
+                self.fabric.end_step_fault(action.fault)
+                self.link_fault_tags.discard(action.fault.trigger)
             return ActionResult(True)
         operator = self._launcher.operator
         if isinstance(action, StartCommand):

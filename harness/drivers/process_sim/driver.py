@@ -41,6 +41,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.contracts.properties import Property
 from weaklink.harness.contracts.request_faults import AffectedRequest
+from weaklink.harness.contracts.steps import StepEvent, StepReached
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.capability_probe import check_can_drop_root
@@ -281,6 +282,7 @@ class _ControllerSession:
             "disturb": self._apply_link_fault,
             "mend": simulator.network.heal,
             "intercept http": lambda: simulator.network.intercept_http(self._report_request),
+            "track steps": self._track_steps,
             "alias port": simulator.network.alias_port,
             "passed": lambda: simulator.network.message_count,
             "has connected": lambda host: host in simulator.network.connected_hosts,
@@ -654,6 +656,27 @@ class _ControllerSession:
     def _report_request(self, request: AffectedRequest) -> None:
         """Tell the controller that a fault has affected an HTTP request."""
         simulator, event = self._simulator, ("affected request", msgspec.msgpack.encode(request))
+        simulator.call_at(simulator.now, simulator.deliver, self._controller, [event])
+
+    def _track_steps(self, tracking: bytes) -> None:
+        """Track steps as a pickled `StepTracking` says, and serve the requests that follow."""
+        from weaklink.harness.faults.step_interceptor import StepTracker
+
+        simulator = self._simulator
+        tracker = simulator.network.steps = StepTracker(pickle.loads(tracking), self._report_step)
+        for name, host in simulator.hosts.items():
+            host.tracks_steps = name != CLIENTS
+        simulator.extra_handlers |= {
+            "start steps": tracker.start,
+            "end step fault": lambda fault: tracker.end_fault(pickle.loads(fault)),
+            "file step": tracker.on_file_operation,
+        }
+
+    def _report_step(self, report: StepEvent | StepReached) -> None:
+        """Pass a step to the controller. A kill that follows at once is not postponed."""
+        simulator, event = self._simulator, ("step report", pickle.dumps(report))
+        if isinstance(report, StepReached):
+            self._paused_until[report.node] = simulator.now + TRIGGER_PAUSE
         simulator.call_at(simulator.now, simulator.deliver, self._controller, [event])
 
     def _lend_port(self, host: str, port: int) -> None:

@@ -196,6 +196,7 @@ class GuestAcceptor:
             "shares_pipes": bool(process.parent_pid or simulator.jobs_of(process)),
             "parent": process.parent_pid,
             "is_scheduled": process.name != CONTROLLER_NAME,
+            "tracks_steps": host.tracks_steps,
             "is_held": simulator.scheduler.delays_actors,
         }
         process.needs_settings = False

@@ -66,6 +66,7 @@ class VirtualHost:
         node_dir: The real directory of the node that it runs, or "" if it runs none.
         disk: Tracks synced data if the plan has power failures, and is None otherwise.
         watch_flags: Whether triggers watch its log, and whether they watch its files.
+        tracks_steps: Whether its processes report the code that sends data or changes files.
         ports: The bound ports, by kind and number.
         time_wait: By port: when its TIME_WAIT state ends, and whether the listener had set
             SO_REUSEADDR.
@@ -80,6 +81,7 @@ class VirtualHost:
         self.node_dir = ""
         self.disk: DurabilityTracker | None = None
         self.watch_flags = (False, False)
+        self.tracks_steps = False
         self.ports: dict[tuple[str, Any], BoundPort] = {}
         self.time_wait: dict[Any, tuple[Nanos, bool]] = {}
 

@@ -28,6 +28,7 @@ from weaklink.harness.faults.link_rules import LinkFault, LinkFaults, LinkRules,
 
 if TYPE_CHECKING:
     from weaklink.harness.faults.http_interceptor import Forwarding, HttpInterceptor, RequestFaults
+    from weaklink.harness.faults.step_interceptor import StepInterceptor, StepTracker
 
 LOOPBACK = "127.0.0.1"
 # The minimum latency and the maximum jitter between processes on one host.
@@ -60,7 +61,8 @@ class TcpEndpoint:
         self.unread_bytes = self.unacked_bytes = 0
         self.listener: BoundPort | None = None  # The port that accepted the connection.
         self.is_client = False
-        self.interceptor: HttpInterceptor | None = None  # Both ends have the same one.
+        # Both ends have the same one.
+        self.interceptor: HttpInterceptor | StepInterceptor | None = None
 
 
 class SocketNetwork(LinkFaults):
@@ -82,6 +84,7 @@ class SocketNetwork(LinkFaults):
         self._last_datagram_arrival: dict[tuple[VirtualHost, VirtualHost], Nanos] = {}
         self._last_ephemeral_port = EPHEMERAL_PORTS.stop
         self.request_faults: RequestFaults | None = None
+        self.steps: StepTracker | None = None  # If set, it intercepts instead of `request_faults`.
         self._aliased_ports: dict[int, int] = {}  # By alias.
         self.message_count = 0
         self.connected_hosts: set[str] = set()  # Those that have connected to another host.
@@ -98,6 +101,7 @@ class SocketNetwork(LinkFaults):
             "packet": self._send_datagram,
             "port": self._allocate_port,
             "shut": self._shutdown,
+            "site": self._set_call_site,
             "took": self._acknowledge_read,
         }
 
@@ -219,6 +223,12 @@ class SocketNetwork(LinkFaults):
         if output.delay:
             self._simulator.call_at(self._simulator.now + output.delay, self._end_delay, client)
 
+    def _set_call_site(self, process: GuestProcess, endpoint_id: int, site: str) -> None:
+        """Record the line of code that sends the next data from one end of a connection."""
+        endpoint = self._endpoints[endpoint_id]
+        if endpoint.is_client and endpoint.interceptor and hasattr(endpoint.interceptor, "site"):
+            endpoint.interceptor.site = site
+
     def _end_delay(self, client: TcpEndpoint) -> None:
         assert client.interceptor is not None
         self._forward(client, client.interceptor.on_delay_elapsed())
@@ -325,7 +335,11 @@ class SocketNetwork(LinkFaults):
         client.peer, server.peer = server, client
         client.is_client = True
         is_exempt = target_host is process.host or (process.host.name == CLIENTS and not is_alias)
-        if self.request_faults is not None and not is_exempt:
+        if self.steps is not None and not is_exempt:
+            client.interceptor = server.interceptor = self.steps.create_interceptor(
+                (process.host.name, target_host.name), partial(self._end_delay, client)
+            )
+        elif self.request_faults is not None and not is_exempt:
             client.interceptor = server.interceptor = self.request_faults.create_interceptor(
                 (process.host.name, target_host.name), self._fault_random(process.host, target_host)
             )

@@ -22,6 +22,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.nemesis import CLIENTS, DisruptRequests, DropLinks, ShapeLinks
 from weaklink.harness.contracts.request_faults import AffectedRequest
+from weaklink.harness.contracts.steps import StepEvent, StepFault, StepReached, StepTracking
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import ControlChannel
 from weaklink.harness.drivers.live.hosts.child_env import (
@@ -261,6 +262,7 @@ class SimulatedFabric(NetworkFabric):
     """A network fabric that delegates faults to the simulator."""
 
     kind = "simulated"
+    _tracks_steps = False
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
         """Ask the simulator to drop or disturb the traffic on the action's links."""
@@ -279,6 +281,28 @@ class SimulatedFabric(NetworkFabric):
     def disrupt_requests(self, action: DisruptRequests) -> None:
         """Ask the simulator to fail or delay the HTTP requests on the action's links."""
         call_simulator("disturb", msgspec.msgpack.encode(action))
+
+    def track_steps(
+        self, tracking: StepTracking, on_report: Callable[[StepEvent | StepReached], object]
+    ) -> None:
+        """Ask the simulator to track steps, and to report them."""
+        from weaklink_guest import sockets
+
+        loop = asyncio.get_running_loop()
+        sockets.event_handlers["step report"] = lambda data: loop.call_soon_threadsafe(
+            on_report, pickle.loads(data)
+        )
+        call_simulator("track steps", pickle.dumps(tracking))
+        self._tracks_steps = True
+
+    def start_counting_steps(self) -> None:
+        """Ask the simulator to count steps from now on, if it tracks them."""
+        if self._tracks_steps:
+            call_simulator("start steps")
+
+    def end_step_fault(self, fault: StepFault) -> None:
+        """Ask the simulator to end a fault at a step."""
+        call_simulator("end step fault", pickle.dumps(fault))
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
         """Heal the link fault with this tag, and return how much traffic it affected, by effect."""

@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 
 from weaklink.harness.contracts.nemesis import DisruptRequests, DropLinks, ShapeLinks
 from weaklink.harness.contracts.request_faults import AffectedRequest
+from weaklink.harness.contracts.steps import StepEvent, StepFault, StepReached, StepTracking
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.history.node_state import NodeId
 
@@ -68,6 +69,19 @@ class NetworkFabric:
 
     def disrupt_requests(self, action: DisruptRequests) -> None:
         """Start failing or delaying the HTTP requests on the action's links."""
+        raise NotImplementedError
+
+    def track_steps(
+        self, tracking: StepTracking, on_report: Callable[[StepEvent | StepReached], object]
+    ) -> None:
+        """Prepare a `StepTracker` for all connections. This must precede the first of them."""
+        raise NotImplementedError
+
+    def start_counting_steps(self) -> None:
+        """Start to count steps, if `track_steps` was called."""
+
+    def end_step_fault(self, fault: StepFault) -> None:
+        """Call `StepTracker.end_fault`."""
         raise NotImplementedError
 
     async def heal_fault(self, tag: str) -> dict[str, int]:

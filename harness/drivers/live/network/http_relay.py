@@ -1,4 +1,4 @@
-"""Run an `HttpInterceptor` on a connection that a TCP relay forwards."""
+"""Run an `HttpInterceptor` or a `StepInterceptor` on a connection that a TCP relay forwards."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from weaklink.harness.base.durations import SECOND
 
 if TYPE_CHECKING:
     from weaklink.harness.faults.http_interceptor import Forwarding, HttpInterceptor
+    from weaklink.harness.faults.step_interceptor import StepInterceptor
 
 CHUNK_BYTES = 1 << 16
 
@@ -40,7 +41,7 @@ class InterceptedStream:
 class InterceptedConnection:
     """Feeds both directions of a connection to an interceptor, and provides its output."""
 
-    def __init__(self, interceptor: HttpInterceptor) -> None:
+    def __init__(self, interceptor: HttpInterceptor | StepInterceptor) -> None:
         self._interceptor = interceptor
         self.to_server, self.to_client = InterceptedStream(), InterceptedStream()
 
@@ -75,6 +76,8 @@ class InterceptedConnection:
         if output.reset_client:
             self.to_client.chunks.put_nowait(None)
         if output.delay:
-            asyncio.get_running_loop().call_later(
-                output.delay / SECOND, lambda: self._execute(self._interceptor.on_delay_elapsed())
-            )
+            asyncio.get_running_loop().call_later(output.delay / SECOND, self.end_delay)
+
+    def end_delay(self) -> None:
+        """Release the data that the interceptor has held back."""
+        self._execute(self._interceptor.on_delay_elapsed())

@@ -40,6 +40,7 @@ from weaklink.harness.contracts.nemesis import (
     ShapeLinks,
 )
 from weaklink.harness.contracts.request_faults import AffectedRequest
+from weaklink.harness.contracts.steps import StepEvent, StepFault, StepReached, StepTracking
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.connections import SocketAddress as Address
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
@@ -53,6 +54,7 @@ from weaklink.harness.history.node_state import NodeId
 
 if TYPE_CHECKING:
     from weaklink.harness.faults.http_interceptor import RequestFaults
+    from weaklink.harness.faults.step_interceptor import StepTracker
 
 RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # The value of SO_LINGER.
 LISTEN_BACKLOG = 128
@@ -155,6 +157,7 @@ class TcpRelayFabric(NetworkFabric):
         self._healed = asyncio.Condition()
         self._forwarded_chunks = 0
         self._request_faults: RequestFaults | None = None
+        self._steps: StepTracker | None = None
         self.sources: dict[int, NodeId] = {}
 
     def create_relays(
@@ -292,10 +295,16 @@ class TcpRelayFabric(NetworkFabric):
         from_client: asyncio.StreamReader | InterceptedStream = client[0]
         from_server: asyncio.StreamReader | InterceptedStream = server[0]
         pumps = []
-        if self._request_faults is not None:
+        connection: InterceptedConnection | None = None
+        if self._steps is not None:
+            interceptor = self._steps.create_interceptor(link, lambda: stepped.end_delay())
+            stepped: InterceptedConnection = InterceptedConnection(interceptor)
+            connection = stepped
+        elif self._request_faults is not None:
             connection = InterceptedConnection(
                 self._request_faults.create_interceptor(link, self._rng.random)
             )
+        if connection:
             pumps += [connection.read_client(client[0]), connection.read_server(server[0])]
             from_client, from_server = connection.to_server, connection.to_client
         pumps += [
@@ -415,6 +424,24 @@ class TcpRelayFabric(NetworkFabric):
         """Start failing or delaying the HTTP requests on the action's links."""
         assert self._request_faults is not None
         self._request_faults.add(action)
+
+    def track_steps(
+        self, tracking: StepTracking, on_report: Callable[[StepEvent | StepReached], object]
+    ) -> None:
+        """Pass the connections that are opened from now on through a `StepTracker`."""
+        from weaklink.harness.faults.step_interceptor import StepTracker
+
+        self._steps = StepTracker(tracking, on_report)
+
+    def start_counting_steps(self) -> None:
+        """Start to count steps, if they are tracked."""
+        if self._steps is not None:
+            self._steps.start()
+
+    def end_step_fault(self, fault: StepFault) -> None:
+        """Release the connection that a fault has stopped, or stop waiting for its step."""
+        assert self._steps is not None
+        self._steps.end_fault(fault)
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
         """Heal a link fault, and return how much traffic or how many requests it affected."""

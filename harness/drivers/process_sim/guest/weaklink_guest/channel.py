@@ -39,6 +39,7 @@ if TYPE_CHECKING:
         shares_pipes: bool
         is_scheduled: bool
         is_held: bool
+        tracks_steps: bool
 
 
 SIMULATOR_ENV_VAR = "WEAKLINK_SIMULATOR"  # Its value is "SOCKET_PATH:SIM_PID".

@@ -6,7 +6,7 @@ failures, the simulator records what was synced (harness/drivers/process_sim/dis
 
 import os
 
-from weaklink_guest import channel, clock, threads
+from weaklink_guest import channel, clock, steps, threads
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -25,6 +25,7 @@ def initialize() -> None:
     """Memory-map the file through which disk faults set the delay of this node's fsync calls."""
     global _control
     _control = clock.map_control_file("disk", CONTROL_WORDS) or _control
+    steps.initialize()
 
 
 def fd_path(fd: int) -> str:
@@ -37,6 +38,8 @@ def sync_file(path: str, wait: "Callable[[int], object]") -> None:
 
     `wait(until)` must block until the given simulated time.
     """
+    if path:
+        steps.before_file_operation("fsync", path)
     if clock.has_shim:
         clock.shim.weaklink_before_sync(os.fsencode(path))
     if _control[SYNC_DELAY]:

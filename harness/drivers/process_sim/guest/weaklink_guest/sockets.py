@@ -15,7 +15,7 @@ import stat
 import struct
 from collections import deque
 
-from weaklink_guest import channel, clock, threads
+from weaklink_guest import channel, clock, steps, threads
 from weaklink_guest.patching import patch
 
 TYPE_CHECKING = False
@@ -751,6 +751,8 @@ class Socket:
             files.write(self._fd, data)
         elif data and not state.is_write_closed:
             state.unacked_bytes += len(data)
+            if channel.settings["tracks_steps"]:
+                channel.outbox.append(("site", state.endpoint_id, steps.find_site()))
             channel.outbox.append(("data", state.endpoint_id, data))
             _count_send()
         return len(data)

@@ -1,0 +1,252 @@
+"""Derive a plan for each fault at each step of an application, the most promising first.
+
+The steps come from a run without faults. A simulated run with the same seed is identical up to the
+fault, so its step is certain to be reached. Filibuster (Meiklejohn et al., SoCC 2021) enumerates
+failures of remote calls in this way, and ALICE (Pillai et al., OSDI 2014) crashes around file
+operations. See docs/reference/sweep.md for the rules.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from enum import StrEnum
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.contracts.steps import DISK, Step, StepEffect, StepEvent, StepFault, StepKind
+from weaklink.harness.contracts.stub_calls import SupportsStubCalls
+from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
+
+DEFAULT_TIME_LIMIT, MAX_RATE = 3 * SECOND, 8.0
+# A delayed reply outlasts common timeouts, which are at most 30 s.
+DURATIONS = {StepEffect.DELAY_REPLY: 35 * SECOND, StepEffect.HOLD: 2 * SECOND}
+DEFAULT_DURATION = SECOND
+QUIET_PERIOD = 15 * SECOND  # A step that recurs this long after the workload is background work.
+
+# The sum of these costs orders the faults. Second faults come before SECOND_FAULT_COST.
+_KIND_COSTS = {
+    StepKind.WRITE: 0,
+    StepKind.UNCOMMITTED_WRITE: 4,
+    StepKind.READ: 4,
+    StepKind.SETUP: 12,
+}
+_EFFECT_COSTS = {
+    StepEffect.POWER_LOSS: 1,
+    StepEffect.LOSE_REPLY: 1,
+    StepEffect.HOLD: 1,
+    StepEffect.STATUS_503: 2,
+    StepEffect.DELAY_REPLY: 2,
+    StepEffect.CRASH_RECEIVER: 3,
+}
+_BACKGROUND_COST, _SINGLE_OCCURRENCE_COST, SECOND_FAULT_COST = 8, 3, 6
+_SECOND_EFFECTS = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY)
+
+
+class PlacedFault(Struct, frozen=True):
+    """A fault, with the line of code and the time at which an earlier run performed its step."""
+
+    fault: StepFault
+    site: str
+    time: Nanos
+
+    def __str__(self) -> str:
+        return self.fault.describe(self.site)
+
+    @property
+    def duration(self) -> Nanos:
+        """How long the fault lasts."""
+        return DURATIONS.get(self.fault.effect, DEFAULT_DURATION)
+
+    def to_spec(self) -> ComponentSpec:
+        """Return the entry of a plan's `nemesis` that injects the fault."""
+        options = {
+            **asdict(self.fault.step),
+            "effect": self.fault.effect.value,
+            "occurrence": self.fault.occurrence,
+            "duration": serialize_duration(self.duration),
+        }
+        return ComponentSpec("step", options)
+
+
+class SweepStatus(StrEnum):
+    """The result of a case."""
+
+    PASSED = "passed"
+    FAILED = "failed"
+    UNKNOWN = "unknown"
+    ERROR = "error"
+    NOT_REACHED = "not reached"
+    NOT_RUN = "not run"
+
+
+class SweepCase(Struct, frozen=True):
+    """One run of a sweep: a fault, or a fault and a second one during the recovery.
+
+    Attributes:
+        cost: Cases with lower costs run first.
+    """
+
+    faults: tuple[PlacedFault, ...]
+    cost: int
+
+    def __str__(self) -> str:
+        return ", then ".join(map(str, self.faults))
+
+    @property
+    def key(self) -> str:
+        """A short name that does not depend on the timing of a run."""
+        return hashlib.sha256(str(self).encode()).hexdigest()[:10]
+
+
+class SweepTargets(Struct, frozen=True):
+    """What a sweep may do to a system.
+
+    Attributes:
+        spared: The services that must not crash, each with the reason. That is "" for a stub.
+        has_disks: Whether power failures can be injected.
+    """
+
+    spared: Mapping[str, str]
+    has_disks: bool
+
+
+def find_sweep_targets(system: ExternalSystem, *, is_simulated: bool) -> SweepTargets:
+    """Return which faults a sweep may inject into a system."""
+    spared = {}
+    for name, nodes in (system.services or {node: (node,) for node in system.nodes}).items():
+        service = system.service_of(nodes[0])
+        if isinstance(service, SupportsStubCalls):
+            spared[name] = ""
+        elif reason := service.capabilities.excluded_faults.get("kill"):
+            spared[name] = reason
+    return SweepTargets(spared, is_simulated)
+
+
+def make_recording_plan(plan: Plan, *, keeps_time_limit: bool, keeps_rate: bool) -> Plan:
+    """Return a short run of `plan` without faults, which records its steps.
+
+    Programs that exit are restarted, as they are after a crash, unless the plan says otherwise.
+    """
+    options = dict(plan.system.options)
+    if "services" in options:
+        options["services"] = {name: _with_restart(it) for name, it in options["services"].items()}
+    thresholds = Thresholds() if plan.has_custom_operations else Thresholds(1, 0, 0)
+    if plan.thresholds.min_ok_ops == 0:
+        thresholds = replace(thresholds, min_ok_ops=0)
+    return replace(
+        plan,
+        name=f"sweep-{plan.name}",
+        title="no faults",
+        description="",
+        system=ComponentSpec(plan.system.name, _with_restart(options)),
+        nemesis=(),
+        record_steps=True,
+        time_limit=plan.time_limit
+        if keeps_time_limit
+        else min(plan.time_limit, DEFAULT_TIME_LIMIT),
+        rate=plan.rate if keeps_rate else min(plan.rate or MAX_RATE, MAX_RATE),
+        thresholds=thresholds,
+        expect={},
+        test_count=1,
+    )
+
+
+def _with_restart(service: Any) -> Any:
+    is_program = isinstance(service, Mapping) and "command" in service
+    if is_program and not service.get("oneshot") and "restart" not in service:
+        return {**service, "restart": "always"}
+    return service
+
+
+def make_case_plan(recording: Plan, case: SweepCase) -> Plan:
+    """Return the plan that injects the faults of a case. It lasts until they have ended."""
+    end = max(it.time + it.duration for it in case.faults)
+    return replace(
+        recording,
+        title=str(case),
+        nemesis=tuple(it.to_spec() for it in case.faults),
+        time_limit=max(recording.time_limit, (end // SECOND + 2) * SECOND),
+    )
+
+
+def list_cases(
+    events: Sequence[StepEvent], targets: SweepTargets, time_limit: Nanos, depth: int
+) -> list[SweepCase]:
+    """Return a case for each fault at each recorded step, in the order in which to run them."""
+    cases = []
+    for occurrences in _group_events(events).values():
+        # The first occurrence often finds a cold cache, or an empty table.
+        event = next((it for it in occurrences[1:2] if it.time < time_limit), occurrences[0])
+        is_background = occurrences[-1].time > time_limit + QUIET_PERIOD
+        cost = _KIND_COSTS[event.kind] + _BACKGROUND_COST * is_background
+        cost += _SINGLE_OCCURRENCE_COST * (len(occurrences) == 1)  # Probably initialization.
+        cases += [
+            SweepCase((placed,), cost + _EFFECT_COSTS.get(placed.fault.effect, 0))
+            for placed in _place_faults(event, _list_effects(event, targets, depth), targets)
+        ]
+    return sorted(cases, key=lambda case: (case.cost, case.faults[0].time))
+
+
+def list_second_faults(
+    case: SweepCase,
+    events: Sequence[StepEvent],
+    recorded: Sequence[StepEvent],
+    targets: SweepTargets,
+) -> list[SweepCase]:
+    """Return the cases that add a fault to the recovery from the only fault of `case`.
+
+    The second fault hits a write that `events`, the steps of that case's run, have and the
+    `recorded` ones lack. Or it repeats the first fault at the next occurrence, such as a retry.
+    """
+    (first,), known = case.faults, _group_events(recorded)
+    seconds = []
+    if first.fault.effect in (*_SECOND_EFFECTS, StepEffect.STATUS_503) and case.cost <= 2:
+        again = replace(first.fault, occurrence=first.fault.occurrence + 1)
+        seconds.append(PlacedFault(again, "", first.time + 3 * first.duration))
+    for key, (event, *_) in _group_events(events).items():
+        if key not in known and event.kind is StepKind.WRITE and event.time > first.time:
+            effects = [it for it in _list_effects(event, targets, 1) if it in _SECOND_EFFECTS]
+            seconds += _place_faults(event, effects, targets)
+    return [SweepCase((first, second), SECOND_FAULT_COST) for second in seconds]
+
+
+def _group_events(events: Iterable[StepEvent]) -> dict[tuple[Step, str, bool], list[StepEvent]]:
+    groups: dict[tuple[Step, str, bool], list[StepEvent]] = {}
+    for event in events:
+        groups.setdefault((event.step, event.site, event.is_reply), []).append(event)
+    return groups
+
+
+def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[StepEffect]:
+    """Return the effects that make sense for a kind of step."""
+    if event.step.receiver == DISK:
+        return [StepEffect.CRASH_BEFORE, StepEffect.POWER_LOSS]
+    effects = [StepEffect.CRASH_RECEIVER]
+    is_from_client = event.step.sender == CLIENTS
+    if event.kind is StepKind.WRITE and (event.is_http or is_from_client):
+        effects += [StepEffect.CRASH_AFTER_REPLY] + [StepEffect.POWER_LOSS] * targets.has_disks
+    if is_from_client:
+        return effects + [StepEffect.LOSE_REPLY] * (event.kind is StepKind.WRITE)
+    effects += [StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER]
+    effects += [StepEffect.LOSE_REPLY, StepEffect.DELAY_REPLY]
+    effects += [StepEffect.STATUS_503] * event.is_http
+    return effects + [StepEffect.HOLD] * (depth > 1 and event.kind is not StepKind.SETUP)
+
+
+def _place_faults(
+    event: StepEvent, effects: Collection[StepEffect], targets: SweepTargets
+) -> Iterator[PlacedFault]:
+    """Yield the faults that start at `event`, except for crashes of spared services."""
+    for effect in effects:
+        fault = StepFault(event.step, effect, event.occurrence)
+        victim = event.step.sender if fault.hits_sender else event.step.receiver
+        if fault.is_at_reply == event.is_reply and not (
+            effect.is_crash and victim in targets.spared
+        ):
+            yield PlacedFault(fault, event.site, event.time)

@@ -1,0 +1,135 @@
+"""Show which faults a sweep tried at which steps, as text and as a page."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from markupsafe import Markup
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.steps import Step, StepEffect, StepFault
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.report.html.run_page import create_jinja_env, read_stylesheet
+
+SYMBOLS = {
+    "passed": ".",
+    "failed": "F",
+    "unknown": "?",
+    "error": "E",
+    "not reached": "-",
+    "not run": "o",
+}
+PROBLEM_STATUSES = ("failed", "error", "unknown")
+MAX_OTHER_CASES = 5  # For each failure in the terminal. The page lists all of them.
+
+
+class CaseReport(NamedTuple):
+    """One case of a sweep, and its result.
+
+    Attributes:
+        description: The description of all its faults.
+        fault: Its last fault.
+        site: The line of code at that fault's step.
+        time: When an earlier run performed that step.
+        is_second: Whether another fault precedes `fault`.
+        status: A key of SYMBOLS.
+        directory: The saved run, relative to the results directory, or "".
+    """
+
+    description: str
+    fault: StepFault
+    site: str
+    time: Nanos
+    is_second: bool
+    status: str
+    signature: str
+    summary: str
+    reproduce: str
+    directory: str
+
+
+class MatrixRow(NamedTuple):
+    """A step at one line of code, and the case for each effect that applies to it."""
+
+    step: Step
+    site: str
+    cases: Mapping[StepEffect, CaseReport]
+
+
+def build_matrix(reports: Sequence[CaseReport]) -> tuple[list[StepEffect], list[MatrixRow]]:
+    """Return the columns and rows of the single faults. The steps are in the order of time."""
+    rows: dict[tuple[Step, str], dict[StepEffect, CaseReport]] = {}
+    for report in sorted(reports, key=lambda it: it.time):
+        if not report.is_second:
+            rows.setdefault((report.fault.step, report.site), {})[report.fault.effect] = report
+    effects = [effect for effect in StepEffect if any(effect in row for row in rows.values())]
+    return effects, [MatrixRow(step, site, cases) for (step, site), cases in rows.items()]
+
+
+def group_problems(reports: Sequence[CaseReport]) -> list[list[CaseReport]]:
+    """Group the cases that did not pass by their failure, so that one bug is reported once."""
+    groups: dict[tuple[str, str], list[CaseReport]] = {}
+    for status in PROBLEM_STATUSES:
+        for report in (it for it in reports if it.status == status):
+            groups.setdefault((status, report.signature), []).append(report)
+    return [sorted(group, key=lambda it: not it.directory) for group in groups.values()]
+
+
+def format_totals(reports: Sequence[CaseReport]) -> str:
+    """Return a line such as "12 faults: 11 passed, 1 failed"."""
+    counts = Counter(report.status for report in reports)
+    seconds = sum(report.is_second for report in reports)
+    total = pluralize(len(reports), "case") + (f" ({seconds} with two faults)" if seconds else "")
+    return f"{total}: {', '.join(f'{counts[it]} {it}' for it in SYMBOLS if counts[it])}"
+
+
+def format_text(reports: Sequence[CaseReport], notes: Sequence[str], results_dir: Path) -> str:
+    """Return the matrix, the failures and the totals for a terminal."""
+    effects, rows = build_matrix(reports)
+    lines = ["", *(f"{'| ' * i}{effect}" for i, effect in enumerate(effects))]
+    for step, site, cases in rows:
+        marks = " ".join(SYMBOLS[cases[it].status] if it in cases else " " for it in effects)
+        label = f"{step.sender} -> {step.receiver}: {step.request}" + (
+            f"  ({site})" if site else ""
+        )
+        lines.append(f"{marks}  {label}")
+    used = {report.status for report in reports}
+    lines += ["", "   ".join(f"{symbol} {it}" for it, symbol in SYMBOLS.items() if it in used), ""]
+    for first, *others in group_problems(reports):
+        lines += [f"{first.status.upper()}  {first.description}", f"  {first.summary}"]
+        lines += [f"  Also:      {it.description}" for it in others[:MAX_OTHER_CASES]]
+        if len(others) > MAX_OTHER_CASES:
+            lines.append(f"             and {len(others) - MAX_OTHER_CASES} more")
+        if first.directory:
+            lines.append(f"  Failure:   {results_dir / first.directory / 'failure.md'}")
+        lines += [f"  Reproduce: {first.reproduce}", ""]
+    lines += [*(f"Note: {note}." for note in notes), format_totals(reports)]
+    return "\n".join(lines)
+
+
+def render_page(
+    name: str, reports: Sequence[CaseReport], notes: Sequence[str], results_dir: Path
+) -> str:
+    """Return the HTML page, for a directory two levels below `results_dir`."""
+    effects, rows = build_matrix(reports)
+    problems = group_problems(reports)
+    saved = (group[0].directory for group in problems if group[0].directory)
+    return (
+        create_jinja_env()
+        .get_template("sweep.html.j2")
+        .render(
+            style=Markup(read_stylesheet()),
+            name=name,
+            totals=format_totals(reports),
+            notes=notes,
+            effects=effects,
+            rows=rows,
+            problems=problems,
+            anchors={it.description: i for i, group in enumerate(problems) for it in group},
+            second_faults=[report for report in reports if report.is_second],
+            diagrams={it for it in saved if (results_dir / it / "sequence.svg").is_file()},
+        )
+    )

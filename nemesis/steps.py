@@ -1,0 +1,116 @@
+"""The `step` fault, which crashes a node or disrupts a request at one step of an application."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from random import Random
+from typing import Annotated, Any
+
+from msgspec import UNSET, Meta
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    TRIGGER_NODE,
+    Action,
+    ActionResult,
+    ClusterView,
+    KillNode,
+    MarkStepFault,
+    PowerFailure,
+    StartNode,
+)
+from weaklink.harness.contracts.steps import DISK, DISK_DESCRIPTIONS, Step, StepEffect, StepFault
+from weaklink.harness.faults.triggers import SCHEDULE_KEYS, ScheduleOptions
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.nemesis import fault_report
+from weaklink.nemesis.options import FaultDefinition, FaultOptions
+
+DEFAULT_DURATION = SECOND
+_NonEmpty = Annotated[str, Meta(min_length=1)]
+
+
+class StepNemesis:
+    """Completes a fault whose step the driver has reached, and later ends it."""
+
+    required_operations: frozenset[str] = frozenset()
+    disturbs: frozenset[str] = frozenset()
+
+    def __init__(self, fault: StepFault) -> None:
+        self.step_fault = fault
+        self._crash = PowerFailure if fault.effect is StepEffect.POWER_LOSS else KillNode
+        crash_actions = (self._crash, StartNode) if fault.effect.is_crash else ()
+        self.required_actions: frozenset[type] = frozenset({MarkStepFault, *crash_actions})
+        self._node: NodeId | None = None  # While the fault is active.
+
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
+        """Return the actions that start the fault at the node in `op`, or that end it."""
+        is_start = op.f == "start-step"
+        self._node = op.value["targets"] if is_start else self._node
+        mark = MarkStepFault(self.step_fault, is_active=is_start)
+        if not (self._node and self.step_fault.effect.is_crash):
+            return [mark]
+        return [self._crash(self._node), mark] if is_start else [mark, StartNode(self._node)]
+
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
+        """Report the step that was reached, or the end of the fault."""
+        targets = [self._node] if self._node else []
+        if op.f == "start-step":
+            description = op.value["moment"].removeprefix(f"{self._node} ")
+            return fault_report.complete_start(
+                op, "step", results[:1], targets=targets, description=description, skip_reason=""
+            )
+        self._node = None
+        return fault_report.complete_stop(op, "step", results if targets else (), targets=targets)
+
+
+class StepOptions(FaultOptions, kw_only=True):
+    """Inject one fault at one step of an application. `weaklink sweep` writes these.
+
+    Attributes:
+        sender: The service that sends the request, or `clients`.
+        receiver: The service that receives it, or `disk` for a sync or rename.
+        request: The request's label, as `weaklink sweep` shows it.
+        effect: What happens at the step.
+        occurrence: The number of the request, counted from the start of the workload.
+    """
+
+    sender: _NonEmpty
+    receiver: _NonEmpty
+    request: _NonEmpty
+    effect: StepEffect
+    occurrence: Annotated[int, Meta(ge=1)] = 1
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for a schedule, and for an effect that does not apply to the step."""
+        for key in sorted(SCHEDULE_KEYS - {"duration"}):
+            if getattr(self, key) is not UNSET:
+                message = "this fault starts at its step: use `occurrence`"
+                yield OptionError((key,), message, OptionCode.CONFLICT)
+        if self.receiver == DISK and self.effect not in DISK_DESCRIPTIONS:
+            message = f"at the disk, expected {' or '.join(DISK_DESCRIPTIONS)}"
+            yield OptionError(("effect",), message, OptionCode.CONFLICT)
+        elif self.sender == CLIENTS and self.to_fault().hits_sender:
+            yield OptionError(("effect",), "the clients cannot crash", OptionCode.CONFLICT)
+
+    def to_fault(self) -> StepFault:
+        """Return the fault that the options describe."""
+        return StepFault(
+            Step(self.sender, self.receiver, self.request), self.effect, self.occurrence
+        )
+
+    def effective_targets(self) -> Any:
+        """Return the node that the driver reports with the step."""
+        return TRIGGER_NODE
+
+    def effective_schedule(self) -> ScheduleOptions:
+        """Return a schedule that starts the fault once, when the driver reports its step."""
+        duration = self.duration or DEFAULT_DURATION
+        return ScheduleOptions(trigger=self.to_fault().trigger, not_before=0, duration=duration)
+
+
+def step_fault(options: StepOptions) -> FaultDefinition:
+    """Define the `step` fault, which hits one occurrence of one request."""
+    return FaultDefinition(StepNemesis(options.to_fault()), "start-step", "stop-step")
