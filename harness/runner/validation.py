@@ -433,9 +433,6 @@ def _check_steps(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
             if name not in (*names, special):
                 message = f"there is no service {name!r}: {suggest_spelling(str(name), names)}"
                 yield OptionError((*path, key), message, OptionCode.UNKNOWN_NAME)
-        if fault.options.get("receiver") == DISK and not plan.driver.deterministic:
-            message = "syncs and renames are observed only in simulation: use `driver: sim`"
-            yield OptionError((*path, "receiver"), message, OptionCode.UNSUPPORTED)
 
 
 def _explain_no_relays(plan: Plan, system: ExternalSystem) -> str:

@@ -51,7 +51,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.contracts.request_faults import encode_affected_request
 from weaklink.harness.contracts.state_machine import make_node_state
-from weaklink.harness.contracts.steps import encode_step_report
+from weaklink.harness.contracts.steps import DISK, encode_step_report
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
@@ -142,6 +142,12 @@ class ExternalCluster(LiveCluster):
         """Check the required programs, set up the hosts and network, and start all nodes."""
         config, system, network = self._config, self.system, self.network
         services = {name: system.service_of(name) for name in self._nodes}
+        faults = config.step_tracking.faults if config.step_tracking else ()
+        if any(it.step.receiver == DISK for it in faults) and config.hosts != SIMULATED_BACKEND:
+            raise InfrastructureError(
+                "syncs and renames are observed only in simulation: use `driver: sim`",
+                code=ErrorCode.DISK_FAULTS_UNAVAILABLE,
+            )
         check_client_libraries(dict.fromkeys((system, *services.values())))
         self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
         await self.hosts.open()
