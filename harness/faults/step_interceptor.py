@@ -117,7 +117,7 @@ class _Mode(Enum):
     FORWARD = auto()
     HOLD_REQUEST = auto()
     HOLD_REPLY = auto()
-    DISCARD = auto()  # One end is about to be killed.
+    DISCARD = auto()  # Until one end is killed, neither learns anything, not even of an EOF.
     CLOSED = auto()
 
 
@@ -146,7 +146,7 @@ class StepInterceptor:
         """Process bytes from the client. Empty `data` means the end of the stream."""
         output = self._observe_request(data) if data and self._is_open() else None
         if output or not self._is_open():
-            return output or self._discard(data)
+            return output or Forwarding(discarded=True)
         output = self._held if self._mode is _Mode.HOLD_REQUEST else Forwarding()
         output.to_server += data
         output.eof_to_server = not data
@@ -156,7 +156,7 @@ class StepInterceptor:
         """Process bytes from the server. Empty `data` means the end of the stream."""
         output = self._observe_reply(data) if self._is_open() else None
         if output or not self._is_open():
-            return output or self._discard(data)
+            return output or Forwarding(discarded=True)
         output = self._held if self._mode is _Mode.HOLD_REPLY else Forwarding()
         output.to_client += data
         output.eof_to_client = not data
@@ -165,19 +165,17 @@ class StepInterceptor:
     def on_delay_elapsed(self) -> Forwarding:
         """End the connection's fault: release what was held, or close the connection."""
         if not self._is_open():
-            return self._discard(b"")
+            return self._close()
         held, self._held, self._mode = self._held, Forwarding(), _Mode.FORWARD
         return held
 
     def _is_open(self) -> bool:
         return self._mode not in (_Mode.DISCARD, _Mode.CLOSED)
 
-    def _discard(self, data: bytes) -> Forwarding:
-        """Drop data. At the end of either stream, close the connection for both nodes."""
-        if data or self._mode is _Mode.CLOSED:
-            return Forwarding(discarded=True)
-        self._mode = _Mode.CLOSED
-        return Forwarding(eof_to_server=True, reset_client=True)
+    def _close(self) -> Forwarding:
+        """Close the connection for both nodes, unless it is closed."""
+        was_open, self._mode = self._mode is not _Mode.CLOSED, _Mode.CLOSED
+        return Forwarding(eof_to_server=was_open, reset_client=was_open, discarded=True)
 
     def _count(self, label: RequestLabel, site: str, *, is_reply: bool) -> StepFault | None:
         assert self._labeler is not None
@@ -223,7 +221,7 @@ class StepInterceptor:
             return None
         self._tracker.report_reached(fault, self._link, site)
         self._mode = _Mode.HOLD_REPLY if fault.effect is StepEffect.DELAY_REPLY else _Mode.DISCARD
-        return self._discard(b"") if fault.effect is StepEffect.LOSE_REPLY else None
+        return self._close() if fault.effect is StepEffect.LOSE_REPLY else None
 
     def _await_end_of_reply(self, fault: StepFault, site: str, earlier: bytes, data: bytes) -> None:
         assert self._labeler is not None

@@ -27,6 +27,9 @@ _SQL_WRITE = re.compile(
 )
 _SQL_SOURCE = re.compile(r"\bFROM\s+([\w.]+)(\s*\()?", re.IGNORECASE)
 _SQL_FUNCTION = re.compile(r"SELECT\s+([\w.]+)\s*\(", re.IGNORECASE)
+_SQL_SETUP_FUNCTION = re.compile(  # Drivers and pools call these.
+    r"(^|\.)(version|now|current_\w+|set_config|pg_advisory_unlock_all)$", re.IGNORECASE
+)
 _SQL_SETUP = frozenset(
     ("BEGIN", "START", "ROLLBACK", "SAVEPOINT", "RELEASE", "SET", "SHOW", "RESET", "DISCARD",
      "DEALLOCATE", "LISTEN", "UNLISTEN", "CLOSE", "SELECT", "COMMIT", "END")
@@ -218,7 +221,8 @@ def _label_sql(verb: str, sql: str) -> RequestLabel:
         if source and not source[2]:
             return RequestLabel(f"SELECT FROM {mask_identifiers(source[1])}", StepKind.READ)
         if function := source or _SQL_FUNCTION.match(sql):
-            return RequestLabel(f"SELECT {mask_identifiers(function[1])}()", StepKind.WRITE)
+            kind = StepKind.SETUP if _SQL_SETUP_FUNCTION.search(function[1]) else StepKind.WRITE
+            return RequestLabel(f"SELECT {mask_identifiers(function[1])}()", kind)
     return RequestLabel(verb, StepKind.SETUP if verb in _SQL_SETUP else StepKind.WRITE)
 
 

@@ -11,7 +11,7 @@ Runs that each omit most features find more bugs than runs that enable all of th
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from random import Random
 
 from msgspec.structs import replace
@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.fuzz import boundary_values
 from weaklink.harness.fuzz.cluster_config import randomize_config, runnable_or
@@ -70,12 +71,14 @@ def list_fuzzable_settings(plan: Plan) -> list[str]:
     ]
 
 
-def generate_plan(plans: Sequence[Plan], seed: int) -> Plan:
+def generate_plan(
+    plans: Sequence[Plan], seed: int, steps: Mapping[str, Sequence[StepEvent]] = {}
+) -> Plan:
     """Return a random variation of one of the base `plans`, determined by `seed`.
 
     Consecutive seeds cycle through the base plans. Most variations change both the configuration
     and the faults. One in every KEEP_BASE_PERIOD variations of a base plan keeps both, and only
-    adds a few faults.
+    adds a few faults. `steps` has the recorded steps of applications, by the name of the base plan.
     """
     rng = Random(seed)
     round_number, base_index = divmod(seed, len(plans))
@@ -115,9 +118,9 @@ def generate_plan(plans: Sequence[Plan], seed: int) -> Plan:
     for fault in base_faults:
         if rng.random() < keep_probability and (has_base_cluster or not is_cluster_specific(fault)):
             plan = _add_fault_if_valid(plan, fault)
-    return _add_random_faults(
-        plan, strategy, FaultSampler(plan, plans if driver is DriverKind.SIM else [base], rng), rng
-    )
+    sources = plans if driver is DriverKind.SIM else [base]
+    sampler = FaultSampler(plan, sources, rng, steps.get(base.name, ()))
+    return _add_random_faults(plan, strategy, sampler, rng)
 
 
 def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, SettingValue]:

@@ -10,12 +10,19 @@ from weaklink.harness.analysis.fault_intervals import LEADING_ROLES
 from weaklink.harness.base.durations import MS, US, parse_duration, serialize_duration
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.nemesis import REPLACE_NODE, TRIGGER_NODE, fault_history_name
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    REPLACE_NODE,
+    TRIGGER_NODE,
+    fault_history_name,
+)
 from weaklink.harness.contracts.request_faults import RequestEffect
+from weaklink.harness.contracts.steps import DISK, StepEvent
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.faults.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
-from weaklink.harness.fuzz import boundary_values
+from weaklink.harness.fuzz import boundary_values, sweep
 from weaklink.harness.fuzz.boundary_values import log_uniform
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner import plan_info
@@ -35,6 +42,7 @@ FAULT_DURATIONS_MS = {
     DriverKind.PROCESS_SIM: (300, 8000),
     DriverKind.LIVE: (1000, 8000),
 }
+STEP_FAULT_WEIGHT = 5  # Each other kind has a weight from 1 to 3.
 HTTP_SCOPE_KEYS = frozenset({"links", "targets", "clients", "method", "path"})
 WEIGHTED_PARTITION_SHAPES = ("one-way", "one-way", "bridge", "majorities-ring")
 
@@ -61,17 +69,35 @@ def _list_targets(system: System) -> list[str]:
     return [*system.nodes, *sorted(system.roles)]
 
 
+def _list_links(steps: Sequence[StepEvent]) -> list[tuple[str, str]]:
+    """Return the pairs of services between which there was traffic."""
+    links = {(event.step.sender, event.step.receiver) for event in steps}
+    return sorted(link for link in links if {CLIENTS, DISK}.isdisjoint(link) and len({*link}) == 2)
+
+
+def _select_active_targets(
+    targets: Sequence[str], system: System, steps: Sequence[StepEvent]
+) -> list[str]:
+    """Return the targets that belong to a service that sent or received a request."""
+    active = {name for event in steps for name in (event.step.sender, event.step.receiver)}
+    active |= {node for name in active for node in system.services.get(name, ())}
+    return [it for it in targets if it.partition(".")[0] in active] or [*targets]
+
+
 class FaultSampler:
     """Samples faults for a plan, from the standard kinds and from the faults of `plans`.
 
     Many of the faults target the same node or role, so that they interact.
     """
 
-    def __init__(self, plan: Plan, plans: Sequence[Plan], rng: Random) -> None:
+    def __init__(
+        self, plan: Plan, plans: Sequence[Plan], rng: Random, steps: Sequence[StepEvent] = ()
+    ) -> None:
         """Prepare to generate random faults for the system of `plan`.
 
         Besides the standard fault kinds, the faults in `plans`, the fuzzer's base plans, may be
-        reused.
+        reused. If an application's `steps` were recorded, faults hit only the services and links
+        that had traffic, and start at a step instead of at a log line or a file change.
         """
         self._plan, self._rng = plan, rng
         self._system = system = plan_info.build_plan_system(plan)
@@ -83,8 +109,16 @@ class FaultSampler:
         self._system_durations_ms = [time / MS for time in times]
         # (start, end, period) in milliseconds of the last fault that was scheduled with `at`.
         self._last_fixed_schedule: tuple[float, float, float] | None = None
+        self._targets, self._links = _list_targets(system), _list_links(steps)
+        self._step_cases: Sequence[sweep.SweepCase] = ()
+        if steps:
+            assert isinstance(system, ExternalSystem)
+            self._targets = _select_active_targets(self._targets, system, steps)
+            targets = sweep.find_sweep_targets(system, is_simulated=False)  # No power failures.
+            cases = sweep.list_cases(steps, targets, sweep.DEFAULT_TIME_LIMIT, depth=2)
+            self._step_cases = [it for it in cases if it.faults[0].fault.effect != "power-loss"]
         self._focus_target, self._focus_probability = (
-            rng.choice(_list_targets(system)),
+            rng.choice(self._targets),
             rng.choice((0.3, 0.9)),
         )
         self._single_target = self._focus_target if len(system.services) > 1 else "one"
@@ -100,6 +134,7 @@ class FaultSampler:
         self._kinds = [
             *sorted(kinds, key=fault_history_name),
             *(kind for kind in FAVORED_KINDS if kind in kinds),
+            *["step"] * (STEP_FAULT_WEIGHT if self._step_cases else 0),
         ]
 
     def sample_any(self) -> ComponentSpec:
@@ -108,6 +143,8 @@ class FaultSampler:
         A copied fault usually gets a new schedule.
         """
         rng, kind = self._rng, self._rng.choice(self._kinds)
+        if kind == "step" and self._step_cases:
+            return self._sample_step_fault()
         if kind == "kill" and rng.random() < 0.2:
             return self.sample_triggered_kill()
         base_faults = [fault for fault in self._base_faults if fault.name == kind]
@@ -122,6 +159,14 @@ class FaultSampler:
         if kind == "http":
             return self._vary_http_fault(options)
         return ComponentSpec(kind, options | self._sample_schedule())
+
+    def _sample_step_fault(self) -> ComponentSpec:
+        """Sample a fault at an early occurrence of a step, favoring the promising steps."""
+        cases = self._step_cases
+        (placed,) = cases[int(len(cases) * self._rng.random() ** 2)].faults
+        duration = _format_ms(self._sample_duration_ms(*self._duration_range_ms))
+        varied = {"occurrence": self._rng.randint(1, 6), "duration": duration}
+        return ComponentSpec("step", {**placed.to_spec().options, **varied})
 
     def _vary_http_fault(self, options: Mapping[str, Any]) -> ComponentSpec:
         """Sample an effect, a probability and a schedule for the requests that `options` select."""
@@ -178,6 +223,8 @@ class FaultSampler:
         If kills are not allowed for this system, another random fault is returned.
         """
         rng, (low, high) = self._rng, self._duration_range_ms
+        if self._step_cases:
+            return self._sample_step_fault()
         if "kill" not in self._kinds:
             return self.sample_any()
         if (candidate_triggers := rare_triggers(self._system)) and rng.random() < 0.5:
@@ -223,16 +270,13 @@ class FaultSampler:
         services = sorted(system.services)
         counts = () if len(services) > 1 else ("one", "minority", "majority", "all")
         is_focused = rng.random() < self._focus_probability
-        targets = (
-            self._focus_target if is_focused else rng.choice([*_list_targets(system), *counts])
-        )
+        targets = self._focus_target if is_focused else rng.choice([*self._targets, *counts])
         options: dict[str, Any] = {"targets": targets}
         if counts and not is_focused and rng.random() < 0.5:  # Each injection picks one of the two.
             options["targets"] = rng.sample([*sorted(system.roles), *counts], 2)
         if name == "partition" and len(services) > 1 and rng.random() < 0.5:
-            return ComponentSpec(
-                name, {"links": [rng.sample(services, 2)]} | self._sample_schedule()
-            )
+            link = [*rng.choice(self._links)] if self._links else rng.sample(services, 2)
+            return ComponentSpec(name, {"links": [link]} | self._sample_schedule())
         if name == "partition":
             if targets == "all" or rng.random() < (0.2 if is_focused else 0.6):
                 # Each injection picks one.
@@ -275,7 +319,7 @@ class FaultSampler:
     def _sample_schedule(self) -> dict[str, Any]:
         """Sample a fault's schedule: random intervals, fixed times, or a trigger."""
         rng, duration_ms = self._rng, self._sample_duration_ms(*self._duration_range_ms)
-        mode = rng.choice(("interval", "at", "trigger"))
+        mode = rng.choice(("interval", "at") if self._step_cases else ("interval", "at", "trigger"))
         if mode == "at" and self._last_fixed_schedule and rng.random() < 0.6:
             start, end, every = self._last_fixed_schedule
             at = rng.choice((start, end)) + log_uniform(rng, 1, max(2, end - start))

@@ -128,7 +128,9 @@ def find_sweep_targets(system: ExternalSystem, *, is_simulated: bool) -> SweepTa
     return SweepTargets(spared, is_simulated)
 
 
-def make_recording_plan(plan: Plan, *, keeps_time_limit: bool, keeps_rate: bool) -> Plan:
+def make_recording_plan(
+    plan: Plan, *, keeps_time_limit: bool = False, keeps_rate: bool = False
+) -> Plan:
     """Return a short run of `plan` without faults, which records its steps.
 
     Programs that exit are restarted, as they are after a crash, unless the plan says otherwise.
@@ -186,10 +188,12 @@ def list_cases(
         is_background = occurrences[-1].time > time_limit + QUIET_PERIOD
         cost = _KIND_COSTS[event.kind] + _BACKGROUND_COST * is_background
         cost += _SINGLE_OCCURRENCE_COST * (len(occurrences) == 1)  # Probably initialization.
-        cases += [
-            SweepCase((placed,), cost + _EFFECT_COSTS.get(placed.fault.effect, 0))
-            for placed in _place_faults(event, _list_effects(event, targets, depth), targets)
-        ]
+        for placed in _place_faults(event, _list_effects(event, targets, depth), targets):
+            effect = placed.fault.effect
+            # A crash inside a transaction is like one before its COMMIT, but a race is not.
+            is_race = effect is StepEffect.HOLD and event.kind is StepKind.UNCOMMITTED_WRITE
+            discount = _KIND_COSTS[event.kind] if is_race else 0
+            cases.append(SweepCase((placed,), cost - discount + _EFFECT_COSTS.get(effect, 0)))
     return sorted(cases, key=lambda case: (case.cost, case.faults[0].time))
 
 

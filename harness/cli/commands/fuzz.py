@@ -34,6 +34,8 @@ from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.steps import StepEvent
+from weaklink.harness.contracts.system import System
 from weaklink.harness.fuzz import (
     KEEP_BASE_PERIOD,
     generate_plan,
@@ -42,6 +44,7 @@ from weaklink.harness.fuzz import (
     select_base_plans,
 )
 from weaklink.harness.fuzz.fault_schedules import get_excluded_faults
+from weaklink.harness.fuzz.sweep import make_recording_plan
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.tunables import SettingValue
@@ -49,6 +52,7 @@ from weaklink.harness.report import junit
 from weaklink.harness.runner import plan_info, plan_loader
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.repro_command import executable_name, format_repro_command
+from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.store import campaign_stats
@@ -173,8 +177,43 @@ def run_fuzz(
     overrides = replace(overrides, fuzz_targets=tuple(names))
     description = f"generated from {pluralize(len(plans), 'plan')}"
     campaign = Campaign(overrides, Retention.FAILURES, max_time, description, first_seed)
-    new_plans = (generate_plan(plans, seed) for seed in count(first_seed))
+    steps = _record_application_steps(plans, executor)
+    new_plans = (generate_plan(plans, seed, steps) for seed in count(first_seed))
     return campaign.run("explore", [executor.select_shard(new_plans)], plans, executor, junit_path)
+
+
+def _record_application_steps(
+    plans: Sequence[Plan], executor: ExecutorConfig
+) -> dict[str, Sequence[StepEvent]]:
+    """Run each application briefly without faults, and return its steps by the plan's name.
+
+    An application has custom operations, and no replicas with roles. The seed is fixed, so that
+    the campaign's seed alone reproduces a generated plan. A plan whose steps cannot be recorded is
+    omitted; its generated runs then show the problem.
+    """
+    recordings = {
+        plan.name: replace(make_recording_plan(plan), seed=0)
+        for plan in plans
+        if plan.has_custom_operations and not _has_elections(plan_info.build_plan_system(plan))
+    }
+    if not recordings:
+        return {}
+    names, jobs = [*recordings], executor.parallelism(plans)
+    results = executor.imap_unordered(_record_steps, recordings.values(), jobs, run_timeout)
+    return {names[index]: steps for index, _, steps in results if isinstance(steps, tuple)}
+
+
+def _has_elections(system: System) -> bool:
+    replicated = [nodes for nodes in (system.services or {"": system.nodes}).values() if nodes[1:]]
+    assert isinstance(system, ExternalSystem)
+    return any(system.service_of(nodes[0]).roles for nodes in replicated)
+
+
+def _record_steps(plan: Plan) -> tuple[StepEvent, ...]:
+    try:
+        return run_plan(plan, RunOptions(retention=Retention.NONE)).steps
+    except WeaklinkError:
+        return ()
 
 
 def _load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:

@@ -436,10 +436,11 @@ class ExternalCluster(LiveCluster):
             self.link_fault_tags.add(action.tag)
             return ActionResult(True)
         if isinstance(action, MarkStepFault):
+            if not action.is_active or action.fault.effect.is_crash:  # The node is already down.
+                self.fabric.end_step_fault(action.fault)
             if action.is_active:
                 self.link_fault_tags.add(action.fault.trigger)
             else:
-                self.fabric.end_step_fault(action.fault)
                 self.link_fault_tags.discard(action.fault.trigger)
             return ActionResult(True)
         operator = self._launcher.operator

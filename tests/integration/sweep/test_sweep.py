@@ -1,0 +1,211 @@
+"""Step faults and `weaklink sweep`. The programs' own logs show what each fault did."""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+from pathlib import Path
+from typing import Any
+from xml.etree import ElementTree
+
+import pytest
+import yaml
+
+from weaklink.harness.base.errors import PlanError
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
+from weaklink.harness.cli.main import main
+from weaklink.harness.fuzz import generate_plan, sweep
+from weaklink.harness.runner import build
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.store.run_result import RunResult
+
+pytestmark = pytest.mark.usefixtures("skip_plots")
+
+SHOP = [sys.executable, str(Path(__file__).with_name("shop.py"))]
+STUB = {"stub": {"POST /charges": {"status": 201, "idempotency_key": "Idempotency-Key"}}}
+CHARGE = {"sender": "api", "receiver": "pay", "request": "POST /charges"}
+ORDER = {"post": "/orders", "json": {"id": "{unique}"}, "service": "api"}
+DRIVERS = ["sim", pytest.param("live", marks=pytest.mark.real)]
+
+
+def write_plan(directory: Path, *, has_stub: bool = False, **keys: Any) -> Path:
+    api = [*SHOP, "api", "{client}", "{data}", "{pay}", "${VERSION:-buggy}"]
+    query = {
+        "applied": "POST /charges",
+        "value_path": "[*].json.id",
+        "settle": "1s",
+        "within": "2s",
+    }
+    expectation = {"expect": {"contains_each": "{order.id}"}}
+    checks = {"properties": [{"name": "charged once", "eventually": query | expectation}]}
+    plan = {
+        "system": {
+            "services": {
+                "pay": STUB if has_stub else {"command": [*SHOP, "provider", "{client}"]},
+                "api": {"command": api},
+            },
+            "timeout": "15s",
+        },
+        "workload": {"operations": {"order": ORDER}},
+        **(checks if has_stub else {"checkers": ["availability"]}),
+        "driver": "sim",
+        "concurrency": 1,
+        "rate": 4,
+        "time_limit": "2s",
+        **keys,
+    }
+    (directory / "shop.yaml").write_text(yaml.safe_dump(plan, sort_keys=False))
+    return directory / "shop.yaml"
+
+
+def run_step_fault(directory: Path, driver: str = "sim", **fault: Any) -> RunResult:
+    nemesis = {"fault": "step", "occurrence": 2, "duration": "500ms", **fault}
+    time_limit = "2s" if driver == "sim" else "8s"
+    plan = write_plan(directory, nemesis=nemesis, driver=driver, time_limit=time_limit)
+    return run_plan(build.load_built_plan(plan), RunOptions(results_dir=directory / "results"))
+
+
+def follow_second_order(result: RunResult, node: str) -> str:
+    """Return what a node logged about the second order, and whether it was then restarted."""
+    assert result.directory
+    lines = (result.directory / node / "node.log").read_text().splitlines()[1:]
+    words = (re.fullmatch(r"([a-z]+) 2( 503)?( \w+)?|(started)", line) for line in lines)
+    return " ".join(match[1] or match[4] for match in words if match)
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.parametrize(
+    ("effect", "api", "provider"),
+    [
+        ("crash-before", "written sending started", ""),
+        ("crash-after", "written sending started", "received"),
+        ("crash-receiver", "written sending error sending error", "received started"),
+        ("crash-after-reply", "written sending charged", "received started"),
+        ("lose-reply", "written sending error sending charged", "received received"),
+        ("status-503", "written sending status sending charged", "received"),
+        ("delay-reply", "written sending charged", "received"),
+        ("hold", "written sending charged", "received"),
+    ],
+)
+def test_effect_is_what_the_programs_observe(
+    tmp_path: Path, driver: str, effect: str, api: str, provider: str
+) -> None:
+    result = run_step_fault(tmp_path, driver, effect=effect, **CHARGE)
+
+    assert result.exit_code == EXIT_OK, result.summary
+    assert follow_second_order(result, "api1") == api
+    assert follow_second_order(result, "pay1") == provider
+
+
+@pytest.mark.parametrize(
+    ("request_label", "effect", "logged"),
+    [("fsync new-*", "crash-before", "written"), ("rename to order-*", "power-loss", "written")],
+)
+def test_crash_at_a_file_operation_stops_the_program_there(
+    tmp_path: Path, request_label: str, effect: str, logged: str
+) -> None:
+    result = run_step_fault(
+        tmp_path, sender="api", receiver="disk", request=request_label, effect=effect
+    )
+
+    assert result.exit_code == EXIT_OK, result.summary
+    assert follow_second_order(result, "api1") == f"{logged} started"
+
+
+def test_step_that_is_not_reached_makes_the_run_unknown(tmp_path: Path) -> None:
+    result = run_step_fault(tmp_path, effect="crash-after", **CHARGE | {"request": "POST /refunds"})
+
+    assert result.exit_code == EXIT_UNKNOWN
+    assert "was not reached" in str(result.results["faults-applied"].message)
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ({"sender": "apj"}, r"sender: there is no service 'apj': did you mean 'api'"),
+        ({"at": "1s", "duration": "1s"}, r"at: this fault starts at its step"),
+        ({"sender": "clients"}, "effect: the clients cannot crash"),
+        ({"receiver": "disk"}, "effect: at the disk, expected crash-before or power-loss"),
+    ],
+)
+def test_invalid_fault_is_rejected(tmp_path: Path, change: dict[str, str], message: str) -> None:
+    fault = {"fault": "step", "effect": "crash-after", **CHARGE, **change}
+    with pytest.raises(PlanError, match=message):
+        build.load_built_plan(write_plan(tmp_path, nemesis=fault))
+
+
+def run_sweep(directory: Path, *arguments: str) -> tuple[int, dict[str, str]]:
+    """Return the exit code, and the status of each case by its description."""
+    results = directory / "results"
+    plan = str(directory / "shop.yaml")
+    code = main(["sweep", plan, "--results-dir", str(results), "--jobs", "1", *arguments])
+    states = [json.loads(path.read_text()) for path in results.glob("sweeps/*/sweep.json")]
+    cases = [case for state in states for case in state["results"].values()]
+    statuses = {case["description"]: case["status"] for case in cases}
+    assert len(statuses) == len(cases)
+    return code, statuses
+
+
+def test_sweep_names_the_step_of_a_double_charge_and_saves_its_plan(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_plan(tmp_path, has_stub=True, rate=2)
+    code, statuses = run_sweep(tmp_path, "--junit-xml", str(tmp_path / "junit.xml"))
+
+    line = Path(SHOP[1]).read_text().partition("urlopen(")[0].count("\n") + 1
+    failed = [f"{it} the reply of pay to POST /charges from api" for it in ("lose", "delay")]
+    failed = [f"{text} (shop.py:{line})" for text in failed]
+    assert code == EXIT_FAILED
+    assert [text for text, status in statuses.items() if status != "passed"] == failed
+    assert not any(text.startswith("crash pay") for text in statuses)  # It is a stub.
+    output = capsys.readouterr().out
+    assert output.count("FAILED  ") == 1 and f"FAILED  {failed[0]}" in output
+    cases = ElementTree.parse(tmp_path / "junit.xml").iter("testcase")
+    assert {case.get("name") for case in cases} == {"no faults", *statuses}
+    assert failed[0] in (tmp_path / "results/sweeps/shop/coverage.html").read_text()
+
+    monkeypatch.chdir(tmp_path)
+    saved = Path(re.findall(r"Reproduce: .* run (\S+)", output)[-1])
+    assert main(["run", str(saved)]) == EXIT_FAILED
+    saved.write_text(saved.read_text().replace("buggy", "fixed"))
+    assert main(["run", str(saved)]) == EXIT_OK
+
+    # A resumed sweep repeats only the recording, and remembers the failure.
+    capsys.readouterr()
+    assert run_sweep(tmp_path, "--resume") == (code, statuses)
+    assert "] " not in capsys.readouterr().err
+    assert run_sweep(tmp_path, "--resume", "--seed", "5")[0] == EXIT_USAGE
+
+
+@pytest.mark.real
+def test_shards_divide_a_sweep_of_the_fixed_shop_at_depth_2(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("VERSION", "fixed")
+    write_plan(tmp_path, has_stub=True, rate=2)
+    first_code, first = run_sweep(tmp_path, "--depth", "2", "--shard", "1/2")
+    second_code, both = run_sweep(tmp_path, "--depth", "2", "--shard", "2/2")
+
+    assert first_code == second_code == EXIT_OK and 0 < len(first) < len(both)
+    assert {*both.values()} == {"passed"}
+    assert any(", then " in text for text in both) and any("hold " in text for text in both)
+
+
+def test_sweep_that_injects_nothing_is_unknown(tmp_path: Path) -> None:
+    write_plan(tmp_path, has_stub=True)
+    assert run_sweep(tmp_path, "--max-time", "0s") == (EXIT_UNKNOWN, {})
+
+
+def test_fuzzed_faults_follow_the_recorded_traffic(tmp_path: Path) -> None:
+    path = write_plan(tmp_path)
+    document = yaml.safe_load(path.read_text())
+    document["system"]["services"]["idle"] = {"command": [*SHOP, "provider", "{client}"]}
+    path.write_text(yaml.safe_dump(document))
+    plan = build.load_plan(path)
+    steps = {plan.name: run_plan(sweep.make_recording_plan(plan)).steps}
+
+    faults = [fault for seed in range(30) for fault in generate_plan([plan], seed, steps).nemesis]
+    assert {"step", "partition", "kill"} <= {fault.name for fault in faults}
+    assert not [it for it in faults if "idle" in str(it.options) or "trigger" in it.options]
