@@ -26,6 +26,7 @@ from weaklink.nemesis.package import compose_packages
 
 TARGETS = ("one", "minority", "majority", "leader", "follower", "primaries", "all", ["n1", "n2"])
 FAULTS = ("partition", "kill", "pause", "packet", "slow", "restart", "upgrade", "restore")
+SCHEDULED_FAULTS = REGISTRY.keys() - {"step"}  # That one is tested in tests/integration/sweep.
 OUTAGE_FAULTS = ("kill", "partition", "pause")  # Faults that make a node unavailable.
 ROLES = {"n1": Role("leader", 2), "n2": Role("follower", 2), "n3": Role("head", 1)}
 
@@ -245,7 +246,7 @@ def test_same_seeds_make_the_same_faults(entries, seed):
 
 
 def test_every_fault_has_a_registered_kind():
-    for fault in REGISTRY:
+    for fault in SCHEDULED_FAULTS:
         fault_package = make_fault_package(fault)
         begin = run_generator(gen.nemesis(gen.limit(1, fault_package.generator)), 1)[0]
         kind = find_fault_kind(begin.f)
@@ -267,7 +268,7 @@ def test_empty_package_list_injects_nothing():
     assert run_fault_packages(FakeFaultCluster(), []) == []
 
 
-@pytest.mark.parametrize("fault", sorted(REGISTRY))
+@pytest.mark.parametrize("fault", sorted(SCHEDULED_FAULTS))
 @pytest.mark.parametrize(
     ("options", "path", "code"),
     [
@@ -287,13 +288,13 @@ def test_every_fault_rejects_an_invalid_schedule(fault, options, path, code):
 
 
 @pytest.mark.parametrize(
-    "fault", sorted(REGISTRY.keys() - {"restart", "upgrade", "replace", "exec"})
+    "fault", sorted(SCHEDULED_FAULTS - {"restart", "upgrade", "replace", "exec"})
 )
 def test_fixed_start_requires_a_duration_unless_the_fault_has_its_own(fault):
     assert option_errors(make_fault_package, fault, at="5s") == [("at", "missing-key")]
 
 
-@pytest.mark.parametrize("fault", sorted(REGISTRY))
+@pytest.mark.parametrize("fault", sorted(SCHEDULED_FAULTS))
 def test_every_fault_rejects_an_unknown_target(fault):
     code = "unknown-key" if fault in ("exec", "move-shards") else "unknown-name"
     assert option_errors(make_fault_package, fault, targets="heda") == [("targets", code)]
