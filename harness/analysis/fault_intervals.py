@@ -190,6 +190,8 @@ def _make_fault_interval(event: NemesisEvent, end: Nanos, ended: bool) -> FaultI
         name, event.package, "", start, max(start, end), ended, event.target, event.f, event.nodes
     )
     label = f"{interval.name} {event.description}".strip()
+    if interval.kind == "step":  # Its description is a whole phrase.
+        label = event.description or label
     short_label = " ".join((interval.name, *event.nodes))
     return replace(interval, label=label, detail=event.description, short_labels=(short_label,))
 

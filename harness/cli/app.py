@@ -352,7 +352,7 @@ def fuzz(
 @register_command(
     "weaklink sweep shop.yaml --driver sim", "weaklink sweep shop.yaml --depth 2 --resume"
 )
-@click.argument("plan", metavar="PLAN")
+@argument("plan", metavar="PLAN", help="A plan file or a plan name.")
 @click.option(
     "--depth",
     type=click.IntRange(1, 2),

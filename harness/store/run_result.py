@@ -25,6 +25,7 @@ from weaklink.harness.contracts.checker import (
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.server_settings import DatabaseSettings
+from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.store.error_findings import find_crash_cause
@@ -33,8 +34,7 @@ from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.signature import MAX_SCANNED, FailureSignature, normalize_summary
 
 if TYPE_CHECKING:
-    from weaklink.harness.contracts.steps import StepEvent
-from weaklink.harness.plan.schema import Plan
+    from weaklink.harness.plan.schema import Plan
 
 # Checks for which a plan cannot expect a failure.
 ALWAYS_EXPECTED_VALID = frozenset({"faults-applied"})
