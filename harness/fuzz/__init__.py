@@ -32,6 +32,7 @@ from weaklink.harness.store.legacy_format import current_generated_name
 # The strategies: keep the base plan, take the cluster and faults of another plan, isolate one node
 # of an otherwise healthy cluster, or mix faults of all kinds.
 KEEP_BASE, CROSSOVER, ISOLATE_NODE, MIXED_FAULTS = "stays", "crossed", "isolated", "mixed"
+FOLLOW_UP = "follow-up"  # Inject a second fault while the cluster reacts to the first.
 WEIGHTED_STRATEGIES = (
     CROSSOVER,
     CROSSOVER,
@@ -47,6 +48,8 @@ KEEP_BASE_PERIOD = 4  # Each base plan uses KEEP_BASE once in this many rounds.
 SCHEDULE_SEARCH_PROBABILITY = 0.3
 # Periodic reseeding keeps a failure reproducible when the shrinker removes earlier events.
 RESEED_OPTIONS = {"reseed": "25ms"}
+# The fraction of the MIXED_FAULTS and ISOLATE_NODE runs in `sim` that use FOLLOW_UP instead.
+FOLLOW_UP_PROBABILITY = 0.5
 MAX_FAULT_ATTEMPTS = 20  # Sampled faults are retried, because some systems reject some faults.
 
 
@@ -98,11 +101,17 @@ def generate_plan(
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
     driver = plan_info.driver_kind(plan)
     strategy = KEEP_BASE if keeps_base else rng.choice(WEIGHTED_STRATEGIES)
+    if driver is DriverKind.SIM and strategy in (ISOLATE_NODE, MIXED_FAULTS):
+        # A separate stream leaves the plans of all other seeds as they were.
+        is_follow_up = Random(f"{FOLLOW_UP} {seed}").random() < FOLLOW_UP_PROBABILITY
+        strategy = FOLLOW_UP if is_follow_up else strategy
     base_faults: Sequence[ComponentSpec] = base.nemesis
     if strategy == CROSSOVER and driver is DriverKind.SIM and not is_import_path(plan.system.name):
         plan, base_faults = _cross_with_other_plan(plan, plans, rng)
     if not keeps_base:
-        plan = randomize_config(plan, plans, rng, maximize_observation=strategy == ISOLATE_NODE)
+        plan = randomize_config(
+            plan, plans, rng, maximize_observation=strategy in (ISOLATE_NODE, FOLLOW_UP)
+        )
     if driver.capabilities.controls_schedule and rng.random() < SCHEDULE_SEARCH_PROBABILITY:
         plan = replace(
             plan,
@@ -111,7 +120,9 @@ def generate_plan(
     if driver is DriverKind.SIM:
         plan = replace(plan, driver_options={**RESEED_OPTIONS, **plan.driver_options})
     # The probability of keeping each fault of the base plan.
-    keep_probability = {ISOLATE_NODE: 0, MIXED_FAULTS: rng.choice((0, 0.5))}.get(strategy, 1)
+    keep_probability = {ISOLATE_NODE: 0, FOLLOW_UP: 0, MIXED_FAULTS: rng.choice((0, 0.5))}.get(
+        strategy, 1
+    )
     has_base_cluster = (
         plan.system == base.system and plan.nodes >= base.nodes and plan.overrides == base.overrides
     )
@@ -146,6 +157,12 @@ def _generated_plan_name(base: Plan) -> str:
 
 def _add_random_faults(plan: Plan, strategy: str, sampler: FaultSampler, rng: Random) -> Plan:
     """Return `plan` with random faults added. The fuzzing `strategy` decides how many and which."""
+    if strategy == FOLLOW_UP:
+        for fault in sampler.sample_follow_up():
+            plan = _add_fault_if_valid(plan, fault)
+        if plan.nemesis:
+            return plan
+        strategy = MIXED_FAULTS  # The system excludes these faults.
     if strategy == ISOLATE_NODE:
         for fault in (sampler.sample_isolation(), sampler.sample_triggered_kill())[
             : rng.choice((1, 2))

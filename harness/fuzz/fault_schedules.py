@@ -242,6 +242,55 @@ class FaultSampler:
             },
         )
 
+    def sample_follow_up(self) -> list[ComponentSpec]:
+        """Sample a recurring fault, and a second one that strikes while the cluster reacts to it.
+
+        The first fault takes one node away. The second starts shortly before that node returns, or
+        on an event of its recovery, such as a join, a snapshot or an election. Alternatively,
+        duplicates of the messages sent before the first fault are held until after it.
+        """
+        rng, system = self._rng, self._system
+        leaders = sorted(system.roles & {*LEADING_ROLES}) or ["one"]
+        low, high = self._duration_range_ms
+        failover = max([low, *(time for time in self._system_durations_ms if time <= high / 3)])
+        start, duration = rng.uniform(500, 1000), failover * rng.uniform(0.8, 2.5)
+        period = duration + failover * rng.uniform(1.5, 3)
+
+        def repeat(
+            kind: str, targets: Any, at: float, length: float, **options: Any
+        ) -> ComponentSpec:
+            times = {"at": max(1, at), "duration": length, "every": period}
+            schedule = {name: _format_ms(time) for name, time in times.items()}
+            return ComponentSpec(kind, {"targets": targets, **options, **schedule})
+
+        mode = rng.choice(("return", "return", "event", "event", "held"))
+        kind = "partition" if mode == "held" else rng.choice(("partition", "partition", "kill"))
+        first = repeat(kind, rng.choice([*leaders, *["one"] * (mode != "held")]), start, duration)
+        if mode == "held":
+            late = {"duplicate": 1, "duplicate_delay": _format_ms(2 * period), "clients": False}
+            faults = [first, repeat("packet", "all", start - failover / 2, failover / 2, **late)]
+        elif mode == "return":
+            lead = log_uniform(rng, 2, duration)
+            targets = rng.choice([*leaders, *leaders, "one", "majority"])
+            length = min(0.9 * period, lead + failover * log_uniform(rng, 0.05, 2))
+            kind = rng.choice(("partition", "kill"))
+            faults = [first, repeat(kind, targets, start + duration - lead, length)]
+        else:
+            states = sorted(system.capabilities.states)
+            options = {
+                "targets": rng.choice([*leaders, *leaders, "majority", TRIGGER_NODE]),
+                "trigger": rng.choice(
+                    [*states, *states, *states, *sorted(system.roles & {*leaders})]
+                    or rare_triggers(system)
+                ),
+                "trigger_delay": _format_ms(rng.choice((0, log_uniform(rng, 1, failover)))),
+                "duration": _format_ms(failover * rng.choice((0.05, 2))),
+            }
+            faults = [first, ComponentSpec(rng.choice(("partition", "kill", "kill")), options)]
+        if rng.random() < 0.6:
+            faults.append(self.sample_slow_network())
+        return [fault for fault in faults if fault.name in self._kinds]
+
     def sample_duplication(self) -> ComponentSpec:
         """Sample a fault that duplicates some messages on all links, possibly much later.
 
