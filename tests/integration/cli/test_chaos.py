@@ -266,7 +266,7 @@ def test_failure_saved_under_the_former_generated_name_is_still_tracked(
         monkeypatch.setattr(
             fuzz,
             "generate_plan",
-            lambda plans, seed: replace(plans[0], name="fuzz-split", seed=seed),
+            lambda plans, seed, steps: replace(plans[0], name="fuzz-split", seed=seed),
         )
     capsys.readouterr()
     assert main(["fuzz", "split.yaml", "--max-time", "3s"]) == (0 if is_fixed else 1)
