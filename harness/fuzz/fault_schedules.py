@@ -115,8 +115,7 @@ class FaultSampler:
             assert isinstance(system, ExternalSystem)
             self._targets = _select_active_targets(self._targets, system, steps)
             targets = sweep.find_sweep_targets(system, is_simulated=False)  # No power failures.
-            cases = sweep.list_cases(steps, targets, sweep.DEFAULT_TIME_LIMIT, depth=2)
-            self._step_cases = [it for it in cases if it.faults[0].fault.effect != "power-loss"]
+            self._step_cases = sweep.list_cases(steps, targets, sweep.DEFAULT_TIME_LIMIT, depth=2)
         self._focus_target, self._focus_probability = (
             rng.choice(self._targets),
             rng.choice((0.3, 0.9)),

@@ -230,7 +230,7 @@ def _group_events(events: Iterable[StepEvent]) -> dict[tuple[Step, str, bool], l
 def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[StepEffect]:
     """Return the effects that make sense for a kind of step."""
     if event.step.receiver == DISK:
-        return [StepEffect.CRASH_BEFORE, StepEffect.POWER_LOSS]
+        return [StepEffect.CRASH_BEFORE] + [StepEffect.POWER_LOSS] * targets.has_disks
     effects = [StepEffect.CRASH_RECEIVER]
     is_from_client = event.step.sender == CLIENTS
     if event.kind is StepKind.WRITE and (event.is_http or is_from_client):
