@@ -66,7 +66,7 @@ def start(plan: str | Path | Mapping[str, Any], *overrides: str) -> Cluster:
 
     Returns:
         The cluster, whose nodes are ready. It is a context manager: on exit it stops every node,
-            and raises an error if one has crashed by itself.
+            and raises an error if one has crashed unexpectedly.
 
     Raises:
         PlanError: If the plan is invalid.

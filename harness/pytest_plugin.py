@@ -60,7 +60,7 @@ class WeaklinkFixture:
     def start(self, plan: str | Path | Mapping[str, Any], *overrides: str) -> Cluster:
         """Start a plan's system, which is stopped when the test ends.
 
-        The test fails if a node crashes by itself. The report of a failed test includes the faults
+        The test fails if a node crashes unexpectedly. A failed test's report includes the faults
         and the last log lines of each node. The arguments are those of `weaklink.start`.
         """
         __tracebackhide__ = True
@@ -111,7 +111,7 @@ def _open_clusters(item: pytest.Item) -> list[Cluster]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
-    """Fail a test that would otherwise pass, if a node has crashed by itself."""
+    """Fail a test that would otherwise pass, if a node has crashed unexpectedly."""
     __tracebackhide__ = True
     yield
     for cluster in _open_clusters(item):

@@ -230,7 +230,7 @@ class Cluster(FaultInjector):
             self._sleep(POLL_INTERVAL)
 
     def check(self) -> None:
-        """Raise an error if a node has crashed by itself since the previous check.
+        """Raise an error if a node has crashed unexpectedly since the previous check.
 
         A node with `restart: always` may exit, but must not be in a crash loop.
 
@@ -286,7 +286,7 @@ class Cluster(FaultInjector):
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Close the cluster, and raise an error if a node crashed by itself."""
+        """Close the cluster, and raise an error if a node crashed unexpectedly."""
         __tracebackhide__ = True
         with self._cleanup:
             if exc is not None:

@@ -84,7 +84,7 @@ class NodeAddress(Struct, frozen=True):
         name: The node's name, such as "n1".
         address: The IP address of the node's host.
         ports: The port numbers, by the names in `NodeSettings.ports`.
-        advertised_address: The address that the node was told it has, if that is not `address`.
+        advertised_address: The address that the node is given, if that is not `address`.
             HTTP clients send it in the Host header, because a server may reject any other.
         directory: The node's own directory on its host. It is set in the arguments of `launch`.
     """

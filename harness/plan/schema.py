@@ -369,7 +369,7 @@ class PlanDocument(Options, kw_only=False):
         service_times: How long a simulated node takes to handle each kind of message.
         properties: Named queries with expected results.
         python_path: A directory with the modules of a Python workload and Python properties. By
-            default, they are beside the plan or in the current directory.
+            default, they are next to the plan or in the current directory.
         driver_options: Options of the driver, such as `latency` or `base_port`.
         overrides: Other values for numeric settings of the system, by name.
         secrets: The environment variables to redact, besides those that look like secrets.

@@ -121,7 +121,7 @@ def follow_affected_item(
     events: list[Call | StubCall | LogLine] = [*history.calls, *stub_calls, *lines]
     records = [*map(_to_record, events)]
     found = find_mentions(records, item.ids)
-    if item.call:  # Other operations of the same kind have IDs of their own.
+    if item.call:  # Other operations of the same kind have different IDs.
         own = history.calls.index(item.call)
         value = item.ids[0].value
         found = {own} | {

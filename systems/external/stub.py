@@ -195,7 +195,7 @@ def _check_routes(routes: Mapping[str, StubRoute]) -> Iterator[OptionError]:
         if re.search(r"[{}*]|/:\w", shape):
             yield OptionError((name,), "write a path parameter as {name}, as in /charges/{id}")
         if len({*parameters, "unique"}) <= len(parameters):
-            message = "each path parameter needs a name of its own, other than `unique`"
+            message = "each path parameter needs a distinct name, other than `unique`"
             yield OptionError((name,), message, OptionCode.CONFLICT)
         if (first := by_shape.setdefault(shape, name)) != name:
             message = f"matches the same requests as {first!r}"

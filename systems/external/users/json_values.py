@@ -84,7 +84,7 @@ def to_json_data(value: Any) -> Any:
 
 
 def is_opaque_object(value: Any) -> bool:
-    """Return whether a value is neither JSON data nor has a text form of its own.
+    """Return whether a value is not JSON data, and its class does not define `__str__`.
 
     >>> from types import SimpleNamespace
     >>> from uuid import UUID

@@ -61,7 +61,7 @@ def import_user_module(name: str, python_path: str) -> ModuleType:
         OptionError: If it is not found, or raises an exception.
     """
     if name == "__main__":
-        message = "a script cannot be imported again; define this in a module beside the plan"
+        message = "a script cannot be imported again; define this in a module next to the plan"
         raise OptionError((), message, OptionCode.PLUGIN_FAILED)
     directories = tuple(dict.fromkeys((os.path.abspath(python_path), os.getcwd())))
     if cached := _modules.get((directories, name)):
@@ -80,7 +80,9 @@ def import_user_module(name: str, python_path: str) -> ModuleType:
         message = describe_user_exception(error)
         if isinstance(error, ModuleNotFoundError) and f"{name}.".startswith(f"{error.name}."):
             file = f"{name.replace('.', '/')}.py"
-            message = f"cannot find {file} beside the plan, in the current directory or on sys.path"
+            message = (
+                f"cannot find {file} next to the plan, in the current directory or on sys.path"
+            )
         raise OptionError((), message, OptionCode.PLUGIN_FAILED) from error
     finally:
         sys.meta_path.remove(finder)

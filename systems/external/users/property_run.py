@@ -368,7 +368,7 @@ class PropertyRun:
 
 
 class PropertyEvaluator:
-    """Evaluates one property in a thread of its own, with one user that stays logged in."""
+    """Evaluates one property in a dedicated thread, with one user that stays logged in."""
 
     def __init__(
         self, prop: PythonProperty, function: Callable[[PropertyRun], Any], target: PropertyTarget
