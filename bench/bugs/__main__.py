@@ -36,6 +36,7 @@ PROGRAM_NAME = "python -m bench.bugs"
 @click.option(
     "--fuzz", is_flag=True, help="Use generated plans instead of those written for each bug."
 )
+@click.option("--first-seed", default=0, metavar="INTEGER", help="The first seed for --fuzz.")
 @click.option(
     "--black-box", is_flag=True, help="Disable the invariants that inspect the nodes' state."
 )
@@ -49,6 +50,7 @@ def search_bugs(
     jobs: int,
     table: Path | None,
     fuzz: bool,
+    first_seed: int,
     black_box: bool,
     list_: bool,
     results_dir: Path,
@@ -72,6 +74,7 @@ def search_bugs(
         results=results_dir,
         table_path=table,
         fuzz=fuzz,
+        first_seed=first_seed,
         black_box=black_box,
     )
 

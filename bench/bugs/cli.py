@@ -69,6 +69,7 @@ def run_bug_search(
     results: Path,
     table_path: Path | None,
     fuzz: bool = False,
+    first_seed: int = 0,
     black_box: bool = False,
 ) -> int:
     """Search for a system's seeded bugs, run the controls, and print a table of results.
@@ -82,6 +83,7 @@ def run_bug_search(
         results: The results directory, in which progress is saved.
         table_path: If given, the table is also written there as Markdown.
         fuzz: Generate plans, as `weaklink fuzz` does, instead of using each bug's own plans.
+        first_seed: The seed of the first generated plan.
         black_box: Disable the invariants, so that only checkers and crashes detect bugs.
 
     Returns:
@@ -100,15 +102,16 @@ def run_bug_search(
         variants = {name: bug for name, bug in variants.items() if not _is_rare(bug.variant)}
     _check_writable(results)
     directory = results / "bugs" / (system + "-explored" * fuzz + "-from-outside" * black_box)
+    if fuzz and first_seed:
+        directory /= f"seed-{first_seed}"
     code_hash = search.hash_sources(ROOT)
     variant_jobs = [
         *_make_search_jobs(variants, plans, seeds),
         *_make_control_jobs(variants, plans, control_runs, include_baseline=not only),
     ]
     if fuzz:
-        variant_jobs = [
-            _to_fuzz_job(job, variants, tuple(map(_load_sim_plan, plans))) for job in variant_jobs
-        ]
+        sim_plans = tuple(map(_load_sim_plan, plans))
+        variant_jobs = [_to_fuzz_job(job, variants, sim_plans, first_seed) for job in variant_jobs]
     if black_box:
         variant_jobs = [
             replace(job, plans=tuple(map(search.disable_invariants, job.plans)))
@@ -191,7 +194,7 @@ class VariantJob(Struct, frozen=True):
     plans: tuple[Plan, ...]
     baseline_plans: tuple[Plan, ...]  # For a liveness bug: the same plans without it.
     max_trials: int
-    fuzz: bool = False
+    fuzz_seed: int | None = None  # The first seed, if the plans are generated.
 
 
 def _list_plan_names(system: str) -> tuple[str, ...]:
@@ -295,7 +298,10 @@ def _make_control_jobs(
 
 
 def _to_fuzz_job(
-    job: VariantJob, variants: Mapping[str, RegisteredVariant], plans: Sequence[Plan]
+    job: VariantJob,
+    variants: Mapping[str, RegisteredVariant],
+    plans: Sequence[Plan],
+    first_seed: int,
 ) -> VariantJob:
     """Convert a job to use plans that are generated from `plans`.
 
@@ -316,7 +322,7 @@ def _to_fuzz_job(
             for plan in base_plans
         ]
         base_plans = [plan for plan in base_plans if build.is_runnable(plan)]
-    return replace(job, plans=tuple(base_plans), baseline_plans=(), fuzz=True)
+    return replace(job, plans=tuple(base_plans), baseline_plans=(), fuzz_seed=first_seed)
 
 
 def _load_sim_plan(name: str) -> Plan:
@@ -344,9 +350,11 @@ def _run_variant_job(directory: Path, code_hash: str, job: VariantJob) -> BugTab
         directory / f"{job.row.name.strip('()').replace(' ', '-')}.jsonl", code_hash
     )
     if job.row.kind == SAFETY:
-        summary = search.search_for_bug(job.plans, trial_log, job.max_trials, fuzz=job.fuzz)
+        summary = search.search_for_bug(
+            job.plans, trial_log, job.max_trials, fuzz_seed=job.fuzz_seed
+        )
         return replace(job.row, summary=summary)
-    _run_trials(job.plans, trial_log, job.max_trials, 0, fuzz=job.fuzz)
+    _run_trials(job.plans, trial_log, job.max_trials, 0, job.fuzz_seed)
     if not job.baseline_plans:
         return replace(job.row, summary=search.summarize_trials(trial_log.trials, job.max_trials))
     _run_trials(job.baseline_plans, trial_log, job.max_trials, 1)
@@ -361,12 +369,16 @@ def _run_variant_job(directory: Path, code_hash: str, job: VariantJob) -> BugTab
 
 
 def _run_trials(
-    plans: Sequence[Plan], trial_log: TrialLog, count: int, search_index: int, *, fuzz: bool = False
+    plans: Sequence[Plan],
+    trial_log: TrialLog,
+    count: int,
+    search_index: int,
+    fuzz_seed: int | None = None,
 ) -> None:
     """Run trials until the search has `count` of them, continuing after failures."""
     completed = sum(trial.search_index == search_index for trial in trial_log.trials)
     for trial_index in range(completed, count):
-        plan, seed = search.select_plan_and_seed(plans, trial_index, 0, fuzz=fuzz)
+        plan, seed = search.select_plan_and_seed(plans, trial_index, 0, fuzz_seed)
         trial_log.add(search.run_trial(plan, seed, search_index, trial_index))
 
 

@@ -127,7 +127,7 @@ def search_for_bug(
     max_trials: int,
     should_continue: Callable[[], bool] = lambda: True,
     *,
-    fuzz: bool = False,
+    fuzz_seed: int | None = None,
 ) -> TrialSummary:
     """Run or resume the searches for one bug, and summarize all its trials.
 
@@ -138,9 +138,10 @@ def search_for_bug(
         trial_log: Holds the earlier trials, and receives the new ones.
         max_trials: The number of trials after which a search gives up.
         should_continue: Called before each trial. Returns False to stop early.
-        fuzz: Generate each trial's plan from `plans`, and run only one search.
+        fuzz_seed: If given, generate each trial's plan from `plans`, starting with this seed, and
+            run only one search.
     """
-    search_index = 0
+    search_index, fuzz = 0, fuzz_seed is not None
     while search_index < (1 if fuzz else _count_required_searches(trial_log.trials, max_trials)):
         completed = [
             t for t in trial_log.trials if t.search_index == search_index and t.number < max_trials
@@ -149,7 +150,7 @@ def search_for_bug(
             if not should_continue():
                 break
             trial_index = len(completed)
-            plan, seed = select_plan_and_seed(plans, trial_index, search_index, fuzz=fuzz)
+            plan, seed = select_plan_and_seed(plans, trial_index, search_index, fuzz_seed)
             trial_log.add(run_trial(plan, seed, search_index, trial_index))
         else:
             search_index += 1
@@ -157,11 +158,11 @@ def search_for_bug(
 
 
 def select_plan_and_seed(
-    plans: Sequence[Plan], trial_index: int, search_index: int, *, fuzz: bool
+    plans: Sequence[Plan], trial_index: int, search_index: int, fuzz_seed: int | None
 ) -> tuple[Plan, int]:
-    """Return a trial's plan and seed, cycling through `plans` or, with `fuzz`, generating one."""
-    if fuzz:
-        return generate_plan(plans, trial_index), trial_index
+    """Return a trial's plan and seed, by cycling through `plans` or by generating a plan."""
+    if fuzz_seed is not None:
+        return generate_plan(plans, fuzz_seed + trial_index), fuzz_seed + trial_index
     return plans[trial_index % len(plans)], search_index * 1_000_000 + trial_index // len(plans) + 1
 
 

@@ -15,7 +15,7 @@ from pathlib import Path, PurePath
 from random import Random
 from typing import Any
 
-from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.durations import MS, SECOND, Nanos, serialize_duration
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import Plan
@@ -235,3 +235,8 @@ def sample_near_boundary(
 def log_uniform(rng: Random, low: float, high: float) -> float:
     """Sample from `low` to `high` so that each order of magnitude is equally likely."""
     return exp(rng.uniform(log(low), log(high)))
+
+
+def format_ms(time_ms: float) -> str:
+    """Format a number of milliseconds as a duration for a plan, such as "250ms"."""
+    return serialize_duration(round(time_ms) * MS)

@@ -23,7 +23,8 @@ from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.faults.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.harness.fuzz import boundary_values, sweep
-from weaklink.harness.fuzz.boundary_values import log_uniform
+from weaklink.harness.fuzz.boundary_values import format_ms, log_uniform
+from weaklink.harness.fuzz.follow_up_faults import FollowUpSampler
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner import plan_info
 from weaklink.harness.runner.validation import fault_kind
@@ -163,7 +164,7 @@ class FaultSampler:
         """Sample a fault at an early occurrence of a step, favoring the promising steps."""
         cases = self._step_cases
         (placed,) = cases[int(len(cases) * self._rng.random() ** 2)].faults
-        duration = _format_ms(self._sample_duration_ms(*self._duration_range_ms))
+        duration = format_ms(self._sample_duration_ms(*self._duration_range_ms))
         varied = {"occurrence": self._rng.randint(1, 6), "duration": duration}
         return ComponentSpec("step", {**placed.to_spec().options, **varied})
 
@@ -176,7 +177,7 @@ class FaultSampler:
         if effect is RequestEffect.STATUS:
             varied["status"] = rng.choice((429, 500, 503))
         elif effect is RequestEffect.DELAY:
-            varied["delay"] = _format_ms(self._sample_duration_ms(50, 10_000))
+            varied["delay"] = format_ms(self._sample_duration_ms(50, 10_000))
         schedule = self._sample_schedule()
         schedule.pop("targets", None)  # The node of a trigger may not serve HTTP.
         return ComponentSpec("http", scope | varied | schedule)
@@ -206,9 +207,9 @@ class FaultSampler:
             for factor_range in ((1.2, 4), (0.5, 2))
         )
         schedule = {
-            "at": _format_ms(gap_ms + low),
-            "duration": _format_ms(duration_ms),
-            "every": _format_ms(duration_ms + gap_ms),
+            "at": format_ms(gap_ms + low),
+            "duration": format_ms(duration_ms),
+            "every": format_ms(duration_ms + gap_ms),
         }
         return ComponentSpec(kind, {"targets": targets, **schedule})
 
@@ -229,7 +230,7 @@ class FaultSampler:
         if (candidate_triggers := rare_triggers(self._system)) and rng.random() < 0.5:
             # Favor the last trigger, which is on a disk write.
             trigger = rng.choice((*candidate_triggers, candidate_triggers[-1]))
-            downtime = _format_ms(log_uniform(rng, low, 3 * low))
+            downtime = format_ms(log_uniform(rng, low, 3 * low))
             return ComponentSpec(
                 "kill", {"targets": TRIGGER_NODE, "trigger": trigger, "duration": downtime}
             )
@@ -242,52 +243,8 @@ class FaultSampler:
         )
 
     def sample_follow_up(self) -> list[ComponentSpec]:
-        """Sample a recurring fault, and a second one that strikes while the cluster reacts to it.
-
-        The first fault takes one node away. The second starts shortly before that node returns, or
-        on an event of its recovery, such as a join, a snapshot or an election. Alternatively,
-        duplicates of the messages sent before the first fault are held until after it.
-        """
-        rng, system = self._rng, self._system
-        leaders = sorted(system.roles & {*LEADING_ROLES}) or ["one"]
-        low, high = self._duration_range_ms
-        failover = max([low, *(time for time in self._system_durations_ms if time <= high / 3)])
-        start, duration = rng.uniform(500, 1000), failover * rng.uniform(0.8, 2.5)
-        period = duration + failover * rng.uniform(1.5, 3)
-
-        def repeat(
-            kind: str, targets: Any, at: float, length: float, **options: Any
-        ) -> ComponentSpec:
-            times = {"at": max(1, at), "duration": length, "every": period}
-            schedule = {name: _format_ms(time) for name, time in times.items()}
-            return ComponentSpec(kind, {"targets": targets, **options, **schedule})
-
-        mode = rng.choice(("return", "return", "event", "event", "held"))
-        kind = "partition" if mode == "held" else rng.choice(("partition", "partition", "kill"))
-        first = repeat(kind, rng.choice([*leaders, *["one"] * (mode != "held")]), start, duration)
-        if mode == "held":
-            late = {"duplicate": 1, "duplicate_delay": _format_ms(2 * period), "clients": False}
-            faults = [first, repeat("packet", "all", start - failover / 2, failover / 2, **late)]
-        elif mode == "return":
-            lead = log_uniform(rng, 2, duration)
-            targets = rng.choice([*leaders, *leaders, "one", "majority"])
-            length = min(0.9 * period, lead + failover * log_uniform(rng, 0.05, 2))
-            kind = rng.choice(("partition", "kill"))
-            faults = [first, repeat(kind, targets, start + duration - lead, length)]
-        else:
-            states = sorted(system.capabilities.states)
-            options = {
-                "targets": rng.choice([*leaders, *leaders, "majority", TRIGGER_NODE]),
-                "trigger": rng.choice(
-                    [*states, *states, *states, *sorted(system.roles & {*leaders})]
-                    or rare_triggers(system)
-                ),
-                "trigger_delay": _format_ms(rng.choice((0, log_uniform(rng, 1, failover)))),
-                "duration": _format_ms(failover * rng.choice((0.05, 2))),
-            }
-            faults = [first, ComponentSpec(rng.choice(("partition", "kill", "kill")), options)]
-        if rng.random() < 0.6:
-            faults.append(self.sample_slow_network())
+        """Sample pairs of faults, of which the second strikes while the cluster reacts."""
+        faults = FollowUpSampler(self._plan, self._rng).sample()
         return [fault for fault in faults if fault.name in self._kinds]
 
     def sample_duplication(self) -> ComponentSpec:
@@ -295,7 +252,7 @@ class FaultSampler:
 
         It does not block progress, so it lasts for the whole run.
         """
-        duplicate_delay = _format_ms(self._sample_duration_ms(1, 3000))
+        duplicate_delay = format_ms(self._sample_duration_ms(1, 3000))
         return self._make_permanent_packet_fault(
             duplicate=0.1, duplicate_delay=duplicate_delay, clients=self._rng.random() < 0.5
         )
@@ -304,7 +261,7 @@ class FaultSampler:
         """Sample a delay with jitter for all links, so that other faults hit messages in flight."""
         delay = log_uniform(self._rng, 2, max(3, min([80, *self._system_durations_ms])))
         return self._make_permanent_packet_fault(
-            delay=_format_ms(delay), jitter=_format_ms(delay), clients=False
+            delay=format_ms(delay), jitter=format_ms(delay), clients=False
         )
 
     def _make_permanent_packet_fault(self, **options: Any) -> ComponentSpec:
@@ -335,7 +292,7 @@ class FaultSampler:
                 )
             options["clients"] = rng.random() < 0.2
         if name in ("restart", "replace"):
-            options["node_interval"] = _format_ms(log_uniform(rng, 10, 2000))
+            options["node_interval"] = format_ms(log_uniform(rng, 10, 2000))
         if name == "packet":
             options |= self._sample_loss() if self._is_live else self._sample_packet_options()
         return ComponentSpec(name, options | self._sample_schedule())
@@ -352,11 +309,11 @@ class FaultSampler:
             self._sample_duration_ms(1, 3000),
         )
         effects: list[dict[str, Any]] = [
-            {"delay": _format_ms(delay), "jitter": _format_ms(delay * rng.random())},
+            {"delay": format_ms(delay), "jitter": format_ms(delay * rng.random())},
             self._sample_loss(),
             {
                 "duplicate": 0.3,
-                "duplicate_delay": _format_ms(duplicate_delay),
+                "duplicate_delay": format_ms(duplicate_delay),
                 "reorder": rng.choice((0.0, 0.3)),
             },
         ]
@@ -372,12 +329,12 @@ class FaultSampler:
             start, end, every = self._last_fixed_schedule
             at = rng.choice((start, end)) + log_uniform(rng, 1, max(2, end - start))
             return {
-                "at": _format_ms(at),
-                "duration": _format_ms(min(duration_ms, 0.9 * every)),
-                "every": _format_ms(every),
+                "at": format_ms(at),
+                "duration": format_ms(min(duration_ms, 0.9 * every)),
+                "every": format_ms(every),
             }
         if mode == "interval":
-            return {"interval": _format_ms(duration_ms)}
+            return {"interval": format_ms(duration_ms)}
         if mode == "at":
             gap_ms = rng.choice(
                 (
@@ -388,9 +345,9 @@ class FaultSampler:
             at = rng.uniform(300, 2000)
             self._last_fixed_schedule = at, at + duration_ms, duration_ms + gap_ms
             return {
-                "at": _format_ms(at),
-                "duration": _format_ms(duration_ms),
-                "every": _format_ms(duration_ms + gap_ms),
+                "at": format_ms(at),
+                "duration": format_ms(duration_ms),
+                "every": format_ms(duration_ms + gap_ms),
             }
         return self._sample_trigger(duration_ms)
 
@@ -409,7 +366,7 @@ class FaultSampler:
         )
         targets = {"targets": TRIGGER_NODE} if rng.random() < 0.6 else {}
         interval = (
-            {"interval": _format_ms(duration_ms * log_uniform(rng, 0.3, 3))}
+            {"interval": format_ms(duration_ms * log_uniform(rng, 0.3, 3))}
             if rng.random() < 0.5
             else {}
         )
@@ -417,7 +374,7 @@ class FaultSampler:
             "trigger": rng.choice(candidate_triggers(system)),
             "trigger_delay": serialize_duration(delay),
         }
-        return {**trigger, "duration": _format_ms(duration_ms), **targets, **interval}
+        return {**trigger, "duration": format_ms(duration_ms), **targets, **interval}
 
     def _sample_duration_ms(self, low: float, high: float) -> float:
         """Sample a duration in milliseconds from `low` to roughly `high`.
@@ -441,8 +398,3 @@ def _sample_grudge(system: System, rng: Random) -> str | dict[str, list[str]]:
     end = rng.choice((len(nodes), rng.randrange(middle, len(nodes)) + 1))
     left, right = nodes[:middle], nodes[middle:end]
     return dict.fromkeys(left, right) | (dict.fromkeys(right, left) if rng.random() < 0.7 else {})
-
-
-def _format_ms(time_ms: float) -> str:
-    """Format a number of milliseconds as a duration for a plan, such as "250ms"."""
-    return serialize_duration(round(time_ms) * MS)
