@@ -136,6 +136,7 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
         is_reply: Whether this is a non-empty reply, rather than a request.
         site: The line of the user's code that performed the step, or "".
         is_http: Whether the request uses HTTP.
+        repetition: How often this site has performed the step since the last request of a client.
         time: Nanoseconds since the start of the run. It is set by `find_step_events`.
     """
 
@@ -145,6 +146,7 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
     is_reply: bool = False
     site: str = ""
     is_http: bool = False
+    repetition: int = 1
     time: Nanos = -1
 
 

@@ -14,6 +14,8 @@ from collections import Counter
 from collections.abc import Callable
 from enum import Enum, auto
 
+from msgspec.structs import replace
+
 from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 from weaklink.harness.contracts.steps import (
     DISK,
@@ -34,6 +36,7 @@ from weaklink.harness.faults.step_labels import (
 )
 from weaklink.harness.history.node_state import NodeId
 
+MAX_REPETITION = 3  # Later repetitions of a step within one operation are not reported.
 _AFTER_REPLY_EFFECTS = (StepEffect.CRASH_AFTER_REPLY, StepEffect.POWER_LOSS)
 
 
@@ -43,7 +46,8 @@ class StepTracker:
     Args:
         tracking: The services and the faults.
         on_report: Called when a fault's step is reached, and with the 1st, 2nd, 4th, 8th and so
-            on occurrence of each step at each line of code.
+            on occurrence of each step at each line of code. The second and third time that an
+            operation performs a step are counted separately.
     """
 
     def __init__(
@@ -53,7 +57,8 @@ class StepTracker:
         self._on_report = on_report
         self._is_counting = False
         self._occurrences = Counter[tuple[Step, bool]]()
-        self._site_counts = Counter[tuple[Step, bool, str]]()
+        self._site_counts = Counter[tuple[Step, bool, str, int]]()
+        self._repetitions = Counter[tuple[Step, bool, str]]()  # Since a client's last request.
         self._releases: dict[StepFault, Callable[[], object]] = {}
 
     def start(self) -> None:
@@ -97,15 +102,26 @@ class StepTracker:
         sender, receiver = (self._services.get(node, node) for node in link)
         step = Step(sender, receiver, label.text)
         self._occurrences[step, is_reply] += 1
-        self._site_counts[step, is_reply, site] += 1
         occurrence = self._occurrences[step, is_reply]
-        if self._site_counts[step, is_reply, site].bit_count() == 1:
-            self._on_report(StepEvent(step, label.kind, occurrence, is_reply, site, is_http))
+        self._record(StepEvent(step, label.kind, occurrence, is_reply, site, is_http))
         for fault in self._waiting:
             if (fault.step, fault.is_at_reply, fault.occurrence) == (step, is_reply, occurrence):
                 self._releases[fault] = release
                 return fault
         return None
+
+    def _record(self, event: StepEvent) -> None:
+        key, repetition = (event.step, event.is_reply, event.site), 1
+        if event.step.sender != CLIENTS:
+            self._repetitions[key] += 1
+            repetition = self._repetitions[key]
+        elif not event.is_reply:
+            self._repetitions.clear()
+        # Background work goes on after the last client, so it counts as the first repetition.
+        repetition = repetition if repetition <= MAX_REPETITION else 1
+        self._site_counts[*key, repetition] += 1
+        if self._site_counts[*key, repetition].bit_count() == 1:
+            self._on_report(replace(event, repetition=repetition))
 
     def report_reached(self, fault: StepFault, link: DirectedLink, site: str) -> None:
         """Tell the nemesis to start a fault, unless it has ended."""

@@ -15,6 +15,7 @@ from weaklink.harness.contracts.steps import StepKind
 
 MAX_LABEL_LENGTH, MAX_PIPELINE_LABELS, MAX_POSITION = 100, 3, 8
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
+_TEMPORARY_NAME = re.compile(r"(?<=tmp)[a-z0-9_]{8}(?![^\W_])")  # From Python's `tempfile`.
 _IDENTIFIER = re.compile(r"(?<![^\W_])(?!v\d\b)[^\W_]*\d[^\W_]*")
 _REQUEST_LINE = re.compile(rb"([A-Z]+) (?:\w+://[^/ ]*)?([^ ?]*)\S* HTTP/1\.[01]\r?\n")
 _POSTGRES_STARTUP = (b"\x00\x03\x00\x00", b"\x00\x03\x00\x02")
@@ -61,7 +62,9 @@ def mask_identifiers(text: str) -> str:
     >>> mask_identifiers("/v1/orders/17/items/ch_3a9"), mask_identifiers("{queue}:a1")
     ('/v1/orders/*/items/ch_*', '(queue):*')
     """
-    masked = _IDENTIFIER.sub("*", _UUID.sub("*", text[: 10 * MAX_LABEL_LENGTH]))
+    masked = text[: 10 * MAX_LABEL_LENGTH]
+    for pattern in (_UUID, _TEMPORARY_NAME, _IDENTIFIER):
+        masked = pattern.sub("*", masked)
     masked = masked.replace("{", "(").replace("}", ")")  # A plan expands braces.
     return "".join(char if char.isprintable() else "?" for char in masked[:MAX_LABEL_LENGTH])
 

@@ -45,6 +45,8 @@ _EFFECT_COSTS = {
     StepEffect.CRASH_RECEIVER: 3,
 }
 _BACKGROUND_COST, _SINGLE_OCCURRENCE_COST, SECOND_FAULT_COST = 8, 3, 6
+_REPETITION_COST, _ORDINALS = 2, {2: "second", 3: "third"}
+MIN_LABELS_WITH_IDS = 4
 _SECOND_EFFECTS = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY)
 
 
@@ -182,12 +184,7 @@ def list_cases(
 ) -> list[SweepCase]:
     """Return a case for each fault at each recorded step, in the order in which to run them."""
     cases = []
-    for occurrences in _group_events(events).values():
-        # The first occurrence often finds a cold cache, or an empty table.
-        event = next((it for it in occurrences[1:2] if it.time < time_limit), occurrences[0])
-        is_background = occurrences[-1].time > time_limit + QUIET_PERIOD
-        cost = _KIND_COSTS[event.kind] + _BACKGROUND_COST * is_background
-        cost += _SINGLE_OCCURRENCE_COST * (len(occurrences) == 1)  # Probably initialization.
+    for event, cost in _select_events(events, time_limit):
         for placed in _place_faults(event, _list_effects(event, targets, depth), targets):
             effect = placed.fault.effect
             # A crash inside a transaction is like one before its COMMIT, but a race is not.
@@ -195,6 +192,41 @@ def list_cases(
             discount = _KIND_COSTS[event.kind] if is_race else 0
             cases.append(SweepCase((placed,), cost - discount + _EFFECT_COSTS.get(effect, 0)))
     return sorted(cases, key=lambda case: (case.cost, case.faults[0].time))
+
+
+def _select_events(
+    events: Sequence[StepEvent], time_limit: Nanos
+) -> Iterator[tuple[StepEvent, int]]:
+    """Yield the occurrences of steps at which to inject faults, each with its cost."""
+
+    def select(occurrences: Sequence[StepEvent]) -> StepEvent:
+        # The first occurrence often finds a cold cache, or an empty table.
+        return next((it for it in occurrences[1:2] if it.time < time_limit), occurrences[0])
+
+    singles: dict[tuple[object, ...], list[StepEvent]] = {}
+    for (step, site, is_reply), group in _group_events(events).items():
+        if len(group) == 1:
+            verb = step.request.partition(" ")[0]
+            singles.setdefault((step.sender, step.receiver, verb, site, is_reply), []).extend(group)
+            continue
+        firsts = [it for it in group if it.repetition == 1] or group
+        is_background = group[-1].time > time_limit + QUIET_PERIOD
+        cost = _KIND_COSTS[group[0].kind] + _BACKGROUND_COST * is_background
+        yield select(firsts), cost
+        if group[0].kind is not StepKind.WRITE or is_background:
+            continue
+        for repetition, ordinal in _ORDINALS.items():
+            repeats = [it for it in group if it.repetition == repetition]
+            # Each entry stands for a doubling. Rarer repetitions come from overlapping operations.
+            if repeats and len(repeats) >= len(firsts) - 1 and firsts is not group:
+                repeat_site = ", ".join(filter(None, (site, f"{ordinal} call")))
+                yield replace(select(repeats), site=repeat_site), cost + _REPETITION_COST
+    for similar in singles.values():
+        # Many labels that each occur once probably contain an ID. A few are initialization.
+        has_ids = len(similar) >= MIN_LABELS_WITH_IDS
+        for index, event in enumerate(similar):
+            extra = _BACKGROUND_COST * (index != 1) if has_ids else _SINGLE_OCCURRENCE_COST
+            yield event, _KIND_COSTS[event.kind] + extra
 
 
 def list_second_faults(

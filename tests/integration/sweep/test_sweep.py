@@ -154,9 +154,12 @@ def test_sweep_names_the_step_of_a_double_charge_and_saves_its_plan(
     write_plan(tmp_path, has_stub=True, rate=2)
     code, statuses = run_sweep(tmp_path, "--junit-xml", str(tmp_path / "junit.xml"))
 
-    line = Path(SHOP[1]).read_text().partition("urlopen(")[0].count("\n") + 1
+    source = Path(SHOP[1]).read_text()
+    line, caller = (
+        source.partition(it)[0].count("\n") + 1 for it in ("urlopen(", " take_order(order)")
+    )
     failed = [f"{it} the reply of pay to POST /charges from api" for it in ("lose", "delay")]
-    failed = [f"{text} (shop.py:{line})" for text in failed]
+    failed = [f"{text} (shop.py:{line}, from line {caller})" for text in failed]
     assert code == EXIT_FAILED
     assert [text for text, status in statuses.items() if status != "passed"] == failed
     assert not any(text.startswith("crash pay") for text in statuses)  # It is a stub.
@@ -209,3 +212,39 @@ def test_fuzzed_faults_follow_the_recorded_traffic(tmp_path: Path) -> None:
     faults = [fault for seed in range(30) for fault in generate_plan([plan], seed, steps).nemesis]
     assert {"step", "partition", "kill"} <= {fault.name for fault in faults}
     assert not [it for it in faults if "idle" in str(it.options) or "trigger" in it.options]
+
+
+ASYNC_CALLER = """\
+import asyncio, sys
+async def connect():
+    return await asyncio.open_connection(*sys.argv[2].removeprefix("http://").split(":"))
+async def send(path):
+    _, writer = await connect()
+    writer.write(b"GET /%s HTTP/1.1\\r\\n\\r\\n" % path)
+async def serve(reader, writer):
+    await reader.read(1000)
+    await send(b"wrapped")
+    await send(b"wrapped")
+    _, pay = await connect()
+    await asyncio.create_task(asyncio.wait_for(library_write(pay), 5))
+    writer.write(b"HTTP/1.1 204 No Content\\r\\nConnection: close\\r\\n\\r\\n")
+    writer.close()
+async def main():
+    await (await asyncio.start_server(serve, "", int(sys.argv[1]))).serve_forever()
+exec("async def library_write(it): it.write(b'GET /task HTTP/1.1' + bytes([13, 10]) * 2)")
+asyncio.run(main())
+"""
+
+
+def test_site_is_the_caller_of_a_wrapper_and_the_creator_of_a_library_task(tmp_path: Path) -> None:
+    path = write_plan(tmp_path, time_limit="1s")
+    document = yaml.safe_load(path.read_text())
+    command = [sys.executable, "app.py", "{client}", "{pay}"]
+    document["system"]["services"]["api"] = {"command": command, "files": {"app.py": ASYNC_CALLER}}
+    steps = run_plan(sweep.make_recording_plan(build.load_plan(document))).steps
+
+    assert {(it.step.request, it.site) for it in steps if it.step.sender == "api"} == {
+        ("GET /wrapped", "app.py:6, from line 9"),
+        ("GET /wrapped", "app.py:6, from line 10"),
+        ("GET /task", "app.py:12"),
+    }

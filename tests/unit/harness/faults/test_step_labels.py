@@ -92,7 +92,8 @@ def test_idle_polls_are_not_counted_as_replies() -> None:
     poll = command("BLPOP", "jobs", "1")
     events = observe((poll, b"*-1\r\n"), (poll, b"*-1\r\n"), (poll, command("jobs", "7")))
 
-    assert [(it.is_reply, it.occurrence) for it in events] == [(False, 1), (False, 2), (True, 1)]
+    assert [it.occurrence for it in events if not it.is_reply] == [1, 2, 3]
+    assert [it.occurrence for it in events if it.is_reply] == [1]
 
 
 @pytest.mark.parametrize("first", [STARTUP, SSL_REQUEST, command("PING"), b"GET / HTTP/1.1\r\n"])

@@ -1,34 +1,39 @@
-"""A follow-up fault is coordinated with a recurring first fault."""
+"""A follow-up fault strikes while the cluster reacts to the fault before it."""
 
 from __future__ import annotations
 
+from itertools import pairwise
 from random import Random
 
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import MS, parse_duration
-from weaklink.harness.fuzz.fault_schedules import FaultSampler
+from weaklink.harness.base.durations import SECOND, parse_duration
+from weaklink.harness.fuzz.follow_up_faults import FollowUpSampler
 from weaklink.harness.runner.build import is_runnable, load_plan
 
 
 @pytest.mark.parametrize("system", ["raft", "zookeeper", "craq"])
-def test_second_fault_is_triggered_or_overlaps_or_holds_messages(system: str) -> None:
-    plan, kinds = load_plan({"system": system, "workload": "register"}), set()
-    for seed in range(20):
-        faults = FaultSampler(plan, [plan], Random(seed)).sample_follow_up()
+def test_episodes_have_triggered_overlapping_and_single_faults(system: str) -> None:
+    plan, kinds = load_plan({"system": system, "workload": "register", "time_limit": "15s"}), set()
+    for seed in range(10):
+        faults = FollowUpSampler(plan, Random(seed)).sample()
         assert is_runnable(replace(plan, nemesis=tuple(faults))), faults
-        first, second = faults[0].options, faults[1].options
-        if "trigger" in second:
-            kinds.add("event")
-            continue
-        assert second["every"] == first["every"]
-        start, length = parse_duration(first["at"]), parse_duration(first["duration"])
-        if "duplicate" in second:
-            kinds.add("held")
-            assert parse_duration(second["at"]) < start
-            assert parse_duration(second["duplicate_delay"]) > length
-        else:
-            kinds.add("return")
-            assert start - MS <= parse_duration(second["at"]) < start + length
-    assert kinds == {"event", "held", "return"}
+        kinds |= {"late duplicates" for fault in faults if "duplicate" in fault.options}
+        for first, second in pairwise(it.options for it in faults if it.name != "packet"):
+            if "trigger" in second:
+                kinds.add("triggered")
+                assert second["not_before"] == first["at"]
+            elif "at" in first:
+                end = parse_duration(first["at"]) + parse_duration(first["duration"])
+                kinds.add("overlapping" if parse_duration(second["at"]) < end else "separate")
+                assert parse_duration(first["at"]) < 15 * SECOND
+    assert kinds == {"late duplicates", "triggered", "overlapping", "separate"}
+
+
+def test_outages_outlast_an_election_but_ignore_the_timeout_of_clients() -> None:
+    system = {"name": "raft", "election_timeout": "100ms", "heartbeat": "20ms", "timeout": "1s"}
+    plan = load_plan({"system": system, "workload": "register"})
+    faults = FollowUpSampler(plan, Random(0)).sample()
+    longest = max(parse_duration(it.options["duration"]) for it in faults if it.name != "packet")
+    assert 0.17 * SECOND <= longest <= 0.3 * SECOND

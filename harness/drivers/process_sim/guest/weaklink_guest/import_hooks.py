@@ -10,7 +10,7 @@ import posix
 import sys
 from importlib import machinery
 
-from weaklink_guest import channel, sockets, threads, tls
+from weaklink_guest import channel, sockets, steps, threads, tls
 from weaklink_guest.patching import patch
 
 TYPE_CHECKING = False
@@ -96,6 +96,7 @@ def _patch_forkserver(module: "ModuleType") -> None:
 
 
 MODULE_PATCHES: "dict[str, Callable[[ModuleType], None]]" = {
+    "asyncio.base_events": steps.patch_event_loop,
     "multiprocessing.popen_forkserver": _patch_forkserver,
     "pdb": _patch_pdb,
     "psutil._psutil_linux": _patch_psutil,

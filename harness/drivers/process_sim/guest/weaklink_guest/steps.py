@@ -7,10 +7,11 @@ import os
 import sys
 
 from weaklink_guest import channel, clock, threads
+from weaklink_guest.patching import patch
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from types import FrameType
+    from types import FrameType, ModuleType
     from typing import Any
 
 CRASH_WAIT_NS = 10_000_000_000  # How long a process waits at a step for the fault that kills it.
@@ -18,20 +19,48 @@ _has_audit_hook = False
 
 
 def find_site() -> str:
-    """Return "file:line" of the innermost frame in the program's own code, or ""."""
+    """Return the innermost line of the program's own code on the stack, or "".
+
+    Its caller is included, so that the uses of a wrapper function are different steps. A task that
+    runs only library code, as `asyncio.wait_for` may start one, has the site that created it.
+    """
     frame: FrameType | None = sys._getframe()
     while frame is not None:
-        file = frame.f_code.co_filename
-        directory = os.path.dirname(file)
-        is_library = file.startswith(threads.STDLIB_PREFIXES) or "-packages/" in file
-        is_launcher = directory.endswith("/bin") and not file.endswith(".py")
-        if not (
-            is_library or is_launcher or file.startswith(os.path.dirname(threads.GUEST_PACKAGE_DIR))
-        ):
-            name = file.removeprefix(os.getcwd() + "/").removeprefix("./")
-            return f"{os.path.basename(name) if os.path.isabs(name) else name}:{frame.f_lineno}"
+        if file := _get_program_file(frame):
+            site, caller = f"{file}:{frame.f_lineno}", frame.f_back
+            if caller is None or not (caller_file := _get_program_file(caller)):
+                return site
+            prefix = "line " if caller_file == file else f"{caller_file}:"
+            return f"{site}, from {prefix}{caller.f_lineno}"
+        if frame.f_code.co_name == "_run_once" and "asyncio" in frame.f_code.co_filename:
+            task = sys.modules["asyncio"].current_task(frame.f_locals["self"])
+            return getattr(task, "_weaklink_site", "")
         frame = frame.f_back
     return ""
+
+
+def _get_program_file(frame: "FrameType") -> str:
+    """Return a short name for the file of a frame, or "" if it is not the program's own."""
+    file = frame.f_code.co_filename
+    is_library = file.startswith(threads.STDLIB_PREFIXES) or "-packages/" in file
+    is_launcher = os.path.dirname(file).endswith("/bin") and not file.endswith(".py")
+    if is_library or is_launcher or file.startswith(os.path.dirname(threads.GUEST_PACKAGE_DIR)):
+        return ""
+    name = file.removeprefix(os.getcwd() + "/").removeprefix("./")
+    return os.path.basename(name) if os.path.isabs(name) else name
+
+
+def patch_event_loop(base_events: "ModuleType") -> None:
+    """Make each asyncio task remember the site that created it."""
+    real_create_task = base_events.BaseEventLoop.create_task
+
+    def create_task(*args: "Any", **kwargs: "Any") -> "Any":
+        task = real_create_task(*args, **kwargs)
+        if channel.settings.get("tracks_steps"):
+            task._weaklink_site = find_site()
+        return task
+
+    patch(base_events.BaseEventLoop, create_task=create_task)
 
 
 def before_file_operation(verb: str, path: str) -> None:

@@ -1,0 +1,53 @@
+"""The occurrences of steps at which a sweep injects faults, and their order."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.contracts.steps import (
+    StepEffect,
+    StepEvent,
+    StepKind,
+    StepReached,
+    StepTracking,
+)
+from weaklink.harness.faults.step_interceptor import StepTracker
+from weaklink.harness.faults.step_labels import RequestLabel
+from weaklink.harness.fuzz.sweep import SweepTargets, list_cases
+
+
+def list_crashes(operations: Iterable[list[str]]) -> list[tuple[str, int, str]]:
+    """Return the label, occurrence and site of each crash, given the writes of each operation."""
+    reports: list[StepEvent | StepReached] = []
+    tracker = StepTracker(StepTracking({}), reports.append)
+    tracker.start()
+    for writes in operations:
+        requests = [(("clients", "api"), "POST /"), *((("api", "db"), it) for it in writes)]
+        for link, text in requests:
+            tracker.count(link, RequestLabel(text, StepKind.WRITE), "", lambda: None)
+    events = [replace(it, time=i * MS) for i, it in enumerate(reports) if isinstance(it, StepEvent)]
+    cases = list_cases(events, SweepTargets({}, has_disks=False), SECOND, depth=1)
+    return [
+        (it.fault.step.request, it.fault.occurrence, it.site)
+        for it in (case.faults[0] for case in cases)
+        if it.fault.effect is StepEffect.CRASH_BEFORE
+    ]
+
+
+def test_each_call_of_an_operation_that_repeats_a_request_gets_a_fault() -> None:
+    crashes = list_crashes([["POST /entries", "POST /entries"]] * 10)
+    assert crashes == [("POST /entries", 3, ""), ("POST /entries", 4, "second call")]
+
+
+def test_occasional_repetition_gets_no_fault() -> None:
+    operations = [["SET a"]] * 20 + [["SET a", "SET a"]]
+    assert list_crashes(operations) == [("SET a", 2, "")]
+
+
+def test_one_of_many_labels_with_unmasked_ids_comes_before_initialization() -> None:
+    users = [[f"SET user:{name}"] for name in ("ann", "bob", "cy", "di")]
+    labels = [label for label, _, _ in list_crashes([["INCR boots"], *users])]
+    assert labels == ["SET user:bob", "INCR boots", "SET user:ann", "SET user:cy", "SET user:di"]
