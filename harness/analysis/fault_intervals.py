@@ -109,6 +109,7 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
     if value is not None and value is not report:  # A history from another tool.
         description = str(value)
     evidence = report.get("proof")
+    trigger = str(invocation.value.get("moment", "")) if isinstance(invocation.value, dict) else ""
     return NemesisEvent(
         f=invocation.f,
         kind=str(report.get("fault") or (kind.name if kind else invocation.f)),
@@ -121,9 +122,7 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
         evidence=evidence if isinstance(evidence, dict) else {},
         target=_format_target(invocation.value),
         nodes=nodes,
-        trigger=str(invocation.value.get("moment", ""))
-        if isinstance(invocation.value, dict)
-        else "",
+        trigger="" if invocation.f == "start-step" else trigger,  # Its description names the step.
     )
 
 

@@ -106,7 +106,7 @@ shard_option = click.option(
     "--shard",
     default="",
     metavar="K/N",
-    help="Execute every Nth run, starting with the Kth, to divide the work among N machines.",
+    help="Execute only part K of the runs, to divide the work among N machines.",
 )
 dask_scheduler_option = click.option(
     "--dask-scheduler",

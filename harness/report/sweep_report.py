@@ -23,6 +23,7 @@ SYMBOLS = {
     "not run": "o",
 }
 PROBLEM_STATUSES = ("failed", "error", "unknown")
+RACE_NOTE = "This is a race: nothing crashed or was lost, and the request was only late."
 MAX_OTHER_CASES = 5  # For each failure in the terminal. The page lists all of them.
 
 
@@ -50,6 +51,12 @@ class CaseReport(NamedTuple):
     reproduce: str
     directory: str
 
+    @property
+    def shows_race(self) -> bool:
+        """Whether it failed although a request was only late."""
+        is_hold = self.fault.effect is StepEffect.HOLD and not self.is_second
+        return is_hold and self.status == "failed"
+
 
 class MatrixRow(NamedTuple):
     """A step at one line of code, and the case for each effect that applies to it."""
@@ -70,12 +77,18 @@ def build_matrix(reports: Sequence[CaseReport]) -> tuple[list[StepEffect], list[
 
 
 def group_problems(reports: Sequence[CaseReport]) -> list[list[CaseReport]]:
-    """Group the cases that did not pass by their failure, so that one bug is reported once."""
+    """Group the cases that did not pass by their failure, so that one bug is reported once.
+
+    Any fault can expose a race by changing the timing, so a held request comes first in its group.
+    """
     groups: dict[tuple[str, str], list[CaseReport]] = {}
     for status in PROBLEM_STATUSES:
         for report in (it for it in reports if it.status == status):
             groups.setdefault((status, report.signature), []).append(report)
-    return [sorted(group, key=lambda it: not it.directory) for group in groups.values()]
+    return [
+        sorted(group, key=lambda it: (not it.shows_race, not it.directory))
+        for group in groups.values()
+    ]
 
 
 def format_totals(reports: Sequence[CaseReport]) -> str:
@@ -100,6 +113,7 @@ def format_text(reports: Sequence[CaseReport], notes: Sequence[str], results_dir
     lines += ["", "   ".join(f"{symbol} {it}" for it, symbol in SYMBOLS.items() if it in used), ""]
     for first, *others in group_problems(reports):
         lines += [f"{first.status.upper()}  {first.description}", f"  {first.summary}"]
+        lines += [f"  {RACE_NOTE}"] * first.shows_race
         lines += [f"  Also:      {it.description}" for it in others[:MAX_OTHER_CASES]]
         if len(others) > MAX_OTHER_CASES:
             lines.append(f"             and {len(others) - MAX_OTHER_CASES} more")
@@ -125,6 +139,7 @@ def render_page(
             name=name,
             totals=format_totals(reports),
             notes=notes,
+            race_note=RACE_NOTE,
             effects=effects,
             rows=rows,
             problems=problems,

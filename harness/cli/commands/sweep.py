@@ -20,12 +20,12 @@ from weaklink.harness.base.exit_codes import (
 )
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli import summary
-from weaklink.harness.cli.commands.fuzz import Campaign
+from weaklink.harness.cli.campaign import Campaign
 from weaklink.harness.cli.execution import ExecutorConfig
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.steps import StepEvent
+from weaklink.harness.contracts.steps import StepEffect, StepEvent
 from weaklink.harness.fuzz import sweep
 from weaklink.harness.fuzz.sweep import SweepCase, SweepStatus
 from weaklink.harness.history.formatting import pluralize
@@ -52,8 +52,8 @@ class CaseResult(Struct, frozen=True, omit_defaults=True):
     """The result of a case, as sweep.json stores it.
 
     Attributes:
-        directory: The saved run, relative to the results directory. Only the first run with each
-            failure has one.
+        directory: The saved run, relative to the results directory. A failure that has been seen
+            before usually has none.
         second_faults: The cases that add a fault to the recovery from this one.
     """
 
@@ -201,6 +201,10 @@ class _SweepPlans:
         self._directory.mkdir(parents=True, exist_ok=True)
         path.write_text(f"# {plan.title}\n{dump_plan(plan, compact=True)}")
         return replace(plan, path=path)
+
+    def is_worth_saving(self, plan: Plan) -> bool:
+        """Return whether `plan` only holds a request. That is the best explanation of a failure."""
+        return [it.options["effect"] for it in plan.nemesis] == [StepEffect.HOLD]
 
     def on_result(self, plan: Plan, outcome: RunResult) -> None:
         """Record the result of the recording or of a case."""

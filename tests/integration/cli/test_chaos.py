@@ -17,9 +17,10 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, describe_exception
-from weaklink.harness.cli.commands import fuzz
+from weaklink.harness.cli import campaign
 from weaklink.harness.cli.execution import error_result, run_catching_errors
 from weaklink.harness.cli.main import main
+from weaklink.harness.fuzz import get_generated_values
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.campaign_stats import load_tallies
@@ -43,7 +44,7 @@ def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_process_runs
     monkeypatch.chdir(tmp_path)
     clock_ticks = count()
     clock = SimpleNamespace(monotonic=lambda: next(clock_ticks) / 10)
-    monkeypatch.setattr("weaklink.harness.cli.commands.fuzz.time", clock)
+    monkeypatch.setattr("weaklink.harness.cli.campaign.time", clock)
     seeds = count(0, 1000)  # Fixed, because split.yaml passes with a few seeds.
     monkeypatch.setattr("secrets.randbelow", lambda upper_bound: next(seeds))
     Path("good.yaml").write_text(PLAN)
@@ -104,17 +105,17 @@ def test_shrinking_uses_at_most_a_quarter_of_campaign_time(monkeypatch: pytest.M
     )
 
     def fake_execute(
-        results: Path, retention: Retention, task: fuzz.RunTask | fuzz.ShrinkTask
+        results: Path, retention: Retention, task: campaign.RunTask | campaign.ShrinkTask
     ) -> RunResult | None:
-        if isinstance(task, fuzz.RunTask):
+        if isinstance(task, campaign.RunTask):
             now[0] += 6
             return replace(first, signature=f"failure {next(runs)}")
         shrink_times_s.append(task.time_limit / SECOND + 1)
         now[0] += shrink_times_s[-1]
         return None
 
-    monkeypatch.setattr(fuzz, "time", SimpleNamespace(monotonic=lambda: now[0]))
-    monkeypatch.setattr(fuzz, "_execute_task", fake_execute)
+    monkeypatch.setattr(campaign, "time", SimpleNamespace(monotonic=lambda: now[0]))
+    monkeypatch.setattr(campaign, "_execute_task", fake_execute)
     assert main(["chaos", "split.yaml", "--max-time", "90s", "--jobs", "1"]) == 1
     assert len(shrink_times_s) > 1 and shrink_times_s[0] > 10 and sum(shrink_times_s) <= 90 / 4 + 1
 
@@ -231,7 +232,7 @@ def test_program_rejecting_generated_settings_is_not_a_failure(
         RunOptions(results_dir=Path("r"), command=""),
     )
 
-    def fake_execute(results: Path, retention: Retention, task: fuzz.RunTask) -> RunResult:
+    def fake_execute(results: Path, retention: Retention, task: campaign.RunTask) -> RunResult:
         now, plan = datetime.now().astimezone(), task.plan
         errored = error_result(
             plan, now, None, task.command, error.with_context(log_path=f"{plan.seed}/node.log")
@@ -240,7 +241,7 @@ def test_program_rejecting_generated_settings_is_not_a_failure(
             replace(errored, ops=ops) if plan.overrides else replace(passing_result, directory=None)
         )
 
-    monkeypatch.setattr(fuzz, "_execute_task", fake_execute)
+    monkeypatch.setattr(campaign, "_execute_task", fake_execute)
     Path("picky.yaml").write_text(PLAN_WITH_BATCH_FLAG)
     assert main(["fuzz", "picky.yaml", "--max-time", "5s", "--seed", "0", "--jobs", "1"]) == code
     assert capsys.readouterr().out.count(message) == 1
@@ -259,13 +260,12 @@ def test_failure_saved_under_the_former_generated_name_is_still_tracked(
     example = Path("results") / failure["examples"][0]["plan"]
     assert example.parts[1] == "explore-split"
     saved, base = load_plan(example), load_plan(Path("split.yaml"))
-    assert fuzz.get_generated_values(replace(saved, nodes=7), [base])["nodes"] == 7
+    assert get_generated_values(replace(saved, nodes=7), [base])["nodes"] == 7
     if is_fixed:  # A single node cannot diverge.
         for path in (Path("split.yaml"), example):
             path.write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}"))
         monkeypatch.setattr(
-            fuzz,
-            "generate_plan",
+            "weaklink.harness.cli.commands.fuzz.generate_plan",
             lambda plans, seed, steps: replace(plans[0], name="fuzz-split", seed=seed),
         )
     capsys.readouterr()
@@ -277,6 +277,6 @@ def test_failure_saved_under_the_former_generated_name_is_still_tracked(
 def test_progress_line_is_not_printed_just_before_the_totals(
     monkeypatch: pytest.MonkeyPatch, capsys: Output
 ) -> None:
-    monkeypatch.setattr(fuzz, "LINE_INTERVAL_S", 0)
+    monkeypatch.setattr(campaign, "LINE_INTERVAL_S", 0)
     assert main(["chaos", "good.yaml", "--max-time", "0.1s"]) == 0
     assert "runs so far" not in capsys.readouterr().err

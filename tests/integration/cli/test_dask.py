@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import subprocess
@@ -15,9 +16,10 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from tests.integration.sweep.test_sweep import write_plan as write_shop_plan
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError, PlanError
-from weaklink.harness.cli.commands.fuzz import ShrinkTask
+from weaklink.harness.cli.campaign import ShrinkTask
 from weaklink.harness.cli.main import main
 
 pytest.importorskip("distributed", reason="pip install distributed")
@@ -322,3 +324,13 @@ def test_worker_simulates_a_program_from_the_project(
     ]
     assert main(["run", *args]) == 0
     assert "serving" in (tmp_path / "results/kvd/latest/n1/node.log").read_text()
+
+
+@pytest.mark.real
+def test_sweep_finds_the_double_charge_on_a_cluster(dask: LocalDaskCluster, tmp_path: Path) -> None:
+    plan = str(write_shop_plan(tmp_path, has_stub=True, rate=2))
+    assert main(["sweep", plan, "--dask-scheduler", dask.address]) == 1
+    results = json.loads(Path("results/sweeps/shop/sweep.json").read_text())["results"].values()
+    failed = [case for case in results if case["status"] != "passed"]
+    assert sorted(case["description"].split()[0] for case in failed) == ["delay", "lose"]
+    assert any(Path("results", case["directory"], "failure.md").is_file() for case in failed)

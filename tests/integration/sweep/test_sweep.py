@@ -20,6 +20,7 @@ from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.store.triage import load_triage
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
 
@@ -168,6 +169,10 @@ def test_sweep_names_the_step_of_a_double_charge_and_saves_its_plan(
     cases = ElementTree.parse(tmp_path / "junit.xml").iter("testcase")
     assert {case.get("name") for case in cases} == {"no faults", *statuses}
     assert failed[0] in (tmp_path / "results/sweeps/shop/coverage.html").read_text()
+
+    (group,) = load_triage(tmp_path / "results").groups
+    assert group.state == "new" and group.failure_report
+    assert f"{failed[0]} (evidence" in group.failure_report.read_text()
 
     monkeypatch.chdir(tmp_path)
     saved = Path(re.findall(r"Reproduce: .* run (\S+)", output)[-1])

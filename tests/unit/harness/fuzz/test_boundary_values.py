@@ -137,12 +137,12 @@ def test_generated_plan_does_not_leak_a_secret_next_to_a_setting(
 
 def test_fuzzing_varies_size_thresholds_and_leases_of_bundled_systems() -> None:
     craq, raft = make_plan("craq", driver="sim"), make_plan("raft", driver="sim")
-    plans = [generate_plan([craq], seed) for seed in range(40)]
-    assert sum(plan.nodes == 2 for plan in plans) >= 3
+    plans = [generate_plan([craq], seed) for seed in range(120)]
+    assert sum(plan.nodes == 2 for plan in plans) >= 9
     leases = [
         parse_duration(plan.overrides["lease"]) for plan in plans if "lease" in plan.overrides
     ]
-    assert sum(bool(lease % (100 * MS)) for lease in leases) > 5
+    assert sum(bool(lease % (100 * MS)) for lease in leases) > 15
     plans = [generate_plan([raft], seed) for seed in range(40)]
     assert sum(plan.overrides.get("snapshot_every", 99) <= 30 for plan in plans) > 8
 
