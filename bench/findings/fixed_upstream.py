@@ -4,12 +4,13 @@ For each bug in fixed_upstream.yaml, this runs the equivalent of `weaklink fuzz 
 --seed 0` against the last buggy version and the fixed version. Results are appended to
 fixed_upstream.tsv, from which the tables in docs/findings/fixed-upstream.md are generated.
 
-    python -m bench.findings.fixed_upstream [--buggy] [--fixed RUNS] [--minutes 10] [BUG...]
+    python -m bench.findings.fixed_upstream [--buggy] [--sweep RUNS] [--fixed RUNS] [BUG...]
 
 A bug's name is its library and buggy version, such as saq-0.16.3. A library's name selects all its
-bugs. `--buggy` fuzzes the buggy version from seed 0 until the bug appears. `--fixed` fuzzes the
-fixed version, continuing from the last recorded seed. Without either option, only the tables are
-written.
+bugs. `--buggy` fuzzes the buggy version from seed 0 until the bug appears. `--sweep` runs the
+equivalent of `weaklink sweep PLAN --driver sim` on the buggy version until the bug appears, and
+`--fixed` fuzzes the fixed version. Both continue after the last recorded run, but a sweep that has
+found its bug starts again. Without any of these options, only the tables are written.
 
 After changing a plan, delete its lines from the TSV file. Failed runs are saved in
 results/fixed-upstream/; inspect them to confirm that they show the intended bug.
@@ -26,7 +27,7 @@ import shutil
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import date
 from pathlib import Path
@@ -37,16 +38,23 @@ from msgspec.structs import astuple
 
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.execution import run_catching_errors
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory
-from weaklink.harness.fuzz import generate_plan
+from weaklink.harness.fuzz import generate_plan, sweep
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_built_plan
+from weaklink.harness.runner.plan_info import build_plan_system
+from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 
 ROOT = Path(__file__).resolve().parents[2]
 RUN_LOG_PATH = Path(__file__).with_suffix(".tsv")
 PAGE_PATH = ROOT / "docs" / "findings" / "fixed-upstream.md"
-TABLE_HEADER = "| library | bug | found | fixed in | passing runs of the fixed version |\n"
-BUGGY, FIXED = "buggy", "fixed"
+TABLE_HEADER = (
+    "| library | bug | found by `fuzz` | found by `sweep` | fixed in "
+    "| passing runs of the fixed version |\n"
+)
+BUGGY, FIXED, SWEPT = "buggy", "fixed", "swept"  # SWEPT is the buggy release, under a sweep.
 PR_SET_CHILD_SUBREAPER = 36  # From <linux/prctl.h>.
 
 
@@ -71,12 +79,13 @@ class UpstreamBug(Struct, frozen=True, forbid_unknown_fields=True):
 class FuzzBatch(Struct, frozen=True):
     """The results of runs with consecutive seeds: one line of the TSV file.
 
-    `failures` lists each distinct failure signature with the first seed that produced it.
+    `failures` lists each distinct failure signature with the first seed that produced it. In a
+    sweep, the index of a run takes the place of its seed, and run 0 is the recording.
     """
 
     date: str
     bug: str
-    release: str  # BUGGY or FIXED.
+    release: str  # BUGGY, FIXED or SWEPT.
     first_seed: int
     runs: int
     passed: int
@@ -92,6 +101,9 @@ def main() -> int:
     parser.add_argument("bugs", nargs="*")
     parser.add_argument("--buggy", action="store_true", help="fuzz the buggy versions")
     parser.add_argument(
+        "--sweep", type=int, default=0, metavar="RUNS", help="sweep the buggy versions"
+    )
+    parser.add_argument(
         "--fixed", type=int, default=0, metavar="RUNS", help="fuzz the fixed versions"
     )
     parser.add_argument("--minutes", type=float, default=10, help="CPU time limit per version")
@@ -106,18 +118,18 @@ def main() -> int:
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     new_batches = []
     for bug in (bug for bug in bugs if not args.bugs or {bug.name, bug.library} & {*args.bugs}):
-        previous_runs = sum(
-            batch.runs
-            for batch in load_batches()
-            if (batch.bug, batch.release) == (bug.name, FIXED)
-        )
+        next_seeds = Counter[str]()
+        for batch in (batch for batch in load_batches() if batch.bug == bug.name):
+            is_found = batch.release == SWEPT and batch.reproductions
+            next_seeds[batch.release] = 0 if is_found else batch.first_seed + batch.runs
         seeds = {
             BUGGY: range(10**6 * args.buggy),
-            FIXED: range(previous_runs, previous_runs + args.fixed),
+            SWEPT: range(next_seeds[SWEPT], next_seeds[SWEPT] + args.sweep),
+            FIXED: range(next_seeds[FIXED], next_seeds[FIXED] + args.fixed),
         }
         for release in filter(seeds.get, seeds):
             new_batches.append(
-                fuzz_version(bug, release, seeds[release], 60 * args.minutes, args.results)
+                search_version(bug, release, seeds[release], 60 * args.minutes, args.results)
             )
             with RUN_LOG_PATH.open("a") as file:
                 print(*astuple(new_batches[-1]), sep="\t", file=file)
@@ -156,7 +168,7 @@ def ensure_virtualenv(bug: UpstreamBug, release: str) -> Path:
         FileNotFoundError: If the required Python version is not installed.
         CalledProcessError: If the installation fails.
     """
-    requirements = getattr(bug, release)
+    requirements = bug.fixed if release == FIXED else bug.buggy
     digest = hashlib.sha256(repr((bug.python, requirements, bug.prepare)).encode()).hexdigest()[:8]
     directory = (
         Path(cache_directory("fixed-upstream"))
@@ -174,12 +186,12 @@ def ensure_virtualenv(bug: UpstreamBug, release: str) -> Path:
     return directory / "bin"
 
 
-def fuzz_version(
+def search_version(
     bug: UpstreamBug, release: str, seeds: range, max_cpu_s: float, results: Path
 ) -> FuzzBatch:
-    """Fuzz one release of a library until the seeds or the CPU time run out.
+    """Fuzz or sweep one release of a library until the seeds or the CPU time run out.
 
-    Fuzzing also stops on Ctrl-C and, for the buggy release, at the first reproduction.
+    The search also stops on Ctrl-C and, for the buggy release, at the first reproduction.
     """
     saved_path, bin_dir = os.environ["PATH"], ensure_virtualenv(bug, release)
     os.environ["PATH"] = f"{bin_dir}{os.pathsep}{saved_path}"
@@ -190,11 +202,10 @@ def fuzz_version(
         read_cpu_seconds(),
     )
     try:
-        plans = [load_built_plan(ROOT / bug.plan, ["driver=sim"]).plan]
-        for seed in seeds:
-            repro_command = f"weaklink fuzz {bug.plan} --driver sim --max-time 0s --seed {seed}"
+        generate = generate_sweep_runs if release == SWEPT else generate_fuzz_runs
+        for seed, plan, repro_command in generate(bug, seeds):
             result = run_catching_errors(
-                generate_plan(plans, seed),
+                plan,
                 RunOptions(
                     results_dir=results / f"{bug.name}-{release}",
                     command=f"PATH={bin_dir}:$PATH {repro_command}",
@@ -207,10 +218,9 @@ def fuzz_version(
                 failures.setdefault(result.signature, seed)
                 reproductions += bool(bug.shows and re.search(bug.shows, result.signature))
             cpu_s = read_cpu_seconds() - start_cpu_s
-            print(
-                f"{bug.name} {release}, seed {seed}, {cpu_s:.0f} s: {result.signature}", flush=True
-            )
-            if cpu_s >= max_cpu_s or (reproductions and release == BUGGY):
+            run = f"run {seed} ({plan.title})" if release == SWEPT else f"seed {seed}"
+            print(f"{bug.name} {release}, {run}, {cpu_s:.0f} s: {result.signature}", flush=True)
+            if cpu_s >= max_cpu_s or (reproductions and release != FIXED):
                 break
     except KeyboardInterrupt:
         pass
@@ -227,6 +237,30 @@ def fuzz_version(
         f"seed {seed}: {' '.join(signature.split())}" for signature, seed in failures.items()
     )
     return FuzzBatch(str(date.today()), bug.name, release, seeds.start, *counts, summary)
+
+
+def generate_fuzz_runs(bug: UpstreamBug, seeds: range) -> Iterator[tuple[int, Plan, str]]:
+    """Yield each seed, with its plan and the command that runs it."""
+    plans = [load_built_plan(ROOT / bug.plan, ["driver=sim"]).plan]
+    for seed in seeds:
+        command = f"weaklink fuzz {bug.plan} --driver sim --max-time 0s --seed {seed}"
+        yield seed, generate_plan(plans, seed), command
+
+
+def generate_sweep_runs(bug: UpstreamBug, indices: range) -> Iterator[tuple[int, Plan, str]]:
+    """Yield the runs of a default sweep that have these indices, like `generate_fuzz_runs`."""
+    recording = sweep.make_recording_plan(load_built_plan(ROOT / bug.plan, ["driver=sim"]).plan)
+    command = f"weaklink sweep {bug.plan} --driver sim"
+    if 0 in indices:
+        yield 0, recording, command
+    result = run_plan(recording, RunOptions(retention=Retention.NONE))
+    system = build_plan_system(recording)
+    assert isinstance(system, ExternalSystem)
+    targets = sweep.find_sweep_targets(system, is_simulated=True)
+    cases = sweep.list_cases(result.steps, targets, recording.time_limit, depth=1)
+    for index, case in enumerate(cases if result.exit_code == EXIT_OK else (), start=1):
+        if index in indices:
+            yield index, sweep.make_case_plan(recording, case), command
 
 
 def read_cpu_seconds() -> float:
@@ -255,23 +289,29 @@ def write_tables() -> None:
             _format_row(bug, [batch for batch in batches if batch.bug == bug.name])
             for bug in next(sections)
         )
-        return f"{TABLE_HEADER}|---|---|---|---|---|\n{''.join(rows)}"
+        return f"{TABLE_HEADER}|---|---|---|---|---|---|\n{''.join(rows)}"
 
     PAGE_PATH.write_text(
         re.sub(r"(?m)^\| library \|.*\n(\|.*\n)*", format_table, PAGE_PATH.read_text())
     )
 
 
+def _format_search(batches: Sequence[FuzzBatch]) -> str:
+    """Describe the latest search, which may consist of several batches."""
+    cell, cpu_s = "not run", 0
+    for batch in batches:
+        cpu_s = batch.cpu_s + (cpu_s if batch.first_seed else 0)
+        runs = batch.first_seed + batch.runs
+        cell = f"in run {runs}" if batch.reproductions else f"**no**, in {runs} runs"
+        cell += f", {cpu_s} s"
+    return cell
+
+
 def _format_row(bug: UpstreamBug, batches: Sequence[FuzzBatch]) -> str:
-    found_cell = "not run"
-    # The latest batch takes precedence.
-    for attempt_batch in (batch for batch in batches if batch.release == BUGGY):
-        found_cell = (
-            f"in run {attempt_batch.runs}"
-            if attempt_batch.reproductions
-            else f"**no**, in {attempt_batch.runs} runs"
-        )
-        found_cell += f", {attempt_batch.cpu_s} s"
+    found_cells = " | ".join(
+        _format_search([batch for batch in batches if batch.release == release])
+        for release in (BUGGY, SWEPT)
+    )
     fixed_batches = [batch for batch in batches if batch.release == FIXED]
     passed = sum(batch.passed for batch in fixed_batches)
     passes_cell = f"{passed:,} of {sum(batch.runs for batch in fixed_batches):,}"
@@ -279,7 +319,7 @@ def _format_row(bug: UpstreamBug, batches: Sequence[FuzzBatch]) -> str:
         passes_cell += f", {unknown} unknown"
     library = f"[{bug.library}](../../{bug.plan})" if (ROOT / bug.plan).exists() else bug.library
     bug_cells = f"{library} {parse_version(bug.buggy)} | [{bug.what}]({bug.source})"
-    return f"| {bug_cells} | {found_cell} | {parse_version(bug.fixed)} | {passes_cell} |\n"
+    return f"| {bug_cells} | {found_cells} | {parse_version(bug.fixed)} | {passes_cell} |\n"
 
 
 if __name__ == "__main__":
