@@ -4,7 +4,7 @@ description: >
   five seconds. The timeouts only speed up the test.
 system:
   services:
-    db: {postgres: {setup: "create table charged (id int)"}}
+    db: {postgres: {setup: "create table charged (id text)"}}
     schema: &app
       command: [procrastinate, schema, --apply]
       oneshot: true
@@ -34,7 +34,7 @@ workload:
     order:
       sql: >-
         insert into procrastinate_jobs (queue_name, task_name, args)
-        values ('default', 'charge', jsonb_build_object('id', {id=unique}))
+        values ('default', 'charge', '{"id": "{id=unique}"}')
 properties:
   - name: each order is charged
     eventually: {sql: select id from charged, expect: {contains_each: "{order.id}"}, within: 60s}
