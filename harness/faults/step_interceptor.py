@@ -227,10 +227,9 @@ class StepInterceptor:
             return None
         if self._labeler.is_http and data[9:12] == b"100":
             return None
-        (label, site), self._request = self._request, None
-        if not (
-            self._labeler.on_reply(data) and (fault := self._count(label, site, is_reply=True))
-        ):
+        (request, site), self._request = self._request, None
+        label = self._labeler.on_reply(request, data)
+        if not (label and (fault := self._count(label, site, is_reply=True))):
             return None
         if fault.effect in _AFTER_REPLY_EFFECTS:
             self._await_end_of_reply(fault, site, b"", data)

@@ -7,6 +7,7 @@ first bytes of a request, and parsing never raises an exception.
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
@@ -37,7 +38,10 @@ _SQL_SETUP = frozenset(
 )  # fmt: skip
 _REDIS_BULK = re.compile(rb"\$(\d{1,9})\r\n")
 _REDIS_ARRAY = re.compile(rb"\*(\d{1,9})\r\n")
-_REDIS_EMPTY = (b"$-1\r\n", b"*-1\r\n", b"*0\r\n", b"_\r\n")
+_REDIS_NIL = (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
+_REDIS_EMPTY = (*_REDIS_NIL, b"*0\r\n", b"~0\r\n", b"%0\r\n")
+_REDIS_SCRIPT_COMMANDS = ("EVAL", "FCALL")  # Prefixes, which include EVALSHA and FCALL_RO.
+_SCRIPT_SUBCOMMAND = re.compile(rb"[a-z_]{2,20}")
 _REDIS_SETUP = frozenset(
     ("AUTH", "HELLO", "SELECT", "CLIENT", "PING", "INFO", "QUIT", "MULTI", "EXEC", "WATCH",
      "UNWATCH", "DISCARD", "SCRIPT", "CONFIG", "COMMAND", "TIME", "SUBSCRIBE", "UNSUBSCRIBE",
@@ -87,9 +91,9 @@ class RequestLabeler:
     def on_more_data(self, data: bytes) -> None:
         """Observe data that the client sends before the server has replied."""
 
-    def on_reply(self, data: bytes) -> bool:
-        """Return whether the reply that starts with `data` has content, unlike an idle poll's."""
-        return True
+    def on_reply(self, request: RequestLabel, data: bytes) -> RequestLabel | None:
+        """Return the label of the reply that starts with `data`, or None for an idle poll's."""
+        return request
 
     def is_complete_reply(self, data: bytes) -> bool:
         """Return whether `data` is a whole reply. If the protocol is not parsed, any data is."""
@@ -119,8 +123,12 @@ class _RedisLabeler(RequestLabeler):
     def on_request(self, data: bytes) -> RequestLabel | None:
         return _combine_labels([*map(_label_redis_command, _split_redis_commands(data))])
 
-    def on_reply(self, data: bytes) -> bool:
-        return data not in _REDIS_EMPTY
+    def on_reply(self, request: RequestLabel, data: bytes) -> RequestLabel | None:
+        if data in _REDIS_NIL and request.text.startswith(_REDIS_SCRIPT_COMMANDS):
+            # The script may have written and returned nothing, or it may be an idle poll. As a
+            # separate step, this reply gets its faults without diverting those of other replies.
+            return request._replace(text=f"{request.text} returning nil")
+        return None if data in _REDIS_EMPTY or data.startswith(b"-NOSCRIPT") else request
 
 
 def _split_redis_commands(data: bytes) -> Iterator[list[bytes]]:
@@ -138,14 +146,33 @@ def _label_redis_command(words: Sequence[bytes]) -> RequestLabel:
     command = mask_identifiers(words[0].decode("latin-1")).upper()
     if command in _REDIS_SETUP:  # The arguments may be a password.
         return RequestLabel(command, StepKind.SETUP)
+    if command.startswith(_REDIS_SCRIPT_COMMANDS) and words[2:]:
+        return _label_redis_script(command, *words[1:])
     keys = words[1:2]
-    if command.startswith(("EVAL", "FCALL")):
-        keys = words[3:4] if words[2:3] != [b"0"] else []
-    elif command.startswith("XREAD"):
+    if command.startswith("XREAD"):
         upper = [word.upper() for word in words]
         keys = words[upper.index(b"STREAMS") + 1 :][:1] if b"STREAMS" in upper else []
     text = " ".join([command, *(mask_identifiers(key.decode("latin-1")) for key in keys)])
     return RequestLabel(text, StepKind.READ if _REDIS_READ.fullmatch(command) else StepKind.WRITE)
+
+
+def _label_redis_script(
+    command: str, script: bytes, key_count: bytes, *rest: bytes
+) -> RequestLabel:
+    """Label a call by its script, its first key, and its first argument if that is a plain word.
+
+    A library often runs all its scripts on one key, or has one script with several subcommands.
+    """
+    if command.startswith("FCALL"):
+        name = mask_identifiers(script.decode("latin-1"))
+    else:
+        is_digest = command.startswith("EVALSHA") and script.isalnum()
+        digest = script.decode() if is_digest else hashlib.sha1(script).hexdigest()
+        name = digest[:6].lower()
+    count = int(key_count[:9]) if key_count.isdigit() else 0
+    words = [*rest[:count][:1], *filter(_SCRIPT_SUBCOMMAND.fullmatch, rest[count:][:1])]
+    text = " ".join([command, name, *(mask_identifiers(it.decode("latin-1")) for it in words)])
+    return RequestLabel(text, StepKind.READ if command.endswith("_RO") else StepKind.WRITE)
 
 
 def _combine_labels(labels: Sequence[RequestLabel]) -> RequestLabel | None:
@@ -179,12 +206,12 @@ class _PostgresLabeler(RequestLabeler):
         if not self._is_encrypted:
             self.on_request(data)
 
-    def on_reply(self, data: bytes) -> bool:
+    def on_reply(self, request: RequestLabel, data: bytes) -> RequestLabel | None:
         has_rows = not _NO_ROWS.search(data)
         if has_rows and self._is_in_transaction:
             self._first_write = self._first_write or self._unconfirmed_write
         self._unconfirmed_write = ""
-        return has_rows
+        return request if has_rows else None
 
     def _find_statements(self, data: bytes) -> Iterator[str]:
         """Yield the statements that Query and Bind messages execute."""

@@ -46,7 +46,10 @@ def label(*exchanges: bytes | tuple[bytes, bytes]) -> list[str]:
         (b"GET http://host/a/5e1c HTTP/1.0\r\n", "read: GET /a/*"),
         (command("lpush", "jobs:7", "payload"), "write: LPUSH jobs:*"),
         (command("AUTH", "password"), "setup: AUTH"),
-        (command("EVALSHA", "f00", "1", "lock"), "write: EVALSHA lock"),
+        (command("EVALSHA", "e0e1f9fabfc9", "1", "lock", "a7"), "write: EVALSHA e0e1f9 lock"),
+        (command("EVAL", "return 1", "0"), "write: EVAL e0e1f9"),
+        (command("EVALSHA", "f00", "2", "q:1", "b", "ack", "id"), "write: EVALSHA f00 q:* ack"),
+        (command("FCALL_RO", "peek", "1", "jobs"), "read: FCALL_RO peek jobs"),
         (command("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">"), "write: XREADGROUP s"),
         (command("MULTI") + command("GET", "a") + command("DEL", "b"), "write: DEL b"),
         (b"AMQP\0\0\x09\x01", "write: message 1"),
@@ -96,6 +99,17 @@ def test_idle_polls_are_not_counted_as_replies() -> None:
     assert [it.occurrence for it in events if it.is_reply] == [1]
 
 
+def test_nil_reply_of_script_is_a_separate_step() -> None:
+    call = command("EVALSHA", "f00", "0")
+    replies = b"-NOSCRIPT No matching script\r\n", b"*0\r\n", b"$-1\r\n", b":1\r\n"
+    events = observe(*((call, reply) for reply in replies))
+
+    assert [(it.step.request, it.occurrence) for it in events if it.is_reply] == [
+        ("EVALSHA f00 returning nil", 1),
+        ("EVALSHA f00", 1),
+    ]
+
+
 @pytest.mark.parametrize("first", [STARTUP, SSL_REQUEST, command("PING"), b"GET / HTTP/1.1\r\n"])
 def test_malformed_traffic_is_forwarded_unchanged(first: bytes) -> None:
     rng = random.Random(0)
@@ -104,6 +118,7 @@ def test_malformed_traffic_is_forwarded_unchanged(first: bytes) -> None:
         message("B", "", "s"),
         command("XREAD", "STREAMS"),
         command("EVAL"),
+        command("EVALSHA", "f00", "1", "key", "ack"),
     ]
     for _ in range(200):
         data = bytearray(rng.choice(samples) + rng.choice(samples))
