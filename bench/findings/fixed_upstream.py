@@ -31,12 +31,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import date
 from pathlib import Path
+from unittest import mock
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.execution import run_catching_errors
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory
@@ -216,7 +217,10 @@ def search_version(
             exit_codes[result.exit_code] += 1
             if result.exit_code not in (EXIT_OK, EXIT_UNKNOWN):
                 failures.setdefault(result.signature, seed)
-                reproductions += bool(bug.shows and re.search(bug.shows, result.signature))
+                is_match = bool(bug.shows and re.search(bug.shows, result.signature))
+                if is_match and release == SWEPT:  # Another bug may violate the same property.
+                    is_match = not fails_with_fixed_version(bug, plan)
+                reproductions += is_match
             cpu_s = read_cpu_seconds() - start_cpu_s
             run = f"run {seed} ({plan.title})" if release == SWEPT else f"seed {seed}"
             print(f"{bug.name} {release}, {run}, {cpu_s:.0f} s: {result.signature}", flush=True)
@@ -261,6 +265,14 @@ def generate_sweep_runs(bug: UpstreamBug, indices: range) -> Iterator[tuple[int,
     for index, case in enumerate(cases if result.exit_code == EXIT_OK else (), start=1):
         if index in indices:
             yield index, sweep.make_case_plan(recording, case), command
+
+
+def fails_with_fixed_version(bug: UpstreamBug, plan: Plan) -> bool:
+    """Return whether the fixed version also violates the bug's property in this run."""
+    path = f"{ensure_virtualenv(bug, FIXED)}{os.pathsep}{os.environ['PATH']}"
+    with mock.patch.dict(os.environ, PATH=path):
+        result = run_plan(plan, RunOptions(retention=Retention.NONE))
+    return result.exit_code == EXIT_FAILED and bool(re.search(bug.shows, result.signature))
 
 
 def read_cpu_seconds() -> float:

@@ -22,6 +22,8 @@ _REQUEST_LINE = re.compile(rb"([A-Z]+) (?:\w+://[^/ ]*)?([^ ?]*)\S* HTTP/1\.[01]
 _POSTGRES_STARTUP = (b"\x00\x03\x00\x00", b"\x00\x03\x00\x02")
 _POSTGRES_ENCRYPTION_REQUESTS = (b"\x04\xd2\x16\x2f", b"\x04\xd2\x16\x30")
 _NO_ROWS = re.compile(rb"C\0\0\0.(SELECT|UPDATE|DELETE|INSERT 0) 0\0", re.DOTALL)
+# A function that returns a table's row, such as the next job, returns only NULLs if there is none.
+_NULL_ROW = re.compile(rb"D\0\0..\0.(\xff{4}){2,}C\0\0\0\rSELECT 1\0", re.DOTALL)
 _SQL_NOISE = re.compile(r"--[^\n]*|/\*.*?\*/|'(?:[^']|'')*'", re.DOTALL)
 _SQL_WRITE = re.compile(
     r"\b(INSERT\s+INTO|DELETE\s+FROM|MERGE\s+INTO|(?<!FOR )(?<!KEY )(?<!DO )UPDATE)\s+([\w.]+)",
@@ -207,7 +209,7 @@ class _PostgresLabeler(RequestLabeler):
             self.on_request(data)
 
     def on_reply(self, request: RequestLabel, data: bytes) -> RequestLabel | None:
-        has_rows = not _NO_ROWS.search(data)
+        has_rows = not (_NO_ROWS.search(data) or _NULL_ROW.search(data))
         if has_rows and self._is_in_transaction:
             self._first_write = self._first_write or self._unconfirmed_write
         self._unconfirmed_write = ""

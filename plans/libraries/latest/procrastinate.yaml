@@ -37,7 +37,7 @@ workload:
         values ('default', 'charge', '{"id": "{id=unique}"}')
 properties:
   - name: each order is charged
-    eventually: {sql: select id from charged, expect: {contains_each: "{order.id}"}, within: 60s}
+    eventually: {sql: select distinct id from charged, expect: {contains_each: "{order.id}"}, within: 60s}
 nemesis: {fault: kill, targets: [db, worker], interval: 2s}
 driver: sim
 time_limit: 10s

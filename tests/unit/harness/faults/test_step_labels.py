@@ -11,6 +11,7 @@ from weaklink.harness.faults.step_interceptor import StepTracker
 
 STARTUP = b"\0\0\0\x08\0\x03\0\0"
 SSL_REQUEST = b"\0\0\0\x08\x04\xd2\x16\x2f"
+NULL = b"\xff" * 4
 
 
 def message(kind: str, *parts: str) -> bytes:
@@ -89,6 +90,22 @@ def test_commit_is_labeled_by_its_first_effective_write(tag: str, expected: str)
     )
 
     assert labels == ["setup: connect", "setup: BEGIN", "uncommitted-write: UPDATE jobs", expected]
+
+
+@pytest.mark.parametrize(
+    ("columns", "expected"),
+    [
+        ([NULL, NULL], "setup: COMMIT"),
+        ([b"\0\0\0\x017", NULL, NULL], "write: COMMIT of SELECT fetch_job()"),
+        ([NULL], "write: COMMIT of SELECT fetch_job()"),
+    ],
+)
+def test_row_of_nulls_is_an_idle_poll(columns: list[bytes], expected: str) -> None:
+    body = len(columns).to_bytes(2) + b"".join(columns)
+    reply = b"D" + (len(body) + 4).to_bytes(4) + body + message("C", "SELECT 1")
+    fetch = message("Q", "select * from fetch_job()"), reply
+
+    assert label(STARTUP, message("Q", "BEGIN"), fetch, message("Q", "COMMIT"))[-1] == expected
 
 
 def test_idle_polls_are_not_counted_as_replies() -> None:
