@@ -1,12 +1,12 @@
 """Measure how far the shrinker reduces failures, and how much CPU time it needs.
 
-    python -m bench.performance.shrinking [BUG ...] [--max-time 50s] [--runs 400]
+    python -m bench.performance.shrinking [BUG ...] [--cost 100] [--runs 400]
 
 For each named bug, or each rare bug in bench/bugs/*_rare.py, this finds the first generated plan
 that fails, and shrinks it as `weaklink shrink` does. The search shares its trial logs with `python
 -m bench.bugs --fuzz`. The failing plan is cached in results/shrinking/, and is reused while it
-still fails. `--max-time` limits CPU time. The reported time also includes the final run of the
-shrunk plan, with its plots.
+still fails. `--cost` limits the CPU time, as a multiple of that of the failing run. The reported
+time also includes the final run of the shrunk plan, with its plots.
 
 Each shrunk plan then runs without the bug. The exit code is 1 if such a control run fails.
 """
@@ -24,9 +24,10 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from bench.bugs import cli, search
-from weaklink.harness.base.durations import parse_duration
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED
 from weaklink.harness.cli.commands import shrink
+from weaklink.harness.fuzz import generate_plan
 from weaklink.harness.fuzz.shrinker import extract_applied_faults
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner import build
@@ -66,20 +67,14 @@ def find_failing_plans(
                 saved_path = results / f"shrinking/{name}.yaml"
                 plan = build.load_plan(saved_path) if saved_path.exists() else None
                 if plan is None or not search.run_trial(plan, plan.seed, 0, 0).failed_check:
-                    plans = cli._to_fuzz_job(
-                        job, variants, [*map(cli._load_sim_plan, plan_names)]
-                    ).plans
+                    sim_plans = [*map(cli._load_sim_plan, plan_names)]
+                    plans = cli._to_fuzz_job(job, variants, sim_plans, first_seed=0).plans
                     trial_log = search.TrialLog(
                         results / f"bugs/{system}-explored/{name}.jsonl", code_hash
                     )
-                    first_failure = search.search_for_bug(
-                        plans, trial_log, max_runs, fuzz=True
-                    ).first_failure
-                    plan = (
-                        first_failure
-                        and search.select_plan_and_seed(plans, first_failure.number, 0, fuzz=True)[
-                            0
-                        ]
+                    summary = search.search_for_bug(plans, trial_log, max_runs, fuzz_seed=0)
+                    plan = summary.first_failure and generate_plan(
+                        plans, summary.first_failure.seed
                     )
                 if plan:
                     saved_path.parent.mkdir(parents=True, exist_ok=True)
@@ -95,18 +90,19 @@ def count_faults_and_ops(plan: Plan, run_dir: Path | None) -> tuple[int, int]:
 
 
 def measure_shrinking(
-    plan: Plan, budget: str, results: Path
+    plan: Plan, cost: float, results: Path
 ) -> tuple[ShrinkMeasurement, str, Plan]:
-    """Run a failing plan and shrink it within `budget`, a duration such as "50s".
+    """Run a failing plan and shrink it within `cost` times the CPU time of that run.
 
     Returns:
         The measurement, the status of the shrunk plan's run without the bug, and the shrunk plan.
     """
+    budget = round(cost * search.run_trial(plan, plan.seed, 0, 0).cpu_s * SECOND)
     original = run_plan(plan, RunOptions(results_dir=results, retention=Retention.FAILURES))
     assert original.directory is not None
     start = time.process_time()
     shrunk = shrink.shrink_saved_run(
-        original.directory, parse_duration(budget), results, max_slowdown=shrink.MAX_SLOWDOWN
+        original.directory, budget, results, max_slowdown=shrink.MAX_SLOWDOWN
     )
     cpu_s = time.process_time() - start
     before = after = count_faults_and_ops(plan, original.directory)
@@ -128,7 +124,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("bugs", nargs="*", metavar="BUG")
     parser.add_argument(
-        "--max-time", dest="budget", default="50s", help="CPU time limit for shrinking each failure"
+        "--cost", type=float, default=100, help="CPU time for shrinking each failure, in runs"
     )
     parser.add_argument("--runs", type=int, default=400, help="maximum runs to find each failure")
     parser.add_argument("--results-dir", dest="results", type=Path, default=Path("results"))
@@ -144,7 +140,7 @@ def main() -> int:
         if plan is None:
             print(f"{name:<28}not found in {args.runs} runs", flush=True)
             continue
-        row, control_status, shrunk_plan = measure_shrinking(plan, args.budget, args.results)
+        row, control_status, shrunk_plan = measure_shrinking(plan, args.cost, args.results)
         rows.append(row)
         false_positives += control_status == EXIT_DESCRIPTIONS[EXIT_FAILED]
         print(

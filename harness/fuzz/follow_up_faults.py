@@ -103,7 +103,7 @@ class FollowUpSampler:
         Slow links prolong each phase of a protocol. Late duplicates carry a message across one or
         two elections, without blocking progress as holding the only copy would.
         """
-        rng, effects = self._rng, []
+        rng, effects = self._rng, list[dict[str, Any]]()
         if targets := rng.choice(("one", "all", "")):
             delay = self._failover * log_uniform(rng, 0.01, 0.1) * (2 if targets == "one" else 1)
             latency = dict.fromkeys(("delay", "jitter"), format_ms(max(1, delay)))
