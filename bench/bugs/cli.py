@@ -202,7 +202,8 @@ def _list_plan_names(system: str) -> tuple[str, ...]:
     paths = plan_loader.find_plans_for_system(system, [plan_loader.BUNDLED_PLANS_DIR])
     names = (path.relative_to(plan_loader.BUNDLED_PLANS_DIR).with_suffix("") for path in paths)
     # Variants name their plans without the first directory: "raft-kv", "recipes/counter".
-    return tuple(sorted("/".join(name.parts[1:]) for name in names))
+    # They stay in the order of `weaklink fuzz`, so that a seed generates the same plan.
+    return tuple("/".join(name.parts[1:]) for name in names)
 
 
 def _load_variants(system: str, plans: Sequence[str]) -> dict[str, RegisteredVariant]:

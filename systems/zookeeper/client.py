@@ -77,6 +77,7 @@ DEADLINE_TIMER = "limit"
 # The client rejects larger requests without sending them.
 MAX_REQUEST_BYTES = 8_000_000
 ATTEMPTS_PER_OP = 4  # The reply timeout is the operation timeout divided by this.
+ATTEMPTS_BEFORE_BACKOFF = 8  # Consecutive attempts to connect that get no response.
 
 BodyAndWatch = tuple[ZkRequestBody, bool]  # A request, and whether it sets a watch.
 ZkOpCoroutine = Generator[BodyAndWatch, SessionReply, Op]
@@ -96,6 +97,15 @@ class ZkClientTimeouts(Struct, frozen=True):
     def tick_interval(self) -> Nanos:
         """The interval at which a session checks its timeouts, in nanoseconds."""
         return min(self.reply, self.session // 6)
+
+    @property
+    def backoff(self) -> Nanos:
+        """The time between attempts to connect after many have failed, in nanoseconds.
+
+        Each attempt is a log entry, and supersedes the previous one. Without a backoff, clients
+        whose attempts queue for longer than `reply` would keep the servers overloaded forever.
+        """
+        return max(self.reply, min(ATTEMPTS_PER_OP * self.reply, self.session // 3))
 
 
 class OutgoingZkRequest:
@@ -152,7 +162,7 @@ class SessionLink:
         self._last_sent_at: Nanos = 0
         self._last_progress_at: Nanos = 0  # The last reply, or the start of the current wait.
         self._has_retried = False
-        self._unanswered_pings = 0
+        self._unanswered_pings = self._unanswered_connects = 0
         self._reset_session()
 
     def _reset_session(self) -> None:
@@ -300,6 +310,7 @@ class SessionLink:
         self._stream_seq, self._out_of_order = 0, {}
         self._last_heard_at = self._last_progress_at = now
         self._has_retried, self._rejections, self._unanswered_pings = False, 0, 0
+        self._unanswered_connects = 0
         self._record_session_event(event, response.zxid)
         while self._unsent:
             self._assign_seq(self._unsent.popleft())
@@ -420,8 +431,11 @@ class SessionLink:
             return
         self.client.effects.append(SetTimer(self._timer_name, self._timeouts.tick_interval))
         if self.state == CONNECTING:
-            if now - self._last_sent_at >= self._timeouts.reply:
+            backs_off = self._unanswered_connects >= ATTEMPTS_BEFORE_BACKOFF
+            wait = self._timeouts.backoff if backs_off else self._timeouts.reply
+            if now - self._last_sent_at >= wait:
                 self._rejections = 0
+                self._unanswered_connects += not self._pinned  # A repeated request is not logged.
                 self._send_connect_request(now) if self._pinned else self._fail_over(now)
         elif not self._pinned and now - self._last_heard_at >= self._timeouts.session * 2 // 3:
             self._fail_over(now)
