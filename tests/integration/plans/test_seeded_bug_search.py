@@ -22,16 +22,24 @@ from bench.bugs.search import (
 )
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
+from weaklink.harness.cli.commands.fuzz import _load_base_plans
 from weaklink.harness.contracts.state_machine import NodeStateMachine
+from weaklink.harness.fuzz import select_base_plans
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.runner.plan_loader import PlanOverrides, find_bundled_plan
 from weaklink.harness.runner.seeded_bugs import workload_bugs
 from weaklink.systems.toy import ToySystem
 
 
 def short_plan(name: str, **fields: object) -> Plan:
     return replace(load_plan(find_bundled_plan(name)), **{"time_limit": 3 * SECOND, **fields})
+
+
+def test_search_generates_the_plans_that_its_reproduce_command_does() -> None:
+    searched = select_base_plans([*map(cli._load_sim_plan, _list_plan_names("zookeeper"))])
+    fuzzed = _load_base_plans(["zookeeper"], PlanOverrides(driver="sim"))
+    assert [plan.name for plan in searched] == [plan.name for plan in fuzzed]
 
 
 def make_trials(*hit_positions: int) -> list[BugTrial]:

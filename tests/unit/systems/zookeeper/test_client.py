@@ -421,6 +421,18 @@ def test_unanswered_request_is_retried_then_sent_to_next_server() -> None:
     )
 
 
+def test_client_backs_off_while_attempts_to_connect_are_unanswered() -> None:
+    fixture = ZooKeeperClientFixture(invoke("getData", key="/a"), connected=False)
+
+    def count_attempts(ms: int) -> int:
+        fixture.sent.clear()
+        fixture.advance(ms)
+        return sum(isinstance(message, ConnectRequest) for _, message in fixture.sent)
+
+    assert count_attempts(2000) == 8
+    assert count_attempts(4000) == 4
+
+
 def test_reconnect_requires_at_least_last_seen_zxid() -> None:
     client = ZooKeeperClientFixture(READ).reply(9, DATA_RESULT).invoke(WRITE).advance(600)
     assert (
