@@ -160,14 +160,17 @@ def _write_sequence(
     path, check = run_dir / SEQUENCE_PLOT_FILE, next(iter(primary_failures(outcomes)), "")
     for stale in (path, path.with_suffix(".png")):
         stale.unlink(missing_ok=True)
-    if check not in results or "offending_values" not in results[check].data:
+    has_item = check in results and "offending_values" in results[check].data
+    if not (has_item or (check in results and any(it.name == "step" for it in plan.nemesis))):
         return
-    from weaklink.harness.report.item_sequence import follow_affected_item
+    from weaklink.harness.report.item_sequence import follow_affected_item, follow_step_fault
     from weaklink.harness.report.plots.sequence import plot_item_sequence
     from weaklink.harness.store.node_logs import read_all_logs
 
     entries = [entry for entry in plan.properties if entry.get("name") == check]
-    if sequence := follow_affected_item(results[check], history, read_all_logs(run_dir), entries):
+    result, logs = results[check], read_all_logs(run_dir) if has_item else ()
+    sequence = follow_affected_item(result, history, logs, entries) if has_item else None
+    if sequence := sequence or follow_step_fault(result, history):
         on_found(sequence)
         plot_item_sequence(path, sequence)
 

@@ -137,6 +137,28 @@ def follow_affected_item(
     return _build_sequence(item.name, [events[index] for index in sorted(found)], result, history)
 
 
+def follow_step_fault(result: CheckResult, history: History) -> ItemSequence | None:
+    """Return the operations and stub calls around the last step fault, or None if there is none.
+
+    This stands in for the sequence of an item when the failure, such as a wrong sum, names none.
+    A result with an anomaly has a better plot, and gets no sequence.
+    """
+    faults = [fault for fault in find_fault_intervals(history) if fault.f == "start-step"]
+    earlier = [call for call in history.calls if faults and call.invoke.time <= faults[-1].start]
+    if not earlier or result.anomalies:
+        return None
+    # The step may belong to background work for the last operation, which has completed.
+    start, end = earlier[-1].invoke.time, faults[-1].end
+    calls = [
+        call
+        for call in history.calls
+        if call.invoke.time <= end and (not call.completion or call.completion.time >= start)
+    ]
+    stub_calls = filter(None, map(decode_stub_call, history.ops))
+    events: list[Call | StubCall] = [*calls, *(it for it in stub_calls if start <= it.time <= end)]
+    return _build_sequence("the operations around the fault", events, result, history)
+
+
 def drop_startup_lines(logs: Sequence[LogLine]) -> list[LogLine]:
     """Remove the lines that nodes logged before the workload, and their repeats after restarts."""
     banners = {_log_group(line) for line in logs if not line.time}

@@ -115,6 +115,21 @@ def test_crash_at_a_file_operation_stops_the_program_there(
     assert follow_second_order(result, "api1") == f"{logged} started"
 
 
+def test_failure_without_an_item_shows_the_operations_around_the_fault(tmp_path: Path) -> None:
+    fault = {"fault": "step", "effect": "lose-reply", "occurrence": 2, "duration": "50ms", **CHARGE}
+    plan = write_plan(tmp_path, nemesis=fault, logs={"forbid": ["ConnectionResetError"]})
+    result = run_plan(build.load_built_plan(plan), RunOptions(results_dir=tmp_path / "results"))
+
+    assert result.exit_code == EXIT_FAILED and result.directory
+    sequence = json.loads((result.directory / "failure.json").read_text())["sequence"]
+    texts = {
+        kind: [it["text"] for it in sequence["steps"] if it["kind"] == kind]
+        for kind in ("invocation", "fault")
+    }
+    assert texts["invocation"][0] == 'order {"id": 2}' and len(texts["invocation"]) < result.ops
+    assert texts["fault"][0].startswith("lose the reply of pay")
+
+
 def test_step_that_is_not_reached_makes_the_run_unknown(tmp_path: Path) -> None:
     result = run_step_fault(tmp_path, effect="crash-after", **CHARGE | {"request": "POST /refunds"})
 
