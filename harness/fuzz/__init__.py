@@ -22,7 +22,11 @@ from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.fuzz import boundary_values
-from weaklink.harness.fuzz.cluster_config import can_resize_cluster, randomize_config, runnable_or
+from weaklink.harness.fuzz.cluster_config import (
+    configure_for_follow_ups,
+    randomize_config,
+    runnable_or,
+)
 from weaklink.harness.fuzz.fault_schedules import FaultSampler, is_cluster_specific
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import SettingValue
@@ -50,9 +54,6 @@ SCHEDULE_SEARCH_PROBABILITY = 0.3
 RESEED_OPTIONS = {"reseed": "25ms"}
 # The fraction of the MIXED_FAULTS and ISOLATE_NODE runs in `sim` that use FOLLOW_UP instead.
 FOLLOW_UP_PROBABILITY = 0.6
-# Three nodes are the fewest that can fail over, so any two faults among them interact.
-FOLLOW_UP_NODE_COUNTS = (2, 3, 3, 3, 3, 3, 3, 5)
-MAX_FOLLOW_UP_TIME = 15 * SECOND
 MAX_FAULT_ATTEMPTS = 20  # Sampled faults are retried, because some systems reject some faults.
 
 
@@ -116,9 +117,7 @@ def generate_plan(
             plan, plans, rng, maximize_observation=strategy in (ISOLATE_NODE, FOLLOW_UP)
         )
     if strategy == FOLLOW_UP:
-        nodes = rng.choice(FOLLOW_UP_NODE_COUNTS) if can_resize_cluster(plan) else plan.nodes
-        plan = replace(plan, time_limit=min(base.time_limit, MAX_FOLLOW_UP_TIME))
-        plan = runnable_or(replace(plan, nodes=nodes), plan)
+        plan = configure_for_follow_ups(replace(plan, time_limit=base.time_limit), rng)
     if driver.capabilities.controls_schedule and rng.random() < SCHEDULE_SEARCH_PROBABILITY:
         plan = replace(
             plan,

@@ -24,6 +24,9 @@ from weaklink.harness.runner.system_config import effective_traits
 
 MIN_TIME_LIMIT = 4 * SECOND  # Time limits are never shortened below this.
 MAX_DURATION_ATTEMPTS = 20  # Attempts to sample durations that the system accepts.
+# Three nodes are the fewest that can fail over, so any two faults among them interact.
+FOLLOW_UP_NODE_COUNTS = (2, 3, 3, 3, 3, 3, 3, 5)
+MAX_FOLLOW_UP_TIME = 15 * SECOND
 
 
 def runnable_or(plan: Plan, fallback: Plan) -> Plan:
@@ -281,3 +284,11 @@ def randomize_config(
         if (driver is DriverKind.SIM or not sim_only) and (is_forced or rng.random() < probability):
             plan = runnable_or(vary(plan, plans, rng), plan)
     return plan
+
+
+def configure_for_follow_ups(plan: Plan, rng: Random) -> Plan:
+    """Return `plan` with a small cluster, in which a short outage is enough to need a snapshot."""
+    plan = replace(plan, time_limit=min(plan.time_limit, MAX_FOLLOW_UP_TIME))
+    if can_resize_cluster(plan):
+        plan = runnable_or(replace(plan, nodes=rng.choice(FOLLOW_UP_NODE_COUNTS)), plan)
+    return runnable_or(_vary_thresholds(plan, (), rng), plan)

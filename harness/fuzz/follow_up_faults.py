@@ -47,11 +47,12 @@ class FollowUpSampler:
         ]
         rng.shuffle(scenarios)
         faults, self._start = self._sample_network(), rng.uniform(500, 1000)
+        rest = rng.choice((1, 1, 3))  # A long rest lets sessions and other timers expire.
         for episode in range(MAX_EPISODES):
             # Election timeouts are usually randomized up to twice their setting.
             self._outage = failover * rng.uniform(1.7, 2.7)
             faults += scenarios[episode % len(scenarios)]()
-            self._start += self._outage + max(300, failover * rng.uniform(2, 3))
+            self._start += self._outage + rest * max(300, failover * rng.uniform(2, 3))
             if self._start + self._outage > self._time_limit:
                 break
         return faults
