@@ -93,10 +93,14 @@ def group_problems(reports: Sequence[CaseReport]) -> list[list[CaseReport]]:
 
 def format_totals(reports: Sequence[CaseReport]) -> str:
     """Return a line such as "12 faults: 11 passed, 1 failed"."""
-    counts = Counter(report.status for report in reports)
     seconds = sum(report.is_second for report in reports)
     total = pluralize(len(reports), "case") + (f" ({seconds} with two faults)" if seconds else "")
-    return f"{total}: {', '.join(f'{counts[it]} {it}' for it in SYMBOLS if counts[it])}"
+    return f"{total}: {_count_statuses(reports)}"
+
+
+def _count_statuses(reports: Sequence[CaseReport]) -> str:
+    counts = Counter(report.status for report in reports)
+    return ", ".join(f"{counts[it]} {it}" for it in SYMBOLS if counts[it])
 
 
 def format_text(reports: Sequence[CaseReport], notes: Sequence[str], results_dir: Path) -> str:
@@ -109,8 +113,14 @@ def format_text(reports: Sequence[CaseReport], notes: Sequence[str], results_dir
             f"  ({site})" if site else ""
         )
         lines.append(f"{marks}  {label}")
-    used = {report.status for report in reports}
+    used = {report.status for report in reports if not report.is_second}
     lines += ["", "   ".join(f"{symbol} {it}" for it, symbol in SYMBOLS.items() if it in used), ""]
+    if seconds := [report for report in reports if report.is_second]:
+        lines += [f"With a second fault: {_count_statuses(seconds)}"]
+        lines += [
+            f"  not reached: {it.description}" for it in seconds if it.status == "not reached"
+        ]
+        lines.append("")
     for first, *others in group_problems(reports):
         lines += [f"{first.status.upper()}  {first.description}", f"  {first.summary}"]
         lines += [f"  {RACE_NOTE}"] * first.shows_race

@@ -51,7 +51,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.contracts.request_faults import encode_affected_request
 from weaklink.harness.contracts.state_machine import make_node_state
-from weaklink.harness.contracts.steps import DISK, encode_step_report
+from weaklink.harness.contracts.steps import DISK, StepEvent, StepReached, encode_step_report
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
@@ -137,6 +137,7 @@ class ExternalCluster(LiveCluster):
         self._restarter = AutoRestarter(self._supervisor, self.start)
         self._crash_loops = CrashLoopDetector()
         self._working_directories = WorkingDirectories(directory)
+        self._step_reached = asyncio.Event()  # Set while a step fault waits for the nemesis.
 
     async def open(self) -> None:
         """Check the required programs, set up the hosts and network, and start all nodes."""
@@ -164,10 +165,7 @@ class ExternalCluster(LiveCluster):
         await network.open(self.fabric)
         if config.step_tracking:
             network.separate_client_routes()
-            self.fabric.track_steps(
-                config.step_tracking,
-                lambda report: self.roles.on_observation(encode_step_report(report)),
-            )
+            self.fabric.track_steps(config.step_tracking, self._on_step_report)
         elif has_request_faults(config.nemesis):
             network.separate_client_routes()
             self.fabric.intercept_http(
@@ -190,6 +188,11 @@ class ExternalCluster(LiveCluster):
                     self._adapter_failures,
                 )
             )
+
+    def _on_step_report(self, report: StepEvent | StepReached) -> None:
+        if isinstance(report, StepReached):
+            self._step_reached.set()
+        self.roles.on_observation(encode_step_report(report))
 
     def _list_working_directories(self) -> set[str]:
         """Return the user's directories in which nodes and jobs run, also after upgrades."""
@@ -225,16 +228,34 @@ class ExternalCluster(LiveCluster):
         self._crash_loops.record_start(node, time.monotonic())
         try:
             await self._supervisor.spawn(member, self._launcher)
-            if self._lacks_peers(member):
+            if self._lacks_peers(member) or not await self._wait_until_up(member):
                 self._supervisor.run_in_background(self._monitor_start(member, member.incarnation))
-            else:
-                await self._probe.wait_until_up(member)
         except InfrastructureError:
             await self._abandon_start(member)
             raise
         if wait_until_ready:
             await self._probe.wait_until_serving(member)
         return ActionResult(True, "", await self._launcher.operator.fetch_version(member, "is"))
+
+    async def _wait_until_up(self, member: ClusterMember) -> bool:
+        """Wait until a node accepts connections. Return False if a step fault is reached first.
+
+        The nemesis applies one action at a time. It must be free to inject a fault into a recovery
+        that the node performs before it opens its port.
+        """
+        if not self._config.step_tracking:
+            await self._probe.wait_until_up(member)
+            return True
+        up = asyncio.ensure_future(self._probe.wait_until_up(member))
+        reached = asyncio.ensure_future(self._step_reached.wait())
+        try:
+            await asyncio.wait((up, reached), return_when=asyncio.FIRST_COMPLETED)
+            if is_up := up.done():
+                up.result()
+            return is_up
+        finally:
+            up.cancel()
+            reached.cancel()
 
     async def wait_until_ready(self, node: NodeId, timeout_s: float | None = None) -> None:
         """Wait until a restarted node passes the readiness checks of its first start.
@@ -436,6 +457,7 @@ class ExternalCluster(LiveCluster):
             self.link_fault_tags.add(action.tag)
             return ActionResult(True)
         if isinstance(action, MarkStepFault):
+            self._step_reached.clear()
             if not action.is_active or action.fault.effect.is_crash:  # The node is already down.
                 self.fabric.end_step_fault(action.fault)
             if action.is_active:

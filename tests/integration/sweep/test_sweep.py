@@ -115,6 +115,55 @@ def test_crash_at_a_file_operation_stops_the_program_there(
     assert follow_second_order(result, "api1") == f"{logged} started"
 
 
+RECOVERING_SERVER = """\
+import os, sys, urllib.request
+from http.server import BaseHTTPRequestHandler, HTTPServer
+_, port, data, pay = sys.argv
+print("started", flush=True)
+if os.path.exists(f"{data}/running"):
+    os.replace(f"{data}/running", f"{data}/recovering")
+    print("renamed", flush=True)
+    urllib.request.urlopen(f"{pay}/recovery", b'{"id": 0}', timeout=20)
+    print("recovered", flush=True)
+open(f"{data}/running", "w").close()
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.send_response(204)
+        self.end_headers()
+    def log_message(self, *_):
+        pass
+HTTPServer(("", int(port)), Handler).serve_forever()
+"""
+
+
+@pytest.mark.parametrize(
+    ("receiver", "label", "logged"),
+    [
+        ("disk", "rename to recovering", "started started started renamed recovered"),
+        ("pay", "POST /recovery", "started started renamed started"),
+    ],
+)
+def test_second_crash_hits_a_recovery_before_the_port_is_open(
+    tmp_path: Path, receiver: str, label: str, logged: str
+) -> None:
+    first = {"sender": "clients", "receiver": "api", "request": "POST /orders"}
+    second = {"sender": "api", "receiver": receiver, "request": label}
+    nemesis = [
+        {"fault": "step", "effect": "crash-receiver", "duration": "200ms", **first},
+        {"fault": "step", "effect": "crash-before", "duration": "200ms", **second},
+    ]
+    document = yaml.safe_load(write_plan(tmp_path, nemesis=nemesis, time_limit="4s").read_text())
+    document["system"]["services"]["api"] = {
+        "command": [sys.executable, "app.py", "{client}", "{data}", "{pay}"],
+        "files": {"app.py": RECOVERING_SERVER},
+    }
+    result = run_plan(build.load_plan(document), RunOptions(results_dir=tmp_path / "results"))
+
+    assert result.exit_code == EXIT_OK and result.directory, result.summary
+    assert (result.directory / "api1/node.log").read_text().split() == logged.split()
+
+
 def test_failure_without_an_item_shows_the_operations_around_the_fault(tmp_path: Path) -> None:
     fault = {"fault": "step", "effect": "lose-reply", "occurrence": 2, "duration": "50ms", **CHARGE}
     plan = write_plan(tmp_path, nemesis=fault, logs={"forbid": ["ConnectionResetError"]})
@@ -175,7 +224,7 @@ def test_sweep_names_the_step_of_a_double_charge_and_saves_its_plan(
         source.partition(it)[0].count("\n") + 1 for it in ("urlopen(", " take_order(order)")
     )
     failed = [f"{it} the reply of pay to POST /charges from api" for it in ("lose", "delay")]
-    failed = [f"{text} (shop.py:{line}, from line {caller})" for text in failed]
+    failed = [f"{text} (shop.py:{line} < {caller})" for text in failed]
     assert code == EXIT_FAILED
     assert [text for text, status in statuses.items() if status != "passed"] == failed
     assert not any(text.startswith("crash pay") for text in statuses)  # It is a stub.
@@ -264,7 +313,7 @@ def test_site_is_the_caller_of_a_wrapper_and_the_creator_of_a_library_task(tmp_p
     steps = run_plan(sweep.make_recording_plan(build.load_plan(document))).steps
 
     assert {(it.step.request, it.site) for it in steps if it.step.sender == "api"} == {
-        ("GET /wrapped", "app.py:6, from line 9"),
-        ("GET /wrapped", "app.py:6, from line 10"),
+        ("GET /wrapped", "app.py:6 < 9"),
+        ("GET /wrapped", "app.py:6 < 10"),
         ("GET /task", "app.py:12"),
     }

@@ -15,28 +15,31 @@ if TYPE_CHECKING:
     from typing import Any
 
 CRASH_WAIT_NS = 10_000_000_000  # How long a process waits at a step for the fault that kills it.
+MAX_SITE_LINES = 5
 _has_audit_hook = False
 
 
 def find_site() -> str:
-    """Return the innermost line of the program's own code on the stack, or "".
+    """Return the lines of the program's own code on the stack, such as "api.py:13 < 40", or "".
 
-    Its caller is included, so that the uses of a wrapper function are different steps. A task that
-    runs only library code, as `asyncio.wait_for` may start one, has the site that created it.
+    The callers follow the innermost line, so that the uses of a wrapper function are different
+    steps. A task that runs only library code, as `asyncio.wait_for` may start one, has the site
+    that created it.
     """
     frame: FrameType | None = sys._getframe()
-    while frame is not None:
-        if file := _get_program_file(frame):
-            site, caller = f"{file}:{frame.f_lineno}", frame.f_back
-            if caller is None or not (caller_file := _get_program_file(caller)):
-                return site
-            prefix = "line " if caller_file == file else f"{caller_file}:"
-            return f"{site}, from {prefix}{caller.f_lineno}"
-        if frame.f_code.co_name == "_run_once" and "asyncio" in frame.f_code.co_filename:
+    lines: list[str] = []
+    last_file = ""
+    while frame is not None and len(lines) < MAX_SITE_LINES:
+        code = frame.f_code
+        if code.co_name == "_run_once" and "asyncio" in code.co_filename:
             task = sys.modules["asyncio"].current_task(frame.f_locals["self"])
-            return getattr(task, "_weaklink_site", "")
+            return " < ".join(lines) or getattr(task, "_weaklink_site", "")
+        # A caller at the top level of a module usually just starts the server.
+        if (file := _get_program_file(frame)) and not (lines and code.co_name == "<module>"):
+            lines.append(f"{'' if file == last_file else f'{file}:'}{frame.f_lineno}")
+            last_file = file
         frame = frame.f_back
-    return ""
+    return " < ".join(lines)
 
 
 def _get_program_file(frame: "FrameType") -> str:
