@@ -241,14 +241,15 @@ def list_second_faults(
     `recorded` ones lack. Or it repeats the first fault at the next occurrence, such as a retry.
     """
     (first,), known = case.faults, _group_events(recorded)
-    seconds = []
-    if first.fault.effect in (*_SECOND_EFFECTS, StepEffect.STATUS_503) and case.cost <= 2:
-        again = replace(first.fault, occurrence=first.fault.occurrence + 1)
-        seconds.append(PlacedFault(again, "", first.time + 3 * first.duration))
+    seconds: list[PlacedFault] = []
     for key, (event, *_) in _group_events(events).items():
         if key not in known and event.kind is StepKind.WRITE and event.time > first.time:
             effects = [it for it in _list_effects(event, targets, 1) if it in _SECOND_EFFECTS]
             seconds += _place_faults(event, effects, targets)
+    again = replace(first.fault, occurrence=first.fault.occurrence + 1)
+    is_promising = again.effect in (*_SECOND_EFFECTS, StepEffect.STATUS_503) and case.cost <= 2
+    if is_promising and all(second.fault != again for second in seconds):
+        seconds.insert(0, PlacedFault(again, "", first.time + 3 * first.duration))
     return [SweepCase((first, second), SECOND_FAULT_COST) for second in seconds]
 
 
