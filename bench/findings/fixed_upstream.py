@@ -4,13 +4,13 @@ For each bug in fixed_upstream.yaml, this runs the equivalent of `weaklink fuzz 
 --seed 0` against the last buggy version and the fixed version. Results are appended to
 fixed_upstream.tsv, from which the tables in docs/findings/fixed-upstream.md are generated.
 
-    python -m bench.findings.fixed_upstream [--buggy] [--sweep RUNS] [--fixed RUNS] [BUG...]
+    python -m bench.findings.fixed_upstream [--buggy] [--sweep] [--fixed RUNS] [BUG...]
 
 A bug's name is its library and buggy version, such as saq-0.16.3. A library's name selects all its
 bugs. `--buggy` fuzzes the buggy version from seed 0 until the bug appears. `--sweep` runs the
-equivalent of `weaklink sweep PLAN --driver sim` on the buggy version until the bug appears, and
-`--fixed` fuzzes the fixed version. Both continue after the last recorded run, but a sweep that has
-found its bug starts again. Without any of these options, only the tables are written.
+equivalent of `weaklink sweep PLAN --driver sim` on the buggy version until the bug appears, for at
+most 100 runs. `--fixed` fuzzes the fixed version, continuing from the last recorded seed. Without
+any of these options, only the tables are written.
 
 After changing a plan, delete its lines from the TSV file. Failed runs are saved in
 results/fixed-upstream/; inspect them to confirm that they show the intended bug.
@@ -42,6 +42,7 @@ from weaklink.harness.cli.execution import run_catching_errors
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory
 from weaklink.harness.fuzz import generate_plan, sweep
+from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_built_plan
 from weaklink.harness.runner.plan_info import build_plan_system
@@ -56,6 +57,7 @@ TABLE_HEADER = (
     "| passing runs of the fixed version |\n"
 )
 BUGGY, FIXED, SWEPT = "buggy", "fixed", "swept"  # SWEPT is the buggy release, under a sweep.
+MAX_SWEEP_RUNS = 100
 PR_SET_CHILD_SUBREAPER = 36  # From <linux/prctl.h>.
 
 
@@ -101,9 +103,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("bugs", nargs="*")
     parser.add_argument("--buggy", action="store_true", help="fuzz the buggy versions")
-    parser.add_argument(
-        "--sweep", type=int, default=0, metavar="RUNS", help="sweep the buggy versions"
-    )
+    parser.add_argument("--sweep", action="store_true", help="sweep the buggy versions")
     parser.add_argument(
         "--fixed", type=int, default=0, metavar="RUNS", help="fuzz the fixed versions"
     )
@@ -119,14 +119,15 @@ def main() -> int:
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     new_batches = []
     for bug in (bug for bug in bugs if not args.bugs or {bug.name, bug.library} & {*args.bugs}):
-        next_seeds = Counter[str]()
-        for batch in (batch for batch in load_batches() if batch.bug == bug.name):
-            is_found = batch.release == SWEPT and batch.reproductions
-            next_seeds[batch.release] = 0 if is_found else batch.first_seed + batch.runs
+        previous_runs = sum(
+            batch.runs
+            for batch in load_batches()
+            if (batch.bug, batch.release) == (bug.name, FIXED)
+        )
         seeds = {
             BUGGY: range(10**6 * args.buggy),
-            SWEPT: range(next_seeds[SWEPT], next_seeds[SWEPT] + args.sweep),
-            FIXED: range(next_seeds[FIXED], next_seeds[FIXED] + args.fixed),
+            SWEPT: range(MAX_SWEEP_RUNS * args.sweep),
+            FIXED: range(previous_runs, previous_runs + args.fixed),
         }
         for release in filter(seeds.get, seeds):
             new_batches.append(
@@ -252,19 +253,17 @@ def generate_fuzz_runs(bug: UpstreamBug, seeds: range) -> Iterator[tuple[int, Pl
 
 
 def generate_sweep_runs(bug: UpstreamBug, indices: range) -> Iterator[tuple[int, Plan, str]]:
-    """Yield the runs of a default sweep that have these indices, like `generate_fuzz_runs`."""
+    """Yield the first runs of a default sweep, like `generate_fuzz_runs`. `indices` start at 0."""
     recording = sweep.make_recording_plan(load_built_plan(ROOT / bug.plan, ["driver=sim"]).plan)
     command = f"weaklink sweep {bug.plan} --driver sim"
-    if 0 in indices:
-        yield 0, recording, command
+    yield 0, recording, command
     result = run_plan(recording, RunOptions(retention=Retention.NONE))
     system = build_plan_system(recording)
     assert isinstance(system, ExternalSystem)
     targets = sweep.find_sweep_targets(system, is_simulated=True)
     cases = sweep.list_cases(result.steps, targets, recording.time_limit, depth=1)
-    for index, case in enumerate(cases if result.exit_code == EXIT_OK else (), start=1):
-        if index in indices:
-            yield index, sweep.make_case_plan(recording, case), command
+    for index, case in zip(indices[1:], cases if result.exit_code == EXIT_OK else (), strict=False):
+        yield index, sweep.make_case_plan(recording, case), command
 
 
 def fails_with_fixed_version(bug: UpstreamBug, plan: Plan) -> bool:
@@ -309,14 +308,13 @@ def write_tables() -> None:
 
 
 def _format_search(batches: Sequence[FuzzBatch]) -> str:
-    """Describe the latest search, which may consist of several batches."""
-    cell, cpu_s = "not run", 0
-    for batch in batches:
-        cpu_s = batch.cpu_s + (cpu_s if batch.first_seed else 0)
-        runs = batch.first_seed + batch.runs
-        cell = f"in run {runs}" if batch.reproductions else f"**no**, in {runs} runs"
-        cell += f", {cpu_s} s"
-    return cell
+    """Describe the latest of these searches for a bug."""
+    if not batches:
+        return "not run"
+    latest = batches[-1]
+    if latest.reproductions:
+        return f"in run {latest.runs}, {latest.cpu_s} s"
+    return f"**no**, in {pluralize(latest.runs, 'run')}, {latest.cpu_s} s"
 
 
 def _format_row(bug: UpstreamBug, batches: Sequence[FuzzBatch]) -> str:
