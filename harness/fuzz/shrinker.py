@@ -37,6 +37,7 @@ from weaklink.harness.base.durations import (
 )
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.nemesis import TRIGGER_NODE
 from weaklink.harness.faults.triggers import (
     PROGRAM_VERBS,
     SCHEDULE_KEYS,
@@ -65,7 +66,8 @@ READ_OPS = ("read", "exists", "getData", "getChildren")
 MERGEABLE_FAULTS, MAX_MERGED_DURATION = ("partition", "packet", "pause", "kill"), 3 * SECOND
 WARMUP_TIME = SECOND  # Time for the cluster to start before the first fault.
 FAILURE_SLACK = SECOND // 2  # Kept after a failure, which may occur later in the next run.
-TIME_PHASE_END, FAULT_PHASE_END = 0.15, 0.4  # Budget fractions at which steps 2 and 3 end.
+TRIGGER_SLACK = SECOND // 2  # How much earlier the trigger of a follow-up fault may occur.
+TIME_PHASE_END, FAULT_PHASE_END = 0.3, 0.5  # Budget fractions at which steps 2 and 3 end.
 
 
 class FailingRun(Struct, frozen=True):
@@ -437,9 +439,7 @@ def _trim_start(run: FailingRun, misses: int, rng: Random) -> Plan | None:
         return None
     start = _floor_to_ms(starts[min(misses, int(rng.expovariate(0.4))) % len(starts)])
     offset = start - WARMUP_TIME
-    faults = tuple(
-        fault for fault in plan.nemesis if "at" not in fault.options or _fault_end(fault) > start
-    )
+    faults = tuple(fault for fault in plan.nemesis if _latest_end(fault) > start)
     counterexample = _find_counterexample_ops(run)
     ops = plan.ops and tuple(
         op for i, op in enumerate(plan.ops) if op.at >= offset or i in counterexample
@@ -532,10 +532,7 @@ def _estimate_fault_priors(run: FailingRun) -> list[float]:
     Faults that end close to the failure get higher estimates.
     """
     end = _failure_time(run)
-    gaps = [
-        max(0, end - _fault_end(fault)) if "at" in fault.options else 0
-        for fault in run.plan.nemesis
-    ]
+    gaps = [max(0, end - _latest_end(fault)) for fault in run.plan.nemesis]
     return _normalize_weights([1 / (1 + gap / SECOND) ** 2 for gap in gaps], expected_count=1.5)
 
 
@@ -709,6 +706,13 @@ def _fault_start(fault: ComponentSpec) -> Nanos:
 def _fault_end(fault: ComponentSpec) -> Nanos:
     """Return a fault's scheduled end: its start time plus its `duration` option."""
     return _fault_start(fault) + parse_duration(fault.options.get("duration", 0))
+
+
+def _latest_end(fault: ComponentSpec) -> float:
+    """Return the time by which a fault has probably ended, or infinity if it recurs."""
+    if "not_before" in fault.options:
+        return _fault_end(fault) + TRIGGER_SLACK
+    return _fault_end(fault) if "at" in fault.options else inf
 
 
 def _floor_to_ms(time: Nanos) -> Nanos:
@@ -892,20 +896,26 @@ def _pin_trigger(entry: ComponentSpec, trigger_time: Nanos | None) -> dict[str, 
     `entry` is the fault as written in the plan. `trigger_time` is the time of the event that
     triggered the fault. The options keep the trigger, but ignore earlier events.
 
-    The result is empty unless the trigger is a program's log or file activity. A fixed time cannot
-    replace such a trigger, because no simulated time passes between two statements.
+    The result is empty if a fixed time can replace the trigger. It cannot replace a program's log
+    or file activity, because no simulated time passes between two statements. A follow-up fault,
+    which fires once, keeps its trigger too: nearly every removal moves the election that it follows.
     """
-    if trigger_time is None or not any(
-        trigger_verb(trigger) in PROGRAM_VERBS for trigger in parse_triggers(entry.options)
-    ):
+    if trigger_time is None:
         return {}
     options = {
         name: value
         for name, value in entry.options.items()
         if name in ("trigger", "trigger_delay", "duration")
     }
-    # The trigger may occur a nanosecond earlier in the next run.
-    return {**options, "not_before": serialize_duration(max(0, trigger_time - US))}
+    if any(trigger_verb(trigger) in PROGRAM_VERBS for trigger in parse_triggers(entry.options)):
+        # The trigger may occur a nanosecond earlier in the next run.
+        return {**options, "not_before": serialize_duration(max(0, trigger_time - US))}
+    if "not_before" not in entry.options:
+        return {}
+    not_before = max(_fault_start(entry), _floor_to_ms(trigger_time - TRIGGER_SLACK))
+    if entry.options.get("targets", TRIGGER_NODE) == TRIGGER_NODE:
+        options["targets"] = TRIGGER_NODE
+    return {**options, "not_before": serialize_duration(not_before)}
 
 
 def _extract_targets(entry: ComponentSpec, report: dict[str, Any]) -> dict[str, Any]:
