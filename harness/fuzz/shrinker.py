@@ -898,7 +898,7 @@ def _pin_trigger(entry: ComponentSpec, trigger_time: Nanos | None) -> dict[str, 
 
     The result is empty if a fixed time can replace the trigger. It cannot replace a program's log
     or file activity, because no simulated time passes between two statements. A follow-up fault,
-    which fires once, keeps its trigger too: nearly every removal moves the election that it follows.
+    which fires once, keeps its trigger too: most removals move the election that it follows.
     """
     if trigger_time is None:
         return {}

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import (
     EXIT_ERROR,
@@ -121,11 +123,10 @@ class _SweepPlans:
         if not isinstance(system, ExternalSystem):
             raise UserError(f"{plan.name}: only programs can be swept: use `weaklink fuzz`")
         assigned = {assignment.partition("=")[0] for assignment in overrides.set_options}
-        self.recording = sweep.make_recording_plan(
-            plan,
-            keeps_time_limit=overrides.time_limit is not None or "time_limit" in assigned,
-            keeps_rate="rate" in assigned,
-        )
+        make_recording = partial(sweep.make_recording_plan, plan, keeps_rate="rate" in assigned)
+        self._long_recording = make_recording(keeps_time_limit=True)
+        has_time_limit = overrides.time_limit is not None or "time_limit" in assigned
+        self.recording = self._long_recording if has_time_limit else make_recording()
         build.build_plan(self.recording)  # Report now if steps cannot be observed.
         self._name, self._depth, self._executor = plan.name, depth, executor
         self._targets = sweep.find_sweep_targets(system, is_simulated=plan.driver.deterministic)
@@ -157,6 +158,11 @@ class _SweepPlans:
     def generate_batches(self) -> Iterator[Iterable[Plan]]:
         """Yield groups of plans. Each group is requested when the one before it has finished."""
         yield [self._save_plan(self.recording, "no-faults")]
+        if self._recording_exit_code == EXIT_UNKNOWN and self.recording != self._long_recording:
+            self.recording = self._long_recording
+            limit = format_duration(self.recording.time_limit)
+            echo_progress(f"the short recording has no verdict: recording for {limit}")
+            yield [self._save_plan(self.recording, "no-faults")]
         if self._recording_exit_code != EXIT_OK:
             return
         cases = sweep.list_cases(
@@ -211,7 +217,8 @@ class _SweepPlans:
         assert plan.path is not None
         if not plan.nemesis:
             self._recording_exit_code, self._recorded = outcome.exit_code, outcome.steps
-            if outcome.exit_code == EXIT_UNKNOWN:  # The campaign prints other failures.
+            is_last = plan.time_limit == self._long_recording.time_limit
+            if outcome.exit_code == EXIT_UNKNOWN and is_last:  # The campaign prints other failures.
                 summary.print_run_summary(outcome, plan, more_follows=True)
             return
         case, status = self._cases[plan.path.stem], _classify(outcome)

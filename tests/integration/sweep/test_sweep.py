@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import html
 import json
 import re
 import sys
@@ -232,11 +233,11 @@ def test_sweep_names_the_step_of_a_double_charge_and_saves_its_plan(
     assert output.count("FAILED  ") == 1 and f"FAILED  {failed[0]}" in output
     cases = ElementTree.parse(tmp_path / "junit.xml").iter("testcase")
     assert {case.get("name") for case in cases} == {"no faults", *statuses}
-    assert failed[0] in (tmp_path / "results/sweeps/shop/coverage.html").read_text()
+    assert html.escape(failed[0]) in (tmp_path / "results/sweeps/shop/coverage.html").read_text()
 
     (group,) = load_triage(tmp_path / "results").groups
     assert group.state == "new" and group.failure_report
-    assert f"{failed[0]} (evidence" in group.failure_report.read_text()
+    assert f"s: {failed[0]}\n" in group.failure_report.read_text().replace("\\<", "<")
 
     monkeypatch.chdir(tmp_path)
     saved = Path(re.findall(r"Reproduce: .* run (\S+)", output)[-1])
@@ -268,6 +269,41 @@ def test_shards_divide_a_sweep_of_the_fixed_shop_at_depth_2(
 def test_sweep_that_injects_nothing_is_unknown(tmp_path: Path) -> None:
     write_plan(tmp_path, has_stub=True)
     assert run_sweep(tmp_path, "--max-time", "0s") == (EXIT_UNKNOWN, {})
+
+
+REMINDER_SERVER = """\
+import json, sys, time
+from http.server import BaseHTTPRequestHandler, HTTPServer
+due = {}
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        due[int(self.path[1:])] = time.time() + 10
+        self.do_GET()
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(json.dumps([id for id in due if due[id] < time.time()]).encode())
+HTTPServer(("", int(sys.argv[1])), Handler).serve_forever()
+"""
+
+
+def test_recording_without_a_verdict_is_repeated_with_the_time_limit_of_the_plan(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    api = {"command": [sys.executable, "app.py", "{client}"], "files": {"app.py": REMINDER_SERVER}}
+    query = {"get": "/", "expect": {"contains_each": "{remind.id}"}, "occurs": "at_most_once"}
+    write_plan(
+        tmp_path,
+        system={"services": {"api": api}},
+        workload={"operations": {"remind": {"post": "/{id=unique}"}}},
+        properties=[{"name": "sent once", "always": query}],
+        rate=1,
+        time_limit="20s",
+    )
+    code, statuses = run_sweep(tmp_path)
+
+    assert "recording for 20" in "".join(capsys.readouterr())
+    assert code == EXIT_OK and {*statuses.values()} == {"passed"}
 
 
 def test_fuzzed_faults_follow_the_recorded_traffic(tmp_path: Path) -> None:
