@@ -30,6 +30,15 @@ class StepKind(StrEnum):
     SETUP = "setup"  # A handshake, a keep-alive, or the start of a transaction.
 
 
+class StepProtocol(StrEnum):
+    """The protocol of a step's connection."""
+
+    HTTP = "http"
+    POSTGRES = "postgres"
+    REDIS = "redis"
+    OTHER = "other"
+
+
 class StepEffect(StrEnum):
     """What a fault does at a step."""
 
@@ -42,6 +51,12 @@ class StepEffect(StrEnum):
     DELAY_REPLY = "delay-reply"
     STATUS_503 = "status-503"
     HOLD = "hold"
+    LONG_HOLD = "long-hold"
+
+    @property
+    def is_hold(self) -> bool:
+        """Whether it only delays the request."""
+        return self in (StepEffect.HOLD, StepEffect.LONG_HOLD)
 
     @property
     def is_crash(self) -> bool:
@@ -49,7 +64,12 @@ class StepEffect(StrEnum):
         return self.startswith("crash") or self is StepEffect.POWER_LOSS
 
 
-_REQUEST_EFFECTS = (StepEffect.CRASH_BEFORE, StepEffect.STATUS_503, StepEffect.HOLD)
+_REQUEST_EFFECTS = (
+    StepEffect.CRASH_BEFORE,
+    StepEffect.STATUS_503,
+    StepEffect.HOLD,
+    StepEffect.LONG_HOLD,
+)
 _DESCRIPTIONS = {
     StepEffect.CRASH_BEFORE: "crash {sender} before it sends {request} to {receiver}",
     StepEffect.CRASH_AFTER: "crash {sender} after it sends {request} to {receiver}",
@@ -60,6 +80,7 @@ _DESCRIPTIONS = {
     StepEffect.DELAY_REPLY: "delay the reply of {receiver} to {request} from {sender}",
     StepEffect.STATUS_503: "respond with 503 to {request} from {sender} to {receiver}",
     StepEffect.HOLD: "hold {request} from {sender} to {receiver}",
+    StepEffect.LONG_HOLD: "hold {request} from {sender} to {receiver} beyond timeouts and leases",
 }
 DISK_DESCRIPTIONS = {
     StepEffect.CRASH_BEFORE: "crash {sender} before {request}",
@@ -135,7 +156,6 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
         occurrence: As in `StepFault`.
         is_reply: Whether this is a non-empty reply, rather than a request.
         site: The line of the user's code that performed the step, or "".
-        is_http: Whether the request uses HTTP.
         repetition: How often this site has performed the step since the last request of a client.
         time: Nanoseconds since the start of the run. It is set by `find_step_events`.
     """
@@ -145,7 +165,7 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
     occurrence: int
     is_reply: bool = False
     site: str = ""
-    is_http: bool = False
+    protocol: StepProtocol = StepProtocol.OTHER
     repetition: int = 1
     time: Nanos = -1
 

@@ -24,6 +24,7 @@ from weaklink.harness.contracts.steps import (
     StepEvent,
     StepFault,
     StepKind,
+    StepProtocol,
     StepReached,
     StepTracking,
 )
@@ -91,7 +92,7 @@ class StepTracker:
         release: Callable[[], object],
         *,
         is_reply: bool = False,
-        is_http: bool = False,
+        protocol: StepProtocol = StepProtocol.OTHER,
     ) -> StepFault | None:
         """Count a request or a reply, and return the fault that waits for it, if any.
 
@@ -103,7 +104,7 @@ class StepTracker:
         step = Step(sender, receiver, label.text)
         self._occurrences[step, is_reply] += 1
         occurrence = self._occurrences[step, is_reply]
-        self._record(StepEvent(step, label.kind, occurrence, is_reply, site, is_http))
+        self._record(StepEvent(step, label.kind, occurrence, is_reply, site, protocol))
         for fault in self._waiting:
             if (fault.step, fault.is_at_reply, fault.occurrence) == (step, is_reply, occurrence):
                 self._releases[fault] = release
@@ -196,7 +197,7 @@ class StepInterceptor:
     def _count(self, label: RequestLabel, site: str, *, is_reply: bool) -> StepFault | None:
         assert self._labeler is not None
         return self._tracker.count(
-            self._link, label, site, self._wake, is_reply=is_reply, is_http=self._labeler.is_http
+            self._link, label, site, self._wake, is_reply=is_reply, protocol=self._labeler.protocol
         )
 
     def _observe_request(self, data: bytes) -> Forwarding | None:
@@ -216,7 +217,7 @@ class StepInterceptor:
             method, is_client = label.text.partition(" ")[0], self._link[0] == CLIENTS
             response = format_injected_response(503, method, is_for_client=is_client)
             return Forwarding(b"", True, response, eof_to_client=True, discarded=True)
-        self._mode = _Mode.HOLD_REQUEST if fault.effect is StepEffect.HOLD else _Mode.DISCARD
+        self._mode = _Mode.HOLD_REQUEST if fault.effect.is_hold else _Mode.DISCARD
         return None
 
     def _observe_reply(self, data: bytes) -> Forwarding | None:
@@ -225,7 +226,7 @@ class StepInterceptor:
             self._await_end_of_reply(*self._unfinished, data)
         if not (self._request and self._labeler and data) or self._mode is _Mode.HOLD_REQUEST:
             return None
-        if self._labeler.is_http and data[9:12] == b"100":
+        if self._labeler.protocol is StepProtocol.HTTP and data[9:12] == b"100":
             return None
         (request, site), self._request = self._request, None
         label = self._labeler.on_reply(request, data)

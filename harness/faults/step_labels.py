@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from weaklink.harness.contracts.steps import StepKind
+from weaklink.harness.contracts.steps import StepKind, StepProtocol
 
 MAX_LABEL_LENGTH, MAX_PIPELINE_LABELS, MAX_POSITION = 100, 3, 8
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
@@ -78,7 +78,7 @@ def mask_identifiers(text: str) -> str:
 class RequestLabeler:
     """Labels the requests of an unknown or encrypted protocol by their position."""
 
-    is_http = False
+    protocol = StepProtocol.OTHER
 
     def __init__(self) -> None:
         self._position = 0
@@ -103,7 +103,7 @@ class RequestLabeler:
 
 
 class _HttpLabeler(RequestLabeler):
-    is_http = True
+    protocol = StepProtocol.HTTP
 
     def on_request(self, data: bytes) -> RequestLabel | None:
         if not (line := _REQUEST_LINE.match(data)):
@@ -122,6 +122,8 @@ class _HttpLabeler(RequestLabeler):
 
 
 class _RedisLabeler(RequestLabeler):
+    protocol = StepProtocol.REDIS
+
     def on_request(self, data: bytes) -> RequestLabel | None:
         return _combine_labels([*map(_label_redis_command, _split_redis_commands(data))])
 
@@ -188,6 +190,8 @@ def _combine_labels(labels: Sequence[RequestLabel]) -> RequestLabel | None:
 
 class _PostgresLabeler(RequestLabeler):
     """Follows prepared statements and transactions, to label a COMMIT by what it commits."""
+
+    protocol = StepProtocol.POSTGRES
 
     def __init__(self) -> None:
         super().__init__()

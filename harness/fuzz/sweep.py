@@ -19,13 +19,25 @@ from msgspec.structs import asdict, replace
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.contracts.steps import DISK, Step, StepEffect, StepEvent, StepFault, StepKind
+from weaklink.harness.contracts.steps import (
+    DISK,
+    Step,
+    StepEffect,
+    StepEvent,
+    StepFault,
+    StepKind,
+    StepProtocol,
+)
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 
 DEFAULT_TIME_LIMIT, MAX_RATE = 3 * SECOND, 8.0
-# A delayed reply outlasts common timeouts, which are at most 30 s.
-DURATIONS = {StepEffect.DELAY_REPLY: 35 * SECOND, StepEffect.HOLD: 2 * SECOND}
+# The long delays outlast common timeouts and leases, which are at most 30 s.
+DURATIONS = {
+    StepEffect.DELAY_REPLY: 35 * SECOND,
+    StepEffect.HOLD: 2 * SECOND,
+    StepEffect.LONG_HOLD: 35 * SECOND,
+}
 DEFAULT_DURATION = SECOND
 QUIET_PERIOD = 15 * SECOND  # A step that recurs this long after the workload is background work.
 
@@ -43,6 +55,7 @@ _EFFECT_COSTS = {
     StepEffect.STATUS_503: 2,
     StepEffect.DELAY_REPLY: 2,
     StepEffect.CRASH_RECEIVER: 3,
+    StepEffect.LONG_HOLD: 3,
 }
 _BACKGROUND_COST, _SINGLE_OCCURRENCE_COST, SECOND_FAULT_COST = 8, 3, 6
 _REPETITION_COST, _ORDINALS = 2, {2: "second", 3: "third"}
@@ -266,14 +279,17 @@ def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[S
         return [StepEffect.CRASH_BEFORE] + [StepEffect.POWER_LOSS] * targets.has_disks
     effects = [StepEffect.CRASH_RECEIVER]
     is_from_client = event.step.sender == CLIENTS
-    if event.kind is StepKind.WRITE and (event.is_http or is_from_client):
+    # PostgreSQL and Redis are trusted to keep what they have acknowledged.
+    is_trusted = event.protocol in (StepProtocol.POSTGRES, StepProtocol.REDIS)
+    if event.kind is StepKind.WRITE and (is_from_client or not is_trusted):
         effects += [StepEffect.CRASH_AFTER_REPLY] + [StepEffect.POWER_LOSS] * targets.has_disks
     if is_from_client:
         return effects + [StepEffect.LOSE_REPLY] * (event.kind is StepKind.WRITE)
     effects += [StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER]
     effects += [StepEffect.LOSE_REPLY, StepEffect.DELAY_REPLY]
-    effects += [StepEffect.STATUS_503] * event.is_http
-    return effects + [StepEffect.HOLD] * (depth > 1 and event.kind is not StepKind.SETUP)
+    effects += [StepEffect.STATUS_503] * (event.protocol is StepProtocol.HTTP)
+    effects += [StepEffect.HOLD] * (depth > 1 and event.kind is not StepKind.SETUP)
+    return effects + [StepEffect.LONG_HOLD] * (depth > 1 and event.kind is StepKind.WRITE)
 
 
 def _place_faults(

@@ -89,6 +89,7 @@ def follow_second_order(result: RunResult, node: str) -> str:
         ("status-503", "written sending status sending charged", "received"),
         ("delay-reply", "written sending charged", "received"),
         ("hold", "written sending charged", "received"),
+        ("long-hold", "written sending charged", "received"),
     ],
 )
 def test_effect_is_what_the_programs_observe(

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.steps import (
+    Step,
     StepEffect,
     StepEvent,
     StepKind,
+    StepProtocol,
     StepReached,
     StepTracking,
 )
@@ -51,3 +54,22 @@ def test_one_of_many_labels_with_unmasked_ids_comes_before_initialization() -> N
     users = [[f"SET user:{name}"] for name in ("ann", "bob", "cy", "di")]
     labels = [label for label, _, _ in list_crashes([["INCR boots"], *users])]
     assert labels == ["SET user:bob", "INCR boots", "SET user:ann", "SET user:cy", "SET user:di"]
+
+
+@pytest.mark.parametrize(
+    ("protocol", "loses_power"), [(StepProtocol.OTHER, True), (StepProtocol.REDIS, False)]
+)
+def test_receiver_of_a_write_loses_power_unless_it_is_a_known_database(
+    protocol: StepProtocol, loses_power: bool
+) -> None:
+    reply = StepEvent(Step("api", "store", "a write"), StepKind.WRITE, 1, True, "", protocol)
+    cases = list_cases([reply], SweepTargets({}, has_disks=True), SECOND, depth=1)
+    effects = {case.faults[0].fault.effect for case in cases}
+    assert (StepEffect.POWER_LOSS in effects) == loses_power
+
+
+def test_write_is_held_briefly_and_beyond_a_lease_at_depth_2() -> None:
+    request = StepEvent(Step("api", "db", "SET cart"), StepKind.WRITE, 1)
+    cases = list_cases([request], SweepTargets({}, has_disks=True), SECOND, depth=2)
+    holds = [case.faults[0].duration for case in cases if case.faults[0].fault.effect.is_hold]
+    assert holds == [2 * SECOND, 35 * SECOND]
