@@ -215,7 +215,7 @@ class _PostgresLabeler(RequestLabeler):
     def on_reply(self, request: RequestLabel, data: bytes) -> RequestLabel | None:
         has_rows = not (_NO_ROWS.search(data) or _NULL_ROW.search(data))
         if has_rows and self._is_in_transaction:
-            self._first_write = self._first_write or self._unconfirmed_write
+            self._first_write = _choose_write(self._first_write, self._unconfirmed_write)
         self._unconfirmed_write = ""
         return request if has_rows else None
 
@@ -236,16 +236,21 @@ class _PostgresLabeler(RequestLabeler):
     def _label_statement(self, sql: str) -> RequestLabel:
         verb = mask_identifiers(re.split(r"[ (]", sql.lstrip("( "))[0]).upper()
         if verb in ("BEGIN", "START", "COMMIT", "END", "ROLLBACK") and " TO " not in sql.upper():
-            written = self._first_write or self._unconfirmed_write
+            written = _choose_write(self._first_write, self._unconfirmed_write)
             self._is_in_transaction = verb in ("BEGIN", "START")
             self._first_write = self._unconfirmed_write = ""
             if written and verb in ("COMMIT", "END"):
                 return RequestLabel(f"COMMIT of {written}", StepKind.WRITE)
         label = _label_sql(verb, sql)
         if label.kind is StepKind.WRITE and self._is_in_transaction:
-            self._unconfirmed_write = self._unconfirmed_write or label.text
+            self._unconfirmed_write = _choose_write(self._unconfirmed_write, label.text)
             return label._replace(kind=StepKind.UNCOMMITTED_WRITE)
         return label
+
+
+def _choose_write(earlier: str, later: str) -> str:
+    """Return the label that names a transaction. A function call may only take a lock."""
+    return min(filter(None, (earlier, later)), key=lambda it: it.startswith("SELECT "), default="")
 
 
 def _label_sql(verb: str, sql: str) -> RequestLabel:

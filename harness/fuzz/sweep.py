@@ -214,7 +214,8 @@ def _select_events(
 
     def select(occurrences: Sequence[StepEvent]) -> StepEvent:
         # The first occurrence often finds a cold cache, or an empty table.
-        return next((it for it in occurrences[1:2] if it.time < time_limit), occurrences[0])
+        first, second = occurrences[0], occurrences[:2][-1]
+        return first if first.time < time_limit <= second.time else second  # Clients are running.
 
     singles: dict[tuple[object, ...], list[StepEvent]] = {}
     for (step, site, is_reply), group in _group_events(events).items():

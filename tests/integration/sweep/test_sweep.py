@@ -337,16 +337,23 @@ async def serve(reader, writer):
     writer.close()
 async def main():
     await (await asyncio.start_server(serve, "", int(sys.argv[1]))).serve_forever()
-exec("async def library_write(it): it.write(b'GET /task HTTP/1.1' + bytes([13, 10]) * 2)")
+from vendored import library_write
 asyncio.run(main())
 """
+VENDORED_LIBRARY = {
+    "vendored.py": "async def library_write(it): it.write(b'GET /task HTTP/1.1\\r\\n\\r\\n')",
+    "vendored-1.0.dist-info/RECORD": "vendored.py,,",
+}
 
 
 def test_site_is_the_caller_of_a_wrapper_and_the_creator_of_a_library_task(tmp_path: Path) -> None:
     path = write_plan(tmp_path, time_limit="1s")
     document = yaml.safe_load(path.read_text())
     command = [sys.executable, "app.py", "{client}", "{pay}"]
-    document["system"]["services"]["api"] = {"command": command, "files": {"app.py": ASYNC_CALLER}}
+    document["system"]["services"]["api"] = {
+        "command": command,
+        "files": {"app.py": ASYNC_CALLER, **VENDORED_LIBRARY},
+    }
     steps = run_plan(sweep.make_recording_plan(build.load_plan(document))).steps
 
     assert {(it.step.request, it.site) for it in steps if it.step.sender == "api"} == {

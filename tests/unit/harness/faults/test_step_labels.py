@@ -108,6 +108,18 @@ def test_row_of_nulls_is_an_idle_poll(columns: list[bytes], expected: str) -> No
     assert label(STARTUP, message("Q", "BEGIN"), fetch, message("Q", "COMMIT"))[-1] == expected
 
 
+def test_commit_is_named_after_a_write_to_a_table_rather_than_an_earlier_lock() -> None:
+    statements = (
+        "BEGIN",
+        "select pg_advisory_xact_lock(1)",
+        "insert into seats values (1)",
+        "COMMIT",
+    )
+    labels = label(STARTUP, *(message("Q", it) for it in statements))
+
+    assert labels[-1] == "write: COMMIT of INSERT INTO seats"
+
+
 def test_idle_polls_are_not_counted_as_replies() -> None:
     poll = command("BLPOP", "jobs", "1")
     events = observe((poll, b"*-1\r\n"), (poll, b"*-1\r\n"), (poll, command("jobs", "7")))

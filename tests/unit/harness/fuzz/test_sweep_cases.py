@@ -73,3 +73,18 @@ def test_write_is_held_briefly_and_beyond_a_lease_at_depth_2() -> None:
     cases = list_cases([request], SweepTargets({}, has_disks=True), SECOND, depth=2)
     holds = [case.faults[0].duration for case in cases if case.faults[0].fault.effect.is_hold]
     assert holds == [2 * SECOND, 35 * SECOND]
+
+
+@pytest.mark.parametrize(
+    ("times_s", "occurrence"), [((0, 1), 2), ((0, 5), 1), ((5, 5), 2), ((5,), 1)]
+)
+def test_second_occurrence_is_hit_unless_only_the_first_is_during_the_workload(
+    times_s: tuple[int, ...], occurrence: int
+) -> None:
+    step = Step("api", "mail", "POST /send")
+    events = [
+        StepEvent(step, StepKind.WRITE, number, time=time * SECOND)
+        for number, time in enumerate(times_s, 1)
+    ]
+    cases = list_cases(events, SweepTargets({}, has_disks=False), 3 * SECOND, depth=1)
+    assert {case.faults[0].fault.occurrence for case in cases} == {occurrence}

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 CRASH_WAIT_NS = 10_000_000_000  # How long a process waits at a step for the fault that kills it.
 MAX_SITE_LINES = 5
 _has_audit_hook = False
+_is_vendored: "dict[str, bool]" = {}  # By file name.
 
 
 def find_site() -> str:
@@ -49,8 +50,25 @@ def _get_program_file(frame: "FrameType") -> str:
     is_launcher = os.path.dirname(file).endswith("/bin") and not file.endswith(".py")
     if is_library or is_launcher or file.startswith(os.path.dirname(threads.GUEST_PACKAGE_DIR)):
         return ""
+    if file not in _is_vendored:
+        _is_vendored[file] = _was_installed_by_pip(os.path.abspath(file))
+    if _is_vendored[file]:
+        return ""
     name = file.removeprefix(os.getcwd() + "/").removeprefix("./")
     return os.path.basename(name) if os.path.isabs(name) else name
+
+
+def _was_installed_by_pip(file: str) -> bool:
+    """Return whether a distribution on `sys.path` lists a file, as after `pip install --target`."""
+    for root in map(os.path.abspath, sys.path):
+        if file.startswith(f"{root}/") and os.path.isdir(root):
+            entry = os.fsencode(f"\n{file[len(root) + 1 :]},")
+            for name in sorted(os.listdir(root)):
+                if name.endswith(".dist-info") and os.path.isfile(f"{root}/{name}/RECORD"):
+                    with open(f"{root}/{name}/RECORD", "rb") as record:
+                        if entry in b"\n" + record.read():
+                            return True
+    return False
 
 
 def patch_event_loop(base_events: "ModuleType") -> None:
