@@ -124,6 +124,18 @@ def make_torn_write_nemesis() -> ProcessNemesis:
     )
 
 
+def _is_alone_in_chain(node: NodeId, view: ClusterView) -> bool:
+    """Return whether a chain has shrunk to `node`. Unlike a quorum, it needs no majority."""
+    members = {
+        name: role for name, role in view.roles.items() if role.name in ("head", "middle", "tail")
+    }
+    own = members.pop(node, None)
+    return own is not None and not any(
+        name in view.up and role.group == own.group and role.epoch >= own.epoch
+        for name, role in members.items()
+    )
+
+
 class CorruptionNemesis:
     """Kills a node and corrupts one of its stored records.
 
@@ -199,6 +211,9 @@ class CorruptionNemesis:
             self._kill_nemesis.skip_reason = (
                 "too few other nodes are running for a corrupted node to rejoin"
             )
+        elif any(_is_alone_in_chain(node, view) for node in replicas):
+            self._kill_nemesis.skip_reason = "no other node of the chain has a copy of the data"
+            return []
         return replicas[: max(0, tolerated_failures)]
 
     def _corrupt(self, nodes: Sequence[NodeId], rng: Random) -> ActionGenerator:
