@@ -118,7 +118,7 @@ class StepTracker:
             repetition = self._repetitions[key]
         elif not event.is_reply:
             self._repetitions.clear()
-        # Background work goes on after the last client, so it counts as the first repetition.
+        # Polls repeat without limit. Counting them as first calls keeps them in the history.
         repetition = repetition if repetition <= MAX_REPETITION else 1
         self._site_counts[*key, repetition] += 1
         if self._site_counts[*key, repetition].bit_count() == 1:

@@ -215,7 +215,8 @@ def _select_events(
     def select(occurrences: Sequence[StepEvent]) -> StepEvent:
         # The first occurrence often finds a cold cache, or an empty table.
         first, second = occurrences[0], occurrences[:2][-1]
-        return first if first.time < time_limit <= second.time else second  # Clients are running.
+        # However, a fault during the workload has more to disturb than a fault after it.
+        return first if first.time < time_limit <= second.time else second
 
     singles: dict[tuple[object, ...], list[StepEvent]] = {}
     for (step, site, is_reply), group in _group_events(events).items():
@@ -231,7 +232,8 @@ def _select_events(
             continue
         for repetition, ordinal in _ORDINALS.items():
             repeats = [it for it in group if it.repetition == repetition]
-            # Each entry stands for a doubling. Rarer repetitions come from overlapping operations.
+            # Only powers of two are recorded, so this requires about half as many repeats as first
+            # calls. Rarer repeats come from overlapping operations.
             if repeats and len(repeats) >= len(firsts) - 1 and firsts is not group:
                 repeat_site = ", ".join(filter(None, (site, f"{ordinal} call")))
                 yield replace(select(repeats), site=repeat_site), cost + _REPETITION_COST
