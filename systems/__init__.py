@@ -32,6 +32,7 @@ EXTERNAL_SYSTEMS: dict[str, str] = {
     "galera": "weaklink.systems.external.galera:GaleraSystem",
     "program": "weaklink.systems.external.program:ProgramSystem",
     "services": "weaklink.systems.external.services:ServicesSystem",
+    "compose": "weaklink.systems.external.compose.system:ComposeSystem",
 }
 
 # The modules that define each system's seeded bugs, which the plan key `bug` selects.
@@ -86,6 +87,7 @@ _TRAITS = {
         runs_project_files=True, named_after_program=True, plan_defines_client=True
     ),
     "services": SystemTraits(has_services=True, runs_project_files=True, named_after_program=True),
+    "compose": SystemTraits(has_services=True, runs_project_files=True, named_after_program=True),
 }
 
 

@@ -54,6 +54,7 @@ _PROGRAM = {
     "bank": "external_program:build_bank_workload",
     "lock": "external_program:build_lock_workload",
 }
+_CUSTOM = {"operations": "custom_operations:build_custom_workload"}
 _MAELSTROM = {
     "broadcast": "maelstrom:build_broadcast_workload",
     "echo": "maelstrom:build_echo_workload",
@@ -79,9 +80,8 @@ REGISTRY = _make_registry(_GENERAL)
 WORKLOADS_BY_SYSTEM = {
     "maelstrom": _make_registry(_MAELSTROM),
     "program": _make_registry(_GENERAL | _PROGRAM),
-    "services": _make_registry(
-        _GENERAL | _PROGRAM | {"operations": "custom_operations:build_custom_workload"}
-    ),
+    "services": _make_registry(_GENERAL | _PROGRAM | _CUSTOM),
+    "compose": _make_registry(_GENERAL | _PROGRAM | _CUSTOM),
 }
 
 # The module that defines each workload's seeded bugs, which a plan selects with `bug`. Only the

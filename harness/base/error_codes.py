@@ -79,6 +79,10 @@ class ErrorCode(StrEnum):
     PROXY_LOST = "proxy-lost"
     INVALID_FRAME = "invalid-frame"
 
+    # Containers
+    ENGINE_UNAVAILABLE = "engine-unavailable"
+    ENGINE_REQUEST_FAILED = "engine-request-failed"
+
     # Remote hosts
     SSH_CONFIG_UNSUPPORTED = "ssh-config-unsupported"
     SSH_CONNECT_FAILED = "ssh-connect-failed"

@@ -27,6 +27,7 @@ class NoteCode(StrEnum):
     NODE_RESTARTED = "node-restarted"
     NO_NETWORK_ISOLATION = "no-network-isolation"
     SERVICE_UNREACHABLE = "service-unreachable"
+    VARIABLE_IGNORED = "variable-ignored"
     STUB_ROUTE_MISSING = "stub-route-missing"
     STUB_REQUEST_INVALID = "stub-request-invalid"
     STUB_NOT_CALLED = "stub-not-called"

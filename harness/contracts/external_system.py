@@ -87,6 +87,7 @@ class NodeAddress(Struct, frozen=True):
         advertised_address: The address that the node is given, if that is not `address`.
             HTTP clients send it in the Host header, because a server may reject any other.
         directory: The node's own directory on its host. It is set in the arguments of `launch`.
+        exec_prefix: If the node is a container, the arguments that make a command run inside it.
     """
 
     name: NodeId
@@ -94,6 +95,7 @@ class NodeAddress(Struct, frozen=True):
     ports: Mapping[str, int]
     advertised_address: str = ""
     directory: str = ""
+    exec_prefix: tuple[str, ...] = ()
 
     def endpoint(self, port: str) -> str:
         """Return "address:port" for a named port.
@@ -296,6 +298,8 @@ class ExternalCapabilities(SystemCapabilities, frozen=True, kw_only=True):
         clock_faults_unsupported_reason: Why a preloaded library cannot change the program's clock.
             Empty if it can.
         simulation: How the process simulator can run the nodes.
+        unsupported_actions: The types of nemesis actions that cannot be applied to the nodes, each
+            with the reason.
     """
 
     reads_anywhere: bool = False
@@ -304,6 +308,7 @@ class ExternalCapabilities(SystemCapabilities, frozen=True, kw_only=True):
     has_terms: bool = False
     clock_faults_unsupported_reason: str = ""
     simulation: SimulationSupport = SimulationSupport.NONE
+    unsupported_actions: Mapping[type, str] = {}
 
 
 class NodeSettings(Struct, frozen=True, kw_only=True):

@@ -29,7 +29,7 @@ from weaklink.harness.contracts.steps import (
     StepProtocol,
 )
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
-from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
+from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, Thresholds
 
 DEFAULT_TIME_LIMIT, MAX_RATE = 3 * SECOND, 8.0
 # The long delays outlast common timeouts and leases, which are at most 30 s.
@@ -151,7 +151,9 @@ def make_recording_plan(
     Programs that exit are restarted, as they are after a crash, unless the plan says otherwise.
     """
     options = dict(plan.system.options)
-    if "services" in options:
+    if plan.system.name == COMPOSE:
+        options.setdefault("restart", "always")
+    elif "services" in options:
         options["services"] = {name: _with_restart(it) for name, it in options["services"].items()}
     thresholds = Thresholds() if plan.has_custom_operations else Thresholds(1, 0, 0)
     if plan.thresholds.min_ok_ops == 0:

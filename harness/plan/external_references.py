@@ -63,6 +63,32 @@ def find_external_target(name: str, variables: Mapping[str, str]) -> str | None:
     return SERVER if is_server else None
 
 
+def find_server_hosts(name: str, value: str) -> list[str]:
+    """Return the hosts of the databases, queues and mail servers that a variable points at.
+
+    >>> find_server_hosts("DSN", "postgres://me:pw@db:5432/a"), find_server_hosts("DB_HOST", "a.b")
+    (['db'], ['a.b'])
+    >>> find_server_hosts("SITE_URL", "https://example.com")
+    []
+    """
+    if _INBOUND_NAME.search(name) or re.search("(?i)ADVERTISE", name):
+        return []
+    names_server = _SERVER_NAME.search(name)
+    if urls := _URL.findall(value):
+        addresses = [
+            address
+            for scheme, address, _ in urls
+            if re.match(f"{_SERVERS}|cockroach|clickhouse", scheme.lower())
+            or (names_server and scheme.lower().startswith("http"))
+        ]
+    elif _HOST_NAME.fullmatch(name) and names_server and _is_host(value) and "=" not in value:
+        addresses = [value]
+    else:
+        addresses = re.findall(r"(?i)(?:^|[\s;:])(?:host|hostaddr|server)\s*=\s*([^\s;,]+)", value)
+    hosts = (re.match(_HOST, it.strip()) for address in addresses for it in address.split(","))
+    return [host[0] for host in hosts if host]
+
+
 def find_host_variables(port_name: str, variables: Mapping[str, str]) -> list[str]:
     """Return the names of the variables that hold the host for a port, such as DB_HOST."""
     port = _PORT_NAME.fullmatch(port_name)

@@ -27,6 +27,7 @@ from weaklink.harness.plan.application_renames import is_movable_service_key
 from weaklink.harness.plan.rename_rules import PlanRenamer, RenamedKey
 from weaklink.harness.plan.renames import RENAMES
 from weaklink.harness.plan.schema import (
+    COMPOSE,
     DEFAULT_SERVICE,
     MAX_CLIENTS,
     OPERATIONS,
@@ -54,6 +55,7 @@ from weaklink.harness.plan.yaml_source import (
 
 PlanSource = Path | Mapping[str, Any]
 _DEFAULT_NODES = 3
+_USER_SYSTEMS = (PROGRAM, SERVICES, COMPOSE)  # Their options are templates.
 _SYSTEM_KEYS = {"name", "system", "nodes", "hosts", "seed", "driver", "driver_options", "overrides"}
 # Fields of properties and workloads that are needed to check a saved run again.
 _NEEDED_TO_CHECK = re.compile(
@@ -152,11 +154,13 @@ def parse_plan(
     for change in late:
         apply_override(tree, change, environ, issues)
         renamer.apply(SourceLocation(change.flag))
+    if (system := tree.child("system")) and system.child(COMPOSE):
+        tree.value.setdefault("driver", build_tree("live"))  # Containers cannot be simulated.
     if system_only:
         _keep_only_system(tree)
     plan, errors = _convert_tree(tree, path, environ)
     if plan and any("{" in value for _, value in tree.collect_variables()):
-        protect_variables(tree, environ, has_programs=plan.system.name in (PROGRAM, SERVICES))
+        protect_variables(tree, environ, has_programs=plan.system.name in _USER_SYSTEMS)
         plan, errors = _convert_tree(tree, path, environ)
     issues += _locate_errors(tree, errors, issues)
     if plan and path and not plan.python_path:
@@ -383,7 +387,7 @@ def _find_secret_variables(
     patterns = [r"\.logs$", r"\.nemesis\.command\b", r"\.driver_options\b", r"\.properties\b"]
     if (
         is_import_path(system)
-        or system in (PROGRAM, SERVICES)
+        or system in _USER_SYSTEMS
         or has_operations
         or is_user_class(values["workload"].name)
         or values.get("properties")

@@ -36,10 +36,11 @@ from weaklink.harness.plan.ssh_target import has_password, parse_ssh_target
 
 PROGRAM = "program"  # The system of a plan that gives a `command` instead of a name.
 SERVICES = "services"  # The system of a plan with several kinds of processes.
+COMPOSE = "compose"  # The system of a plan that names a Compose file.
 OPERATIONS = "operations"  # The workload of a plan that defines its own operations.
 DEFAULT_SERVICE = "n"  # The service that a single program runs as, so its nodes are n1, n2, ...
 # The keys that identify a component which has no `name`.
-IMPLIED_SYSTEMS = {"command": PROGRAM, "services": SERVICES}
+IMPLIED_SYSTEMS = {"command": PROGRAM, "compose": COMPOSE, "services": SERVICES}
 IMPLIED_WORKLOADS = {"operations": OPERATIONS}
 
 LOCAL_HOST_KINDS = ("local", "namespaces")

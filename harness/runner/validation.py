@@ -19,6 +19,7 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.contracts import service_time
 from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import (
@@ -258,6 +259,12 @@ def check_fault(
             f"{fault.name} applies only to programs and databases, and {system.name!r} is neither"
         )
         yield OptionError(path, message, OptionCode.UNSUPPORTED)
+    if isinstance(system, ExternalSystem):
+        reasons = system.capabilities.unsupported_actions
+        for reason in sorted({reasons[it] for it in nemesis.required_actions if it in reasons})[:1]:
+            yield OptionError(
+                path, f"{fault.name} is unavailable: {reason}", OptionCode.UNSUPPORTED
+            )
     for error in check_triggers(fault.options, system):
         yield OptionError((*path, *error.path), error.message, error.code)
     yield from _check_targets(path, fault, nemesis, system)
@@ -379,7 +386,9 @@ def check_driver(plan: Plan, system: System | None) -> Iterator[OptionError]:
 def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
     """Yield an error for each driver or fault that an external program or database cannot use."""
     name, disk_backend = system.name, plan.driver_options.get("disk_backend")
-    if select_driver(plan.driver, system) is DriverKind.PROCESS_SIM:
+    if isinstance(system, SupportsContainers):
+        yield from _check_containers(plan)
+    elif select_driver(plan.driver, system) is DriverKind.PROCESS_SIM:
         services = [system.service_of(node) for node in all_node_ids(system)]
         unsupported = (
             service.name
@@ -416,6 +425,19 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
                 f"the {disk_backend} backend cannot inject {fault.name}: use `disk_backend: fuse`"
             )
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
+
+
+def _check_containers(plan: Plan) -> Iterator[OptionError]:
+    """Yield an error if a plan for containers selects the simulator or other hosts."""
+    if plan.driver.deterministic:
+        message = (
+            "containers cannot be simulated: use `driver: live`, or write a plan for the simulator "
+            "with `weaklink init compose.yaml --native`"
+        )
+        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+    elif plan.hosts != "local":
+        message = "containers run on this machine's engine: remove `hosts`"
+        yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
 
 
 def _check_steps(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:

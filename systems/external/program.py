@@ -90,6 +90,7 @@ class ProgramSystem(ExternalSystem):
         options: The program's description.
         service_placeholders: For a program that is one of several services, the placeholders of all
             services. Such a program needs no clients, and need not listen on a port.
+        fixed_ports: The named ports of a program that does not get them from placeholders.
 
     Raises:
         OptionErrors: If the options refer to unknown placeholders or nodes.
@@ -100,6 +101,7 @@ class ProgramSystem(ExternalSystem):
         nodes: int | Sequence[NodeId],
         options: ProgramOptions,
         service_placeholders: Mapping[str, str] | None = None,
+        fixed_ports: Mapping[str, int] | None = None,
     ) -> None:
         """Validate a program's description in `options`. No process is started yet.
 
@@ -121,9 +123,10 @@ class ProgramSystem(ExternalSystem):
         argv = [str(arg) for arg in options.command]
         setup = (str(arg) for command in options.init_commands for arg in command)
         texts = (*argv, *self._files.values(), *self._environment.values(), *setup)
-        listens = any(map(_PORT_PLACEHOLDER.search, texts))
+        listens = bool(fixed_ports) or any(map(_PORT_PLACEHOLDER.search, texts))
         is_worker = not listens and service_placeholders is not None
         ports = {} if is_worker else dict(zip(options.ports, count(_FIRST_PORT), strict=False))
+        ports = dict(fixed_ports or ports)
         self._peer_format = "{node}" if is_worker else options.peer_format
         self._placeholders = NodePlaceholders(self.nodes, self._peer_format, options.peer_separator)
         self._placeholders.service_placeholders = service_placeholders or {}
@@ -428,10 +431,10 @@ class ProgramSystem(ExternalSystem):
         Raises:
             InfrastructureError: If the command fails.
         """
-        resolved = template if self._cwd else _resolve_file_paths(template)
+        resolved = template if self._cwd or node.exec_prefix else _resolve_file_paths(template)
         command = render_argv(resolved, self._placeholders.by_node[node.name])
         environment = self._node_environments[node.name]
-        return await run_local_command(command, self._cwd, environment)
+        return await run_local_command([*node.exec_prefix, *command], self._cwd, environment)
 
     async def role(self, node: NodeAddress) -> Role | None:
         """Query the node for its role, or return None if the plan has no `role` section."""

@@ -6,7 +6,7 @@ import re
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import parse_qs, unquote, urlsplit
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -97,13 +97,15 @@ class RequestTarget(Struct, frozen=True):
         """Run a command with the node's directory and environment."""
         arguments = [str(arg) for arg in command]
         trace_request(shlex.join(arguments))
-        result = await capture_command(arguments, self.directory, self.environment)
+        result = await capture_command(
+            [*self.node.exec_prefix, *arguments], self.directory, self.environment
+        )
         trace_response(f"exit status {result.exit_status}", result.stdout, result.stderr)
         return result
 
     def make_redis_client(self) -> RedisTemplateClient:
         """Return a Redis client that connects on its first command."""
-        password = urlsplit(self.url).password or ""
+        password = unquote(urlsplit(self.url).password or "")
         return RedisTemplateClient(RedisClientFactory({}, password=password), self.node)
 
 

@@ -22,7 +22,7 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import (
     OptionCode,
@@ -144,22 +144,43 @@ class ServicesSystem(ExternalSystem):
 
     def __init__(self, nodes: int, options: ServicesOptions) -> None:
         """Validate the services, build their adapters, and compute their start order."""
-        self._timeout = options.timeout
         services: dict[str, ServiceOptions] = {
             name: convert_value(AnyDatabaseService, {spec: None}) if isinstance(spec, str) else spec
             for name, spec in options.services.items()
         }
-        self._oneshot_jobs = {
+        jobs = {
             name
             for name, spec in services.items()
             if isinstance(spec, ProgramService | OneshotRequest) and spec.oneshot
         }
-        errors = [*_check_names(services, self._oneshot_jobs)]
+        errors = [*_check_names(services, jobs)]
         with collect_errors(errors):
-            self._start_groups = _start_order(services)
+            start_groups = _start_order(services)
         with collect_errors(errors):
-            self._adapters = _build_services(services, self._oneshot_jobs)
+            adapters = _build_services(services, jobs)
         raise_errors(errors)
+        requests = {name: it for name, it in services.items() if isinstance(it, OneshotRequest)}
+        self._set_up(adapters, start_groups, jobs, requests, options.timeout)
+
+    def _set_up(
+        self,
+        adapters: Mapping[str, ExternalSystem],
+        start_groups: Sequence[Sequence[str]],
+        jobs: Collection[str],
+        setup_requests: Mapping[str, OneshotRequest],
+        timeout: Nanos,
+    ) -> None:
+        """Combine the adapters of the services. Raises OptionErrors for invalid requests.
+
+        Args:
+            adapters: The adapter of each service and one-shot command.
+            start_groups: The names of all services and jobs, in dependency order.
+            jobs: The names of the one-shot commands and requests.
+            setup_requests: The one-shot requests.
+            timeout: The time limit of one operation.
+        """
+        self._adapters, self._start_groups, self._oneshot_jobs = adapters, start_groups, jobs
+        self._timeout = timeout
         self.services = {
             name: tuple(all_node_ids(spec))
             for name, spec in self._adapters.items()
@@ -174,17 +195,16 @@ class ServicesSystem(ExternalSystem):
 
         self._login: OperationTemplate | None = None
         self._setup_requests: dict[str, OneshotRequest] = {}
-        for name, service in services.items():
-            if isinstance(service, OneshotRequest):
-                with collect_errors(errors, "services", name):
-                    self._setup_requests[name] = self._resolve_request(service, ())
+        errors: list[OptionError] = []
+        for name, request in setup_requests.items():
+            with collect_errors(errors, "services", name):
+                self._setup_requests[name] = self._resolve_request(request, ())
         raise_errors(errors)
         self.setup_tasks: Collection[str] = self._setup_requests.keys()
 
-        adapters = self._adapters.values()
-        self.roles = frozenset().union(*(adapter.roles for adapter in adapters))
+        self.roles = frozenset().union(*(adapter.roles for adapter in adapters.values()))
         host_services = tuple(
-            s for adapter in adapters for s in adapter.node_settings.host_services
+            s for adapter in adapters.values() for s in adapter.node_settings.host_services
         )
         self.node_settings = NodeSettings(share_localhost=True, host_services=host_services)
         self._idle_sessions: IdleSqlSessions = {}
@@ -331,7 +351,7 @@ class ServicesSystem(ExternalSystem):
         Raises:
             OptionErrors: With paths relative to the request.
         """
-        known_names = [*placeholders, *_empty_placeholders(self.services)]
+        known_names = [*placeholders, *empty_placeholders(self.services)]
         errors: list[OptionError] = []
         for path, name in find_login_references(request) if self._login else ():
             assert self._login is not None
@@ -740,7 +760,7 @@ def _build_services(
         for name, service in services.items()
         if not isinstance(service, OneshotRequest) and name not in jobs
     }
-    placeholders = _empty_placeholders(nodes)
+    placeholders = empty_placeholders(nodes)
     adapters: dict[str, ExternalSystem] = {}
     errors: list[OptionError] = []
     for name, service in services.items():
@@ -760,7 +780,7 @@ def _build_services(
     return adapters
 
 
-def _empty_placeholders(services: Mapping[str, Sequence[NodeId]]) -> dict[str, str]:
+def empty_placeholders(services: Mapping[str, Sequence[NodeId]]) -> dict[str, str]:
     """Map the name of each placeholder of these services, such as `db_host`, to ""."""
     return {
         placeholder: ""

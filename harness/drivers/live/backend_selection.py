@@ -7,9 +7,10 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import CUT, LINK_EFFECTS, LOSS, has_request_faults
+from weaklink.harness.contracts.nemesis import CUT, LINK_EFFECTS, LOSS, FillDisk, has_request_faults
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.hosts.local import LocalHosts, RunReaper
@@ -46,6 +47,13 @@ def select_hosts(
     `failed` completes when a host is lost. `directory` is the run directory. `reaper` kills the
     nodes' processes if the controller dies.
     """
+    if isinstance(config.system, SupportsContainers):
+        from weaklink.harness.drivers.live.containers.hosts import ContainerHosts
+
+        fills_disks = FillDisk in config.nemesis.required_actions
+        return ContainerHosts(
+            config.system.container_project, directory, reaper, fills_disks=fills_disks
+        )
     requested, names = config.hosts, all_node_ids(config.system)
     shares_network = (
         not isinstance(config.system, ExternalSystem)
@@ -98,7 +106,7 @@ async def select_fabric(
         is_external and config.system.capabilities.supports_relays and backend != NetworkBackend.NFT
     )
     intercepts = has_request_faults(config.nemesis) or config.step_tracking is not None
-    if can_relay and (hosts.kind == "local" or intercepts):
+    if can_relay and (hosts.kind == "local" or (intercepts and hosts.kind != "containers")):
         return TcpRelayFabric(str(config.seed), hosts.controller_host.address)
     if backend == NetworkBackend.AUTO:
         backend = (

@@ -11,6 +11,7 @@ from pathlib import Path
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.request_trace import collect_trace
+from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
@@ -49,6 +50,10 @@ from weaklink.harness.history.op import Op
 def _create_cluster(config: DriverConfig, directory: Path, options: LiveOptions) -> LiveCluster:
     """Create the kind of cluster that runs the plan's system, without starting it."""
     match config.system:
+        case SupportsContainers():
+            from weaklink.harness.drivers.live.containers.cluster import ContainerCluster
+
+            return ContainerCluster(config, directory, options)
         case ExternalSystem():
             return ExternalCluster(config, directory, options)
         case StdioSystem():

@@ -65,10 +65,10 @@ from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.external_probes import ReadinessProbe, poll_role
 from weaklink.harness.drivers.live.external_startup import StartupSequence
 from weaklink.harness.drivers.live.faketime import ExternalClocks
-from weaklink.harness.drivers.live.hosts.host import distinct_hosts
+from weaklink.harness.drivers.live.hosts.host import Host, distinct_hosts
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.options import LiveOptions
-from weaklink.harness.drivers.live.port_reservation import describe_port_conflict
 from weaklink.harness.drivers.live.prerequisites import (
     check_client_libraries,
     check_fault_programs,
@@ -95,6 +95,8 @@ RELAY_WARNING = (
 class ExternalCluster(LiveCluster):
     """A cluster whose nodes are external programs."""
 
+    _network_class, _disks_class, _startup_class = ExternalNetwork, ExternalDisks, StartupSequence
+
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
         """Prepare the network, disks and clocks for external programs, without starting them.
 
@@ -104,7 +106,7 @@ class ExternalCluster(LiveCluster):
         system = config.system
         assert isinstance(system, ExternalSystem)
         self.system = system
-        self.network = ExternalNetwork(
+        self.network = self._network_class(
             system,
             self.hosts,
             self._nodes,
@@ -114,7 +116,7 @@ class ExternalCluster(LiveCluster):
         )
         capabilities = self.hosts.capabilities
         self._clocks = ExternalClocks(config.nemesis, capabilities)
-        self._disks = ExternalDisks(
+        self._disks = self._disks_class(
             config.nemesis,
             SIMULATED_BACKEND if capabilities.controls_disks else options.disk_backend,
         )
@@ -158,9 +160,7 @@ class ExternalCluster(LiveCluster):
         await check_upgrades(self.hosts, config)
         await check_fault_programs(self.hosts.controller_host, config.fault_programs)
         await self._disks.select_backend(distinct_hosts(self.hosts))
-        self.fabric = await select_fabric(
-            config, self.hosts, self._options, self.secret, self.failed
-        )
+        self.fabric = await self._select_fabric()
         await self.fabric.open()
         await network.open(self.fabric)
         if config.step_tracking:
@@ -172,8 +172,10 @@ class ExternalCluster(LiveCluster):
                 lambda request: self.roles.on_observation(encode_affected_request(request))
             )
         self._launcher.operator.check_upgrade_commands(self._nodes)
-        startup = StartupSequence(system, network, self._supervisor, self._launcher, self._probe)
-        await startup.run(self._nodes, self.hosts.controller_host)
+        startup = self._startup_class(
+            system, network, self._supervisor, self._launcher, self._probe
+        )
+        await startup.run(self._nodes, self._job_host)
         network.share_ports()
         self.origin = time.monotonic_ns()
         for member in self._nodes.values():
@@ -188,6 +190,15 @@ class ExternalCluster(LiveCluster):
                     self._adapter_failures,
                 )
             )
+
+    async def _select_fabric(self) -> NetworkFabric:
+        return await select_fabric(
+            self._config, self.hosts, self._options, self.secret, self.failed
+        )
+
+    @property
+    def _job_host(self) -> Host:
+        return self.hosts.controller_host
 
     def _on_step_report(self, report: StepEvent | StepReached) -> None:
         if isinstance(report, StepReached):
@@ -319,14 +330,11 @@ class ExternalCluster(LiveCluster):
         Two cases count as infrastructure errors instead: another program took the node's port, or
         other nodes were down or partitioned.
         """
-        address, member = self.network.addresses[node], self._nodes[node]
+        member = self._nodes[node]
         if member.process is None:
-            ports = list(address.ports.values())
             # A lost host is reported through `failed`.
             with contextlib.suppress(InfrastructureError):
-                if conflict := await member.host.call(
-                    describe_port_conflict, address.address, ports
-                ):
+                if conflict := await self.network.describe_port_conflict(member):
                     error = InfrastructureError(
                         f"{conflict} while {node} was down: {error.info.message}",
                         code=ErrorCode.PORT_IN_USE,

@@ -29,6 +29,8 @@ from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabri
 from weaklink.harness.drivers.live.port_reservation import (
     PORT_RANGE,
     PortReservation,
+    describe_port_conflict,
+    describe_wrong_port,
     find_free_ports,
     has_tcp_connection,
     read_listening_ports,
@@ -175,6 +177,19 @@ class ExternalNetwork:
         return member.process is not None and await member.host.call(
             has_tcp_connection, member.process.pid, isinstance(self._hosts, NamespaceHosts)
         )
+
+    async def describe_port_conflict(self, member: ClusterMember) -> str:
+        """Return a message if another program has taken a port of a node that is down, or ""."""
+        address = self.addresses[member.name]
+        return await member.host.call(
+            describe_port_conflict, address.address, [*address.ports.values()]
+        )
+
+    async def describe_wrong_port(self, member: ClusterMember) -> str:
+        """Return a message if a running node listens on other ports than its client port, or ""."""
+        assert member.process is not None
+        port = self.addresses[member.name].ports["client"]
+        return await member.host.call(describe_wrong_port, member.process.pid, port)
 
     # Stubs
 
@@ -333,7 +348,7 @@ class ExternalNetwork:
                     if owner != source
                 }
                 rules = loopback_nat.format_port_map({**extra, **self._build_nat_targets(source)})
-                await _run_nft(self._get_host(source), loopback_nat.UPDATE_COMMAND, rules)
+                await run_nft(self._get_host(source), loopback_nat.UPDATE_COMMAND, rules)
             self._observed_ports = observed
 
     async def unreachable_service_hints(self, *hosts: Host) -> Sequence[str]:
@@ -374,7 +389,7 @@ class ExternalNetwork:
             table = loopback_nat.format_nat_table(
                 own, self._build_nat_targets(name), hide_source=name != CLIENTS and not is_stub
             )
-            await _run_nft(host, loopback_nat.build_install_command(host.address), table)
+            await run_nft(host, loopback_nat.build_install_command(host.address), table)
 
     def _build_nat_targets(self, source: NodeId) -> loopback_nat.PortMap:
         """Return the NAT table for connections that the node `source` makes to 127.0.0.1.
@@ -400,7 +415,7 @@ class ExternalNetwork:
         return self._hosts.controller_host if name == CLIENTS else self._hosts.by_node[name]
 
 
-async def _run_nft(host: Host, command: Sequence[str], script: str) -> None:
+async def run_nft(host: Host, command: Sequence[str], script: str) -> None:
     """Run an nft `command` on a host with `script` as its input, or raise InfrastructureError."""
     result = await host.run(command, input=script.encode())
     if result.exit_code:

@@ -23,7 +23,7 @@ from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_return_type
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
-from weaklink.harness.drivers.live.port_reservation import describe_wrong_port
+from weaklink.harness.drivers.live.hosts.host import SupportsHealthCheck
 from weaklink.harness.faults.injection import RoleTracker
 
 READY_INTERVAL_S = 0.05
@@ -79,6 +79,7 @@ class ReadinessProbe:
                     return False
             await _accepts_connections(address)
             await self._network.route_new_ports(member)
+            _check_health(member)
             return await check_ready(self._system, address)
 
         await self._wait_until(member, is_ready, "ready")
@@ -95,6 +96,7 @@ class ReadinessProbe:
         async def is_serving() -> bool:
             if settings.ready_log_pattern:
                 await _check_log(member, settings.ready_log_pattern)
+            _check_health(member)
             return await check_ready(self._system, self._network.addresses[member.name])
 
         while member.process is not None and time.monotonic() < deadline:
@@ -131,11 +133,8 @@ class ReadinessProbe:
                 self._network.open_relays(member.name, for_clients=True)
                 return
             if time.monotonic() > deadline:
-                if port := address.ports.get("client", 0):
-                    reason = (
-                        await member.host.call(describe_wrong_port, member.process.pid, port)
-                        or reason
-                    )
+                if "client" in address.ports:
+                    reason = await self._network.describe_wrong_port(member) or reason
                 raise await self._startup_error(
                     member,
                     ErrorCode.NODE_START_TIMEOUT,
@@ -208,6 +207,13 @@ async def _check_log(member: ClusterMember, text: str) -> None:
             code=ErrorCode.NODE_NOT_READY,
             node=member.name,
         )
+
+
+def _check_health(member: ClusterMember) -> None:
+    """Raise InfrastructureError if the node's process has a health check that has not passed."""
+    process = member.process
+    if isinstance(process, SupportsHealthCheck) and (problem := process.find_health_problem()):
+        raise InfrastructureError(problem, code=ErrorCode.NODE_NOT_READY, node=member.name)
 
 
 async def _failure_reason(check: Awaitable[bool]) -> str:

@@ -2,14 +2,14 @@
 
 A `HostGroup` maps each node and manager to its host, and also has the controller's host. All access
 to a machine's processes and files goes through a `Host`, so a node can run on the local network, in
-a network namespace, or on a remote machine.
+a network namespace, in a container, or on a remote machine.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar, runtime_checkable
 
 from msgspec import Struct
 
@@ -125,6 +125,15 @@ class ProcessHandle(Protocol):
         ...
 
 
+@runtime_checkable
+class SupportsHealthCheck(Protocol):
+    """A process that brings a health check, as a container does."""
+
+    def find_health_problem(self) -> str:
+        """Return why the check has not passed yet, or "". Polling this method repeats the check."""
+        ...
+
+
 class LocalCallMixin:
     """The implementation of `Host.call` for hosts that share the controller's file system."""
 
@@ -235,7 +244,7 @@ class HostGroup(Protocol):
     """All hosts of a run.
 
     Attributes:
-        kind: "local", "namespaces", "ssh" or "simulated".
+        kind: "local", "namespaces", "containers", "ssh" or "simulated".
         capabilities: What the hosts provide.
         token: A short run ID, used in the names of resources that the run creates on hosts.
         controller_host: The controller's host. Nodes reach the controller at its address.

@@ -71,16 +71,17 @@ class TcpRelay:
         sources: Sequence[NodeId],
         address: str,
         on_accept: Callable[[TcpRelay, socket.socket], None],
+        bind: Callable[[Address], socket.socket] = peer_identity.bind_shared_socket,
     ) -> None:
         """Bind a free port of `address` for relaying to `node`, without accepting connections yet.
 
         `sources` are the nodes that will connect through it. `on_accept` receives this relay and
-        each accepted socket.
+        each accepted socket. `bind` creates a socket that can share its address.
         """
         self.node, self.sources = node, sources
-        self._on_accept = on_accept
+        self._on_accept, self._bind = on_accept, bind
         self._is_listening = False
-        self._listener = peer_identity.bind_shared_socket((address, 0))
+        self._listener = bind((address, 0))
         self._blackhole = peer_identity.SynBlackhole(self._listener)
 
     @property
@@ -108,7 +109,7 @@ class TcpRelay:
     def refuse_connections(self) -> None:
         """Stop listening, so that connections are refused, but keep the port bound."""
         if self._is_listening:
-            listener = peer_identity.bind_shared_socket(self._listener.getsockname())
+            listener = self._bind(self._listener.getsockname())
             self.close()
             self._listener, self._blackhole = listener, peer_identity.SynBlackhole(listener)
 
@@ -277,7 +278,7 @@ class TcpRelayFabric(NetworkFabric):
             reader, writer = await asyncio.open_connection(sock=sock)
             try:
                 await self._wait_until_healed(link)
-                upstream_reader, upstream_writer = await asyncio.open_connection(*target)
+                upstream_reader, upstream_writer = await self._connect(link, target)
                 self.sources[upstream_writer.get_extra_info("sockname")[1]] = link[0]
                 try:
                     await self._forward_streams(
@@ -289,6 +290,10 @@ class TcpRelayFabric(NetworkFabric):
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
             finally:
                 writer.transport.abort()  # The closest equivalent of a refused connection.
+
+    async def _connect(self, link: DirectedLink, target: Address) -> Streams:
+        """Connect to `target` on behalf of the link's source, or raise OSError."""
+        return await asyncio.open_connection(*target)
 
     async def _forward_streams(self, link: DirectedLink, client: Streams, server: Streams) -> None:
         """Forward both directions of a connection, until both have ended or one fails."""

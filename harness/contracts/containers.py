@@ -1,0 +1,114 @@
+"""The description of a system whose nodes are containers. See docs/reference/compose.md.
+
+The system `compose` derives it from a Compose file, and the live driver creates it on a container
+engine. It names nothing that exists on the engine, except for images.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum, auto
+from typing import Any, Protocol, runtime_checkable
+
+from msgspec import Struct
+
+from weaklink.harness.history.node_state import NodeId
+
+
+class StartCondition(Enum):
+    """What a node, job or setup task needs from one of its dependencies before it starts.
+
+    Attributes:
+        STARTED: The dependency has been started, but may never be ready without this node.
+        READY: The dependency is a node that is ready, or a job or task that has succeeded.
+    """
+
+    STARTED = auto()
+    READY = auto()
+
+
+class NetworkIdentity(Struct, frozen=True, kw_only=True):
+    """The names and network settings of a node, which outlive its container.
+
+    Attributes:
+        hostname: The node's host name.
+        aliases: The names under which other nodes find it.
+        extra_hosts: Additional entries of /etc/hosts, each as "name:address".
+        sysctls: The kernel parameters of its network namespace.
+    """
+
+    hostname: str
+    aliases: tuple[str, ...] = ()
+    extra_hosts: tuple[str, ...] = ()
+    sysctls: Mapping[str, str] = {}
+
+
+class ContainerSpec(Struct, frozen=True, kw_only=True):
+    """The container of a node or a job.
+
+    Attributes:
+        service: The name of its service in the Compose file.
+        image: The name of the image, or a key of `ContainerProject.builds`.
+        config: The definition of a Compose service, without an image, a network, a health check or
+            any mount that the container can change.
+        volumes: Mounts in Compose's long syntax. Each source names a volume that is empty at the
+            start of a run.
+        copies: Bind mounts in the same syntax. The container gets a copy of each source.
+        health_check: The command that tests the container, or () for none. None selects the image's
+            command.
+    """
+
+    service: str
+    image: str
+    config: Mapping[str, Any] = {}
+    volumes: tuple[Mapping[str, Any], ...] = ()
+    copies: tuple[Mapping[str, Any], ...] = ()
+    health_check: tuple[str, ...] | None = None
+
+
+class ContainerProject(Struct, frozen=True, kw_only=True):
+    """All containers of a system.
+
+    Attributes:
+        containers: The container of each job, and of each node that is not a stub.
+        identities: The network identity of each node.
+        ports: The named TCP ports of each node, inside its container.
+        dependencies: For each node, job and setup task, what must happen before it starts.
+        builds: Compose's `build` section of each image that must be built, by the image's name.
+        build_secrets: Compose's definitions of the secrets that the builds use.
+        files: The text of each secret or config that is not in a file, by the source that stands
+            for it in `ContainerSpec.copies`.
+        volume_size: The size of each volume in bytes, in a run that can fill disks.
+        has_external_network: Whether containers may connect to addresses outside the project.
+        ignored_variables: The variables of the user's shell that the file uses but did not get.
+    """
+
+    containers: Mapping[NodeId, ContainerSpec]
+    identities: Mapping[NodeId, NetworkIdentity]
+    ports: Mapping[NodeId, Mapping[str, int]]
+    dependencies: Mapping[str, Mapping[str, StartCondition]]
+    builds: Mapping[str, Mapping[str, Any]] = {}
+    build_secrets: Mapping[str, Any] = {}
+    files: Mapping[str, str] = {}
+    volume_size: int = 0
+    has_external_network: bool = False
+    ignored_variables: tuple[str, ...] = ()
+
+
+@runtime_checkable
+class SupportsContainers(Protocol):
+    """An external system whose nodes and jobs run in containers."""
+
+    container_project: ContainerProject
+
+
+def parse_health_check(test: list[str] | None) -> tuple[str, ...] | None:
+    """Convert the `test` of a Compose or image health check to `ContainerSpec.health_check`.
+
+    >>> [parse_health_check(test) for test in (["CMD-SHELL", "a || b"], ["NONE"], None)]
+    [('/bin/sh', '-c', 'a || b'), (), None]
+    """
+    if not test:
+        return None
+    kind, *words = test
+    return ("/bin/sh", "-c", " ".join(words)) if kind == "CMD-SHELL" else tuple(words)

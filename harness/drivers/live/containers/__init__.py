@@ -1,0 +1,1 @@
+"""Containers as hosts, on Docker or Podman. ARCHITECTURE.md explains the design."""

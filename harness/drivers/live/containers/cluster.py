@@ -1,0 +1,142 @@
+"""The live cluster of a system whose nodes are containers."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    DISK_FULL,
+    ActionResult,
+    ClockAction,
+    DiskAction,
+    FillDisk,
+    HealDisk,
+    has_request_faults,
+)
+from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.containers import helper_main
+from weaklink.harness.drivers.live.containers.engine import run_in_thread
+from weaklink.harness.drivers.live.containers.hosts import ContainerHosts
+from weaklink.harness.drivers.live.containers.network import ContainerFabric, ContainerNetwork
+from weaklink.harness.drivers.live.containers.startup import ONESHOT_HINT, ContainerStartup
+from weaklink.harness.drivers.live.disks.backends import ExternalDisks
+from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.drivers.live.hosts.host import Host
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.history.node_state import NodeId
+
+# How programs report ENOSPC. The kernel does not count the writes that a full disk rejects.
+NO_SPACE_PATTERN = re.compile(
+    rb"(?im)^.*(no space left|ENOSPC|disk (is )?full|not enough (disk )?space|errno:? 28\b)"
+)
+
+
+class ContainerDisks(ExternalDisks):
+    """Volumes need no backend, because `ContainerCluster` fills them from outside."""
+
+    async def select_backend(self, hosts: Sequence[Host]) -> None:
+        """Select none."""
+
+    async def has_rejected_write(self, member: ClusterMember) -> bool:
+        """Return True: that cannot be observed, so a full disk explains every exit."""
+        return True
+
+
+class ContainerCluster(ExternalCluster):
+    """An `ExternalCluster` whose hosts are `ContainerHosts`."""
+
+    hosts: ContainerHosts
+    network: ContainerNetwork
+    _network_class, _disks_class, _startup_class = (
+        ContainerNetwork,
+        ContainerDisks,
+        ContainerStartup,
+    )
+
+    async def open(self) -> None:
+        """Create the project's containers, and start them."""
+        config = self._config
+        self.network.intercepts_requests = bool(config.step_tracking) or has_request_faults(
+            config.nemesis
+        )
+        self._log_sizes: dict[NodeId, int] = {}  # Of the nodes with full disks, when those filled.
+        await super().open()
+
+    async def _select_fabric(self) -> NetworkFabric:
+        return ContainerFabric(str(self._config.seed), self.hosts, await super()._select_fabric())
+
+    @property
+    def _job_host(self) -> Host:
+        return self.hosts.containers[CLIENTS]
+
+    async def record_node_failure(self, node: NodeId, error: InfrastructureError) -> None:
+        """Handle a node that exited, unless `ContainerStartup` does or it looks like a job."""
+        if not self.origin:
+            return
+        member = self._nodes[node]
+        has_finished = error.info.fields.get("exit_status") == 0 and member.incarnation == 1
+        if has_finished and not (self._listens(node) or self.restarts_on_exit(node)):
+            self.infrastructure_errors.append(error.with_context(hint=ONESHOT_HINT).info)
+        else:
+            await super().record_node_failure(node, error)
+
+    async def wipe(self, node: NodeId) -> ActionResult:
+        """Replace the container of a node that is down, and empty the volumes that only it uses."""
+        if self.is_stub(node):
+            return ActionResult(False, f"{node} is a stub, which has no disk")
+        return ActionResult(True, "", {"files": await run_in_thread(self.hosts.project.wipe, node)})
+
+    async def crash(self, node: NodeId, *, torn: bool) -> ActionResult:
+        """Do nothing, and say why."""
+        return ActionResult(False, "a container's unsynced writes cannot be discarded")
+
+    async def set_clock(self, action: ClockAction) -> ActionResult:
+        """Do nothing, and say why."""
+        return ActionResult(False, "the clock of a container cannot be changed")
+
+    async def apply_disk_fault(self, action: DiskAction) -> ActionResult:
+        """Fill a node's volumes, or free them. The evidence is what the node logged meanwhile."""
+        member, project = self._nodes[action.node], self.hosts.project
+        is_heal = isinstance(action, HealDisk) and action.fault == DISK_FULL
+        if not (self.hosts.fills_disks and (is_heal or isinstance(action, FillDisk))):
+            return ActionResult(
+                False, "containers support only the disk fault `fill-disk` of a plan"
+            )
+        volumes = project.list_volumes([action.node], only_writable=True)
+        if not volumes:
+            return ActionResult(False, f"{action.node} has no volume that could be filled")
+        helper = project.get_storage_helper()
+        log_start = self._log_sizes.pop(action.node, 0)
+        # A volume that nodes share stays full until the last of them is healed.
+        already_full = project.list_volumes(self._log_sizes, only_writable=True)
+        paths = [f"/volumes/{name}" for name in volumes if name not in already_full]
+        if is_heal:
+            for path in paths:
+                await run_in_thread(helper.call, helper_main.release, path)
+            log = await member.host.call(host_files.read_file, member.log_path)
+            counts = {
+                "refused": len(NO_SPACE_PATTERN.findall(log, log_start)),
+                "ended": int(member.out_of_space),
+            }
+            return ActionResult(True, "", {name: count for name, count in counts.items() if count})
+        self.node_faults.record(action)  # The node may exit before the last volume is full.
+        self._log_sizes[action.node] = await member.host.call(os.path.getsize, member.log_path)
+        sizes = [await run_in_thread(helper.call, helper_main.fill, path) for path in paths]
+        return ActionResult(True, "", {"filled_mb": sum(sizes) // 1_000_000})
+
+    async def collect_notes(self) -> Sequence[RunNote]:
+        """Return the usual notes, and one about variables that the Compose file did not get."""
+        notes = [*await super().collect_notes()]
+        if names := self.hosts.model.ignored_variables:
+            message = (
+                f"the Compose file uses {', '.join(names)} of your shell, which Weaklink does not "
+                f'pass on; to pass one, add `variables: {{{names[0]}: "${{{names[0]}}}"}}` to `system`'
+            )
+            notes.append(RunNote(NoteCode.VARIABLE_IGNORED, message))
+        return notes

@@ -1,0 +1,253 @@
+"""The program of Weaklink's helper containers. It uses only the standard library.
+
+`helper_main.py serve PATH` executes the controller's requests, which arrive at a Unix socket. A
+request is a JSON list of a function's name and its arguments. The response is `{"result": ...}` or
+`{"errno": ..., "error": ...}`. Either may carry file descriptors.
+
+`helper_main.py call NAME ARGUMENT...` calls one function, and prints its result.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import socket
+import stat
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any
+
+MAX_MESSAGE_BYTES = 1 << 17
+MAX_DESCRIPTORS = 4
+POLL_INTERVAL_S = 0.02
+SIGNAL_TIMEOUT_S = 10.0
+TCP_LISTEN = "0A"
+
+_ballast: dict[str, threading.Event] = {}  # By directory. Setting the event releases the space.
+_fillers: dict[str, threading.Thread] = {}
+
+
+def open_socket(bind_to: list[Any] | None, mark: int) -> socket.socket:
+    """Return a TCP socket in this container's network, with a packet mark and an address."""
+    sock = socket.socket()
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, mark)
+    if bind_to:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        sock.bind(tuple(bind_to))
+    return sock
+
+
+def list_sockets() -> dict[str, Any]:
+    """Return the TCP listeners of this network as `[address, port]`, and whether any connection."""
+    listeners, has_connection = [], False
+    for name, family in (("tcp", socket.AF_INET), ("tcp6", socket.AF_INET6)):
+        with suppress(FileNotFoundError), open(f"/proc/net/{name}") as table:
+            for _, local, _, state, *_ in map(str.split, [*table][1:]):
+                has_connection |= state != TCP_LISTEN
+                if state == TCP_LISTEN:
+                    host, _, port = local.partition(":")
+                    words = (int(host[i : i + 8], 16) for i in range(0, len(host), 8))
+                    packed = b"".join(word.to_bytes(4, sys.byteorder) for word in words)
+                    listeners.append([socket.inet_ntop(family, packed), int(port, 16)])
+    return {"listeners": listeners, "has_connection": has_connection}
+
+
+def signal_group(pid: int, signum: int) -> None:
+    """Send a signal to the process group of a command that `spawn` has started."""
+    with suppress(ProcessLookupError):
+        os.killpg(pid, signum)
+
+
+def signal_others(name: str) -> int:
+    """Send SIGSTOP or SIGCONT to the processes of this PID namespace, and wait for the effect.
+
+    The namespace's first process must be signaled from outside. Returns the number of processes.
+    """
+    deadline = time.monotonic() + SIGNAL_TIMEOUT_S
+    while True:
+        with suppress(ProcessLookupError):
+            os.kill(-1, signal.Signals[name])
+        states = []
+        for pid in (it for it in os.listdir("/proc") if it.isdigit() and int(it) != os.getpid()):
+            with suppress(OSError), open(f"/proc/{pid}/stat") as file:
+                states.append(file.read().rpartition(")")[2].split()[0])
+        if all((state == "T") == (name == "SIGSTOP") for state in states if state != "Z"):
+            return len(states)
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"{name} did not take effect")
+        time.sleep(POLL_INTERVAL_S)
+
+
+def mirror(source: str, target: str, excluded: Sequence[str]) -> None:
+    """Make `target` a copy of a file or tree, with its owners. Copy only what differs.
+
+    Paths in `excluded` are left out, and so are sockets, pipes and devices.
+    """
+    try:
+        wanted = os.lstat(source)
+    except FileNotFoundError:
+        wanted = None
+    kind = stat.S_IFMT(wanted.st_mode) if wanted and source not in excluded else 0
+    present = os.lstat(target) if os.path.lexists(target) else None
+    if wanted is None or kind not in (stat.S_IFDIR, stat.S_IFREG, stat.S_IFLNK):
+        _remove(target)
+        return
+    if kind == stat.S_IFDIR:
+        if not (present and stat.S_ISDIR(present.st_mode)):
+            _remove(target)
+            os.mkdir(target)
+        for name in {*os.listdir(source), *os.listdir(target)}:
+            mirror(f"{source}/{name}", f"{target}/{name}", excluded)
+    elif present and _describe_file(present) == _describe_file(wanted):
+        return
+    else:
+        _remove(target)
+        shutil.copyfile(source, target, follow_symlinks=False)
+    with suppress(OSError):  # A rootless engine cannot name the users of the machine.
+        os.lchown(target, wanted.st_uid, wanted.st_gid)
+    if kind != stat.S_IFLNK:
+        os.chmod(target, stat.S_IMODE(wanted.st_mode))
+    os.utime(target, ns=(wanted.st_atime_ns, wanted.st_mtime_ns), follow_symlinks=False)
+
+
+def _describe_file(status: os.stat_result) -> tuple[int, ...]:
+    return status.st_mode, status.st_size, status.st_mtime_ns, status.st_uid, status.st_gid
+
+
+def _remove(path: str) -> None:
+    if os.path.isdir(path) and not os.path.islink(path):
+        shutil.rmtree(path)
+    elif os.path.lexists(path):
+        os.unlink(path)
+
+
+def ensure_exists(path: str) -> None:
+    """Create a directory at `path` unless something is there, as an engine does for a mount."""
+    if not os.path.lexists(path):
+        os.makedirs(path)
+
+
+def clear(directory: str) -> int:
+    """Delete the contents of a directory, and return the number of files."""
+    count = sum(len(files) for _, _, files in os.walk(directory))
+    for name in os.listdir(directory):
+        _remove(f"{directory}/{name}")
+    return count
+
+
+def fill(directory: str) -> int:
+    """Take all free space of a file system until `release` is called. Return how many bytes.
+
+    The space belongs to a file without a name, which no program can see or delete.
+    """
+    descriptor = os.open(directory, os.O_TMPFILE | os.O_WRONLY)
+    released = _ballast[directory] = threading.Event()
+
+    def take_free_space() -> int:
+        status = os.fstatvfs(descriptor)
+        while free := status.f_bavail * status.f_frsize:
+            with suppress(OSError):  # The node has taken some of it meanwhile.
+                os.posix_fallocate(descriptor, os.fstat(descriptor).st_size, free)
+            status, previous = os.fstatvfs(descriptor), status
+            if status.f_bavail == previous.f_bavail:
+                raise OSError(f"cannot fill {directory}")
+        return os.fstat(descriptor).st_size
+
+    def keep_full() -> None:
+        while not released.wait(POLL_INTERVAL_S):
+            with suppress(OSError):
+                take_free_space()
+        os.close(descriptor)
+
+    _fillers[directory] = threading.Thread(target=keep_full, daemon=True)
+    try:
+        return take_free_space()
+    finally:
+        _fillers[directory].start()
+
+
+def release(directory: str) -> None:
+    """Return the space that `fill` has taken."""
+    _ballast.pop(directory).set()
+    _fillers.pop(directory).join()
+
+
+FUNCTIONS: dict[str, Callable[..., Any]] = {
+    function.__name__: function
+    for function in (
+        *(open_socket, list_sockets, signal_group, signal_others),
+        *(mirror, ensure_exists, clear, fill, release),
+    )
+}
+
+
+def spawn(
+    connection: socket.socket, fds: Sequence[int], argv: list[str], environment: dict[str, str]
+) -> int:
+    """Run a command, respond with its pid, and return its exit code.
+
+    `fds` are its standard streams, and optionally a descriptor whose number is its last argument.
+    """
+    process = subprocess.Popen(
+        [*argv, *map(str, fds[3:])],
+        stdin=fds[0],
+        stdout=fds[1],
+        stderr=fds[2],
+        pass_fds=fds[3:],
+        env=os.environ | environment,
+        start_new_session=True,
+    )
+    for fd in fds:
+        os.close(fd)
+    connection.send(json.dumps({"result": process.pid}).encode())
+    return process.wait()
+
+
+def handle_requests(connection: socket.socket) -> None:
+    """Execute the requests of one connection, until the controller closes it."""
+    with connection, suppress(ConnectionError):
+        while True:
+            data, fds, _, _ = socket.recv_fds(connection, MAX_MESSAGE_BYTES, MAX_DESCRIPTORS)
+            if not data:
+                return
+            name, *arguments = json.loads(data)
+            try:
+                if name == spawn.__name__:
+                    result = spawn(connection, fds, *arguments)
+                else:
+                    result = FUNCTIONS[name](*arguments)
+            except OSError as error:
+                connection.send(json.dumps({"errno": error.errno, "error": str(error)}).encode())
+                continue
+            if isinstance(result, socket.socket):
+                with result:
+                    socket.send_fds(connection, [b'{"result": null}'], [result.fileno()])
+            else:
+                connection.send(json.dumps({"result": result}).encode())
+
+
+def serve(path: str) -> None:
+    """Accept the controller's connections at the Unix socket `path`, forever."""
+    os.chdir(os.path.dirname(path))  # The path of a socket must be short.
+    name = os.path.basename(path)
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    listener.bind(f"{name}.new")
+    os.chmod(f"{name}.new", 0o666)  # Only the user can enter the directory.
+    listener.listen(socket.SOMAXCONN)
+    os.rename(f"{name}.new", name)
+    while True:
+        threading.Thread(target=handle_requests, args=(listener.accept()[0],), daemon=True).start()
+
+
+if __name__ == "__main__":
+    if sys.argv[1] == "serve":
+        serve(sys.argv[2])
+    else:
+        sys.stdout.write(json.dumps(FUNCTIONS[sys.argv[2]](*sys.argv[3:])))

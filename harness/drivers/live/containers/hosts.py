@@ -1,0 +1,185 @@
+"""Containers as hosts. A node's host is its holder, and its process is its container."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Mapping, Sequence
+from functools import partial
+from pathlib import Path
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.install_hints import apt_install_command
+from weaklink.harness.base.log import log_command
+from weaklink.harness.contracts.containers import ContainerProject
+from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.drivers.live.containers.engine import run_in_thread
+from weaklink.harness.drivers.live.containers.helper import PYTHON, HelperContainer
+from weaklink.harness.drivers.live.containers.processes import ContainerProcess, HolderProcess
+from weaklink.harness.drivers.live.containers.project import (
+    EngineProject,
+    acquire_project,
+    release_project,
+)
+from weaklink.harness.drivers.live.hosts.capability_probe import which
+from weaklink.harness.drivers.live.hosts.host import (
+    CommandResult,
+    ControlPipe,
+    Host,
+    HostCapabilities,
+    LocalCallMixin,
+    ProcessHandle,
+    ProcessSpec,
+)
+from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
+from weaklink.harness.history.node_state import NodeId
+
+
+class ContainerHost(LocalCallMixin):
+    """The network namespace of a holder. The node's directory and log are on this machine."""
+
+    clock_offset = 0
+    protected_port = 0
+
+    def __init__(self, node: NodeId, directory: Path) -> None:
+        """Create the host of `node`, which can be used after `bind`."""
+        self.name = f"container {node}"
+        self.address = self.controller_address = ""
+        self._node, self._directory = node, directory
+        self._processes: list[HolderProcess] = []
+        self._cleanup_commands: list[Sequence[str]] = []
+
+    def bind(self, project: EngineProject) -> None:
+        """Use the node's holder in an open project."""
+        self._project = project
+        self.holder: HelperContainer = project.holders[self._node]
+        self.address = self.holder.address
+        self.controller_address = project.holders[CLIENTS].address
+
+    def node_directory(self, node: NodeId) -> str:
+        """Return the absolute path of a node's directory within the run's directory."""
+        return str(self._directory.absolute() / node)
+
+    async def start(self, spec: ProcessSpec, pipe: ControlPipe | None = None) -> ProcessHandle:
+        """Start the container named in `spec`, or else one of Weaklink's modules in the holder."""
+        os.makedirs(spec.directory, exist_ok=True)
+        if not spec.module:
+            container = ContainerProcess(self._project, spec.name)
+            await container.start(spec.log_path)
+            return container
+        argv = (PYTHON, "-S", "-m", spec.module, spec.name)
+        with open(os.devnull, "rb") as null, open(spec.log_path, "ab") as log:  # noqa: ASYNC230
+            stdio = (null.fileno(), log.fileno(), log.fileno())
+            return await self._spawn(argv, spec.environment, stdio, pipe)
+
+    async def _spawn(
+        self,
+        argv: Sequence[str],
+        environment: Mapping[str, str],
+        stdio: Sequence[int],
+        pipe: ControlPipe | None = None,
+    ) -> HolderProcess:
+        log_command(self.name, argv)
+        process = HolderProcess(self.holder)
+        await process.start(argv, environment, stdio, pipe)
+        self._processes = [*(it for it in self._processes if not it.exited.is_set()), process]
+        return process
+
+    async def run(
+        self, command: Sequence[str], *, input: bytes = b"", timeout_s: float = 30.0
+    ) -> CommandResult:
+        """Run one of this machine's programs in the holder; see `Host.run`."""
+        stdio = [os.memfd_create("stdio") for _ in range(3)]
+        try:
+            os.pwrite(stdio[0], input, 0)
+            process = await self._spawn(command, {}, stdio)
+            async with asyncio.timeout(timeout_s):
+                await process.exited.wait()
+            stdout, stderr = (os.pread(fd, os.fstat(fd).st_size, 0) for fd in stdio[1:])
+            return CommandResult(await process.reap(), stdout, stderr)
+        except TimeoutError:
+            raise InfrastructureError(
+                f"{self.name}: `{' '.join(command)}` did not finish within {timeout_s:.0f} s",
+                code=ErrorCode.COMMAND_TIMEOUT,
+                host=self.name,
+                program=command[0],
+            ) from None
+        finally:
+            for fd in stdio:
+                os.close(fd)
+
+    def register_cleanup(self, command: Sequence[str]) -> None:
+        """Register a command that prepares the holder for the next run."""
+        self._cleanup_commands.append(command)
+
+    async def close(self) -> None:
+        """Kill the commands in the holder, and run the cleanup commands."""
+        for process in self._processes:
+            await process.reap()
+        while self._cleanup_commands:
+            with contextlib.suppress(InfrastructureError):
+                await self.run(self._cleanup_commands.pop())
+
+
+class ContainerHosts:
+    """A host group on the local container engine.
+
+    Attributes:
+        containers: The host of each node, and of CLIENTS, on which the jobs run too.
+    """
+
+    kind = "containers"
+    capabilities = HostCapabilities()
+
+    def __init__(
+        self, model: ContainerProject, directory: Path, reaper: RunReaper, *, fills_disks: bool
+    ) -> None:
+        """Prepare the hosts of the nodes in `model`, with their logs in `directory`.
+
+        `fills_disks` says whether the volumes must be small enough to be filled.
+        """
+        self.model, self._directory, self.fills_disks = model, directory, fills_disks
+        self.token = reaper.token
+        self.controller_host: Host = LocalHost(directory, reaper)
+        self.containers = {it: ContainerHost(it, directory) for it in (*model.identities, CLIENTS)}
+        self.by_node: Mapping[NodeId, Host] = {it: self.containers[it] for it in model.identities}
+        self._project: EngineProject | None = None
+        self._is_open = False
+
+    @property
+    def project(self) -> EngineProject:
+        """The project on the engine, once `open` has been called."""
+        assert self._project is not None
+        return self._project
+
+    async def open(self) -> None:
+        """Create the containers without starting them, or raise InfrastructureError."""
+        self._project = project = await run_in_thread(acquire_project, self.model)
+        if which("nft") is None:
+            raise InfrastructureError(
+                f"containers need the program nft on this machine: {apt_install_command('nftables')}",
+                code=ErrorCode.DEPENDENCY_MISSING,
+                program="nft",
+            )
+        await run_in_thread(project.open)
+        create = partial(project.create_containers, limits_volumes=self.fills_disks)
+        await run_in_thread(create, self._directory.parent)
+        for host in self.containers.values():
+            host.bind(project)
+        self._is_open = True
+
+    async def close(self) -> None:
+        """Remove the containers. Keep the project for the next run, if it is in a known state."""
+        await self.controller_host.close()
+        project, self._project = self._project, None
+        if project is None:
+            return
+        if self._is_open:
+            with contextlib.suppress(InfrastructureError):
+                await asyncio.gather(*(host.close() for host in self.containers.values()))
+                await run_in_thread(project.remove_containers)
+                release_project(project)
+                return
+        await run_in_thread(project.close)

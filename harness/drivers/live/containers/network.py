@@ -1,0 +1,274 @@
+"""How the controller reaches containers, and where it intercepts their requests.
+
+Each TCP relay here listens in one network and connects from another (see `HelperContainer`):
+
+| Used by | Listens at | Connects from |
+|---|---|---|
+| Clients | 127.0.0.1 of this machine | the clients' holder, so link faults apply |
+| Properties and probes | 127.0.0.1 of this machine | the node's own holder, so none applies |
+| A node, if requests are intercepted | its holder, where nftables redirects it | its holder |
+
+Relays never inject link faults, which act on packets as between any two hosts. A relay refuses
+connections until its target port accepts them, so programs that probe a port are not misled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink, DropLinks, ShapeLinks
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.containers import helper_main, nft_rules
+from weaklink.harness.drivers.live.containers.engine import run_in_thread
+from weaklink.harness.drivers.live.containers.hosts import ContainerHost, ContainerHosts
+from weaklink.harness.drivers.live.external_network import ExternalNetwork, run_nft
+from weaklink.harness.drivers.live.hosts.host import Host
+from weaklink.harness.drivers.live.network import loopback_nat, peer_identity
+from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.network.tcp_relay_fabric import Streams, TcpRelay, TcpRelayFabric
+from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.history.node_state import NodeId
+
+PROBE_INTERVAL_RANGE_S = 0.02, 0.25
+MAX_LISTED_ADDRESSES = 3
+DOCKER_RESOLVER = "127.0.0.11"
+
+
+class ContainerRelays(TcpRelayFabric):
+    """Relays that connect from the holder of each link's source."""
+
+    def __init__(self, seed: str, hosts: ContainerHosts) -> None:
+        super().__init__(seed, LOOPBACK)
+        self._hosts = hosts
+
+    def add_relay(
+        self,
+        link: DirectedLink,
+        port: int,
+        address: str,
+        bind: Callable[[SocketAddress], socket.socket],
+    ) -> TcpRelay:
+        """Create a relay to a port of the link's target. `bind` creates its socket at `address`."""
+        target = (self._hosts.by_node[link[1]].address, port)
+
+        def on_accept(_: TcpRelay, sock: socket.socket) -> None:
+            self._start_forwarding(link, target, sock)
+
+        self._relays.append(TcpRelay(link[1], link[:1], address, on_accept, bind))
+        return self._relays[-1]
+
+    async def _connect(self, link: DirectedLink, target: SocketAddress) -> Streams:
+        sock = await connect_from(self._hosts.containers[link[0]], target)
+        return await asyncio.open_connection(sock=sock)
+
+
+async def connect_from(host: ContainerHost, target: SocketAddress) -> socket.socket:
+    """Connect to `target` from a holder's network, past any relay there, or raise OSError."""
+    sock = host.holder.open_socket(mark=nft_rules.RELAY_MARK)
+    try:
+        await asyncio.get_running_loop().sock_connect(sock, target)
+    except BaseException:
+        sock.close()
+        raise
+    return sock
+
+
+class ContainerFabric(ContainerRelays):
+    """A fabric in which relays intercept requests, and the fabric `packets` injects link faults."""
+
+    def __init__(self, seed: str, hosts: ContainerHosts, packets: NetworkFabric) -> None:
+        super().__init__(seed, hosts)
+        self._packets, self.kind = packets, packets.kind
+        self._direct = ContainerRelays(seed, hosts)  # It never intercepts.
+        self._relays_by_port: dict[NodeId, dict[int, list[TcpRelay]]] = {}
+        self._watchers: dict[NodeId, asyncio.Future[list[None]]] = {}
+
+    def create_relay(self, source: NodeId, node: NodeId, port: int) -> SocketAddress:
+        """Return a new address at which `source` reaches a node's port.
+
+        If `source` is the node itself, the address is the controller's, and faults do not apply.
+        """
+        relays, link = self._direct if source == node else self, (source, node)
+        if source in (CLIENTS, node):
+            address = LOOPBACK
+            relay = relays.add_relay(link, port, address, peer_identity.bind_shared_socket)
+        else:
+            holder = self._hosts.containers[source].holder
+            address = holder.address
+            relay = relays.add_relay(link, port, address, holder.open_socket)
+        self._relays_by_port.setdefault(node, {}).setdefault(port, []).append(relay)
+        return address, relay.port
+
+    def watch_ports(self, node: NodeId) -> None:
+        """Open the relays to each port of a node that has started, as soon as the port is open."""
+        self._close_relays(node)
+        ports = self._relays_by_port.get(node, {})
+        self._watchers[node] = asyncio.gather(*map(partial(self._watch_port, node), ports))
+
+    async def _watch_port(self, node: NodeId, port: int) -> None:
+        host, (interval_s, max_interval_s) = self._hosts.containers[node], PROBE_INTERVAL_RANGE_S
+        while True:
+            with suppress(OSError), await connect_from(host, (host.address, port)):
+                break
+            await asyncio.sleep(interval_s := min(1.1 * interval_s, max_interval_s))
+        for relay in self._relays_by_port[node][port]:
+            relay.listen(())
+
+    def _close_relays(self, node: NodeId) -> None:
+        if watcher := self._watchers.pop(node, None):
+            watcher.cancel()
+            watcher.add_done_callback(lambda it: it.cancelled() or it.exception())
+        for relays in self._relays_by_port.get(node, {}).values():
+            for relay in relays:
+                relay.refuse_connections()
+
+    async def open(self) -> None:
+        """Prepare to inject link faults."""
+        await self._packets.open()
+
+    async def detach(self, node: NodeId) -> None:
+        """Refuse connections to a node that is down."""
+        self._close_relays(node)
+
+    def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
+        """Return why the holders cannot apply this link fault, or "" if they can."""
+        return self._packets.unsupported_reason(action)
+
+    async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
+        """Drop or disturb the packets on the action's links, or raise InfrastructureError."""
+        await self._packets.apply_fault(action)
+
+    async def heal_fault(self, tag: str) -> dict[str, int]:
+        """Heal a fault, and return how many packets or requests it affected."""
+        if self._request_faults is not None and tag in self._request_faults.active:
+            return self._request_faults.heal(tag)
+        return await self._packets.heal_fault(tag)
+
+    async def close(self) -> None:
+        """Close all relays and their connections."""
+        watchers = [*self._watchers.values()]
+        for watcher in watchers:
+            watcher.cancel()
+        await asyncio.gather(*watchers, return_exceptions=True)
+        await asyncio.gather(super().close(), self._direct.close(), self._packets.close())
+
+
+class ContainerNetwork(ExternalNetwork):
+    """The addresses of containers. Nodes use their own ports, and find each other by name."""
+
+    _hosts: ContainerHosts
+    intercepts_requests = False  # Must be set before `open`.
+
+    async def open(self, fabric: NetworkFabric) -> None:
+        """Create the relays, and keep the containers from connecting to anything else."""
+        assert isinstance(fabric, ContainerFabric)
+        self._fabric, hosts = fabric, self._hosts
+        self.direct_addresses = self.addresses = {it: self._relay_to(it, it) for it in self._nodes}
+        clients = {node: self._relay_to(CLIENTS, node) for node in self._nodes}
+        self.routes = dict.fromkeys((*self._nodes, CLIENTS), clients)
+        addresses = [host.address for host in hosts.containers.values()]
+        allowed = None if hosts.model.has_external_network else addresses
+        await asyncio.gather(
+            *(
+                run_nft(
+                    host,
+                    loopback_nat.UPDATE_COMMAND,
+                    nft_rules.format_table(allowed, self._create_redirects(source)),
+                )
+                for source, host in hosts.containers.items()
+            )
+        )
+
+    def _relay_to(self, source: NodeId, node: NodeId) -> NodeAddress:
+        ports = {
+            name: self._fabric.create_relay(source, node, port)[1]
+            for name, port in self._hosts.model.ports[node].items()
+        }
+        is_container = node in self._hosts.model.containers
+        prefix = self._hosts.project.get_exec_prefix(node) if is_container else ()
+        return NodeAddress(node, LOOPBACK, ports, exec_prefix=prefix)
+
+    def _create_redirects(self, source: NodeId) -> Mapping[SocketAddress, SocketAddress]:
+        if not self.intercepts_requests or source == CLIENTS:
+            return {}
+        return {
+            (self._hosts.by_node[node].address, port): self._fabric.create_relay(source, node, port)
+            for node, ports in self._hosts.model.ports.items()
+            if node != source
+            for port in ports.values()
+        }
+
+    def open_relays(self, node: NodeId, *, for_clients: bool) -> None:
+        """Let connections reach a node that has just started. Clients are not held back."""
+        if not for_clients:
+            self._fabric.watch_ports(node)
+
+    async def has_connected(self, member: ClusterMember) -> bool:
+        """Return whether a node has a TCP connection."""
+        holder = self._hosts.containers[member.name].holder
+        return bool((await run_in_thread(holder.call, helper_main.list_sockets))["has_connection"])
+
+    async def describe_port_conflict(self, member: ClusterMember) -> str:
+        """Return "", because no other program can listen in a node's network."""
+        return ""
+
+    async def describe_wrong_port(self, member: ClusterMember) -> str:
+        """Return why a node's client port cannot be reached, or "" if it can."""
+        host, port = (
+            self._hosts.containers[member.name],
+            self._hosts.model.ports[member.name]["client"],
+        )
+        with suppress(OSError), await connect_from(host, (host.address, port)):
+            return ""
+        sockets = await run_in_thread(host.holder.call, helper_main.list_sockets)
+        listeners = [
+            it for it in sockets["listeners"] if it[0] not in (DOCKER_RESOLVER, host.address)
+        ]
+        if local := [address for address, other in listeners if other == port]:
+            return (
+                f"it listens on port {port} only at {local[0]}, which no other container can reach"
+            )
+        others = " and ".join(map(str, sorted({other for _, other in listeners})))
+        problem = (
+            f"it listens on port {others} instead of {port}"
+            if others
+            else f"it does not listen on port {port}"
+        )
+        return f"{problem}; if that is correct, set its `port` in the plan's `services`{'' if others else ' to `none`'}"
+
+    def bind_in_node(self, node: NodeId) -> socket.socket:
+        """Return a socket that is bound to a stub's port in its holder."""
+        port = self._hosts.model.ports[node]["client"]
+        try:
+            return self._hosts.containers[node].holder.open_socket(("", port))
+        except OSError as error:
+            message = f"cannot listen on port {port} for node {node}: {error}"
+            raise InfrastructureError(
+                message, code=ErrorCode.PORT_UNAVAILABLE, node=node, port=port
+            ) from None
+
+    def identify_peer(self, peer: SocketAddress) -> NodeId | None:
+        """Return the node or CLIENTS that has connected from `peer` to a stub, or None."""
+        hosts = self._hosts.containers.items()
+        return next((name for name, host in hosts if host.address == peer[0]), None)
+
+    async def unreachable_service_hints(self, *hosts: Host) -> Sequence[str]:
+        """Return a hint for each container that tried to connect to an outside address."""
+        containers = [host for host in hosts if isinstance(host, ContainerHost)]
+        listings = await asyncio.gather(
+            *(it.run(nft_rules.LIST_BLOCKED_COMMAND) for it in containers)
+        )
+        return [
+            f"{host.name} tried to connect to {join_truncated(blocked, MAX_LISTED_ADDRESSES)}, "
+            "outside the project; to allow that, add `external_network: true` to `system`"
+            for host, listing in zip(containers, listings, strict=True)
+            if not listing.exit_code and (blocked := nft_rules.parse_blocked(listing.stdout))
+        ]

@@ -1,0 +1,424 @@
+"""A `ContainerProject` on an engine: its network, holders, images, volumes and containers.
+
+A container gets a new network namespace at each start, without the rules of active faults. So each
+node has a holder: a helper container that owns the node's namespace, address and names.
+
+The network, the holders and the built images serve all runs of a process. Each run gets new
+containers and volumes, and the copies of bind mounts are restored. All methods block.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import subprocess
+import tempfile
+import threading
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import wait
+from multiprocessing.util import Finalize
+from pathlib import Path
+from typing import Any
+
+from msgspec import json
+from msgspec.structs import replace
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.log import LOGGER, log_command
+from weaklink.harness.contracts.containers import (
+    ContainerProject,
+    ContainerSpec,
+    NetworkIdentity,
+    parse_health_check,
+)
+from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.drivers.live.containers import helper_main
+from weaklink.harness.drivers.live.containers.cleanup import ProjectReaper, remove_containers
+from weaklink.harness.drivers.live.containers.compose_command import (
+    compose_environment,
+    find_compose,
+)
+from weaklink.harness.drivers.live.containers.engine import (
+    PROJECT_LABEL,
+    connect,
+    engine_errors,
+    find_engine_address,
+    start_thread,
+)
+from weaklink.harness.drivers.live.containers.helper import (
+    HelperContainer,
+    HelperFactory,
+    make_bind,
+)
+from weaklink.harness.drivers.live.hosts.namespaces import MAX_RTO_SYSCTL
+from weaklink.harness.history.node_state import NodeId
+
+NODE_LABEL = "weaklink.node"
+OUTPUT_TAIL_LINES = 15
+# The sockets of a killed node must not keep its ports, as they would not in a new namespace.
+HOLDER_SYSCTLS = {"net.ipv4.tcp_max_tw_buckets": "0", "net.ipv4.tcp_orphan_retries": "1"}
+
+_idle_projects: list[EngineProject] = []
+_idle_lock = threading.Lock()
+
+
+def acquire_project(model: ContainerProject) -> EngineProject:
+    """Return an idle project that fits `model`, or else a new one, which is not open yet.
+
+    Raises:
+        InfrastructureError: If there is no engine.
+    """
+    address = find_engine_address()
+    with _idle_lock:
+        idle = _idle_projects.pop() if _idle_projects else None
+    if idle and idle.adopt(address, model):
+        return idle
+    if idle:
+        idle.close()
+    return EngineProject(address, model)
+
+
+def release_project(project: EngineProject) -> None:
+    """Keep a project without containers for the next run. It is closed when the process exits."""
+    with _idle_lock:
+        _idle_projects.append(project)
+
+
+def _find_copy_roots(model: ContainerProject) -> list[str]:
+    """Return the paths to copy. A source inside another is part of that one's copy."""
+    sources = {
+        os.path.realpath(mount["source"])
+        for container in model.containers.values()
+        for mount in container.copies
+        if mount["source"] not in model.files
+    }
+    return sorted(it for it in sources if not any(it.startswith(f"{root}/") for root in sources))
+
+
+def _describe_shared_parts(address: str, model: ContainerProject) -> object:
+    """Return what two runs must have in common to use the same project."""
+    roots = [(it, os.path.exists(it) and os.stat(it).st_ino) for it in _find_copy_roots(model)]
+    return address, model.identities, model.builds, roots
+
+
+class EngineProject:
+    """One project on an engine. The creator must call `close` or `release_project`.
+
+    Attributes:
+        api: The client of the Docker SDK.
+        helpers: Creates further helper containers.
+        holders: The holder of each node. That of CLIENTS serves the clients and the jobs.
+        containers: The ID of the current run's container of each node and job.
+    """
+
+    def __init__(self, address: str, model: ContainerProject) -> None:
+        """Connect to the engine at `address`, or raise InfrastructureError."""
+        self.api, self._address, self._model = connect(address), address, model
+        self._compose = find_compose()
+        self._shared_parts = _describe_shared_parts(address, model)
+        self._name = f"weaklink-{secrets.token_hex(6)}"
+        self._labels = {PROJECT_LABEL: self._name}
+        self._directory = Path(tempfile.gettempdir()).resolve() / self._name
+        self._reaper = ProjectReaper(address, self._name, self._directory)
+        self._directory.mkdir(0o700)
+        self._copy_roots = _find_copy_roots(model)
+        self._is_idle = False
+        # Unlike `atexit`, this also runs at the end of a worker process.
+        self.close = Finalize(None, self._remove, exitpriority=0)
+        self.helpers = HelperFactory(self.api, self._name, self._directory)
+        self.holders: dict[NodeId, HelperContainer] = {}
+        self.containers: dict[NodeId, str] = {}
+        self._specs: dict[NodeId, ContainerSpec] = {}
+        self._storage_helper: HelperContainer | None = None
+
+    def adopt(self, address: str, model: ContainerProject) -> bool:
+        """Use this idle project for `model` if possible, and return whether it is."""
+        if _describe_shared_parts(address, model) != self._shared_parts:
+            return False
+        try:
+            for holder in self.holders.values():
+                holder.connect().close()
+        except OSError:
+            return False
+        self._model, self._is_idle = model, False
+        return True
+
+    def _remove(self) -> None:
+        for holder in self.holders.values():
+            holder.disconnect()
+        self._reaper.close(has_pending_requests=not self._is_idle)
+        self.api.close()
+
+    # Parts that all runs share
+
+    def open(self) -> None:
+        """Build the images, and start the network and the holders, unless that has been done.
+
+        Raises:
+            InfrastructureError: If an image is missing or cannot be built.
+        """
+        if self.holders:
+            return
+        for container in self._model.containers.values():
+            if container.image not in self._model.builds:
+                self._inspect_image(container)
+        self._build_images()
+        self.helpers.import_image()
+        with engine_errors("create the network"):
+            self.api.create_network(self._name, driver="bridge", labels=self._labels)
+        identities = {**self._model.identities, CLIENTS: NetworkIdentity(hostname=CLIENTS)}
+        starts = {
+            node: start_thread(self._start_holder, node, it) for node, it in identities.items()
+        }
+        wait(starts.values())
+        self.holders = {node: start.result() for node, start in starts.items()}
+
+    def _inspect_image(self, container: ContainerSpec) -> Mapping[str, Any]:
+        """Return the configuration of a container's image, or raise InfrastructureError."""
+        from docker.errors import NotFound
+
+        with engine_errors(f"inspect the image {container.image}"):
+            try:
+                return self.api.inspect_image(container.image).get("Config") or {}
+            except NotFound:
+                pass
+        raise InfrastructureError(
+            f"the engine does not have the image {container.image} of the service "
+            f"{container.service}, and Weaklink never pulls: run `docker compose pull`",
+            code=ErrorCode.DEPENDENCY_MISSING,
+            program=container.image,
+        )
+
+    def _build_images(self) -> None:
+        for image, build in self._model.builds.items():
+            service = next(
+                it.service for it in self._model.containers.values() if it.image == image
+            )
+            LOGGER.info("building the image of %s", service)
+            document = {
+                "services": {service: {"image": image, "build": build}},
+                "secrets": self._model.build_secrets,
+            }
+            self._run_compose(document, ["build"], f"build the image of {service}")
+
+    def _start_holder(self, node: NodeId, identity: NetworkIdentity) -> HelperContainer:
+        rto_path, milliseconds = MAX_RTO_SYSCTL
+        sysctls = HOLDER_SYSCTLS | (
+            {f"net.ipv4.{rto_path.name}": milliseconds} if rto_path.exists() else {}
+        )
+        sources = [
+            make_bind(root, f"/sources/{index}")
+            for index, root in enumerate(self._copy_roots)
+            if node == CLIENTS and os.path.exists(root)
+        ]
+        holder = self.helpers.start(
+            node,
+            sources,
+            Hostname=identity.hostname,
+            HostConfig={
+                "NetworkMode": self._name,
+                "CapAdd": ["NET_ADMIN", "NET_RAW"],
+                "ExtraHosts": identity.extra_hosts,
+                "Sysctls": sysctls | dict(identity.sysctls),
+            },
+            NetworkingConfig={"EndpointsConfig": {self._name: {"Aliases": identity.aliases}}},
+        )
+        with engine_errors(f"inspect the holder of {node}"):
+            networks = self.api.inspect_container(holder.id)["NetworkSettings"]["Networks"]
+        holder.address = networks[self._name]["IPAddress"]
+        return holder
+
+    def _run_compose(self, document: Mapping[str, Any], arguments: list[str], action: str) -> None:
+        """Save a Compose file and run a command on it, or raise InfrastructureError."""
+        (self._directory / "compose.json").write_bytes(json.encode(document))
+        command = [*self._compose_prefix, *arguments]
+        log_command("local", command)
+        is_build = arguments == ["build"]  # It creates nothing that must be removed.
+        result = subprocess.run(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            env=self._compose_variables,
+            pass_fds=() if is_build else (self._reaper.pipe,),
+        )
+        if result.returncode:
+            lines = result.stdout.decode(errors="replace").strip().splitlines()
+            raise InfrastructureError(
+                f"cannot {action}",
+                code=ErrorCode.BUILD_FAILED if is_build else ErrorCode.ENGINE_REQUEST_FAILED,
+                log_tail="\n".join(lines[-OUTPUT_TAIL_LINES:]),
+            )
+
+    @property
+    def _compose_prefix(self) -> tuple[str, ...]:
+        file = self._directory / "compose.json"
+        return (*self._compose, f"--project-name={self._name}", f"--file={file}")
+
+    @property
+    def _compose_variables(self) -> dict[str, str]:
+        return {**compose_environment(), "DOCKER_HOST": self._address}
+
+    def get_exec_prefix(self, node: NodeId) -> tuple[str, ...]:
+        """Return the arguments that make a command run in a node's container."""
+        variables = (f"{name}={value}" for name, value in self._compose_variables.items())
+        return ("env", *variables, *self._compose_prefix, "exec", "-T", node)
+
+    # Parts of one run
+
+    def create_containers(self, results: Path, *, limits_volumes: bool) -> None:
+        """Create the volumes, copies and containers of a run, or raise InfrastructureError.
+
+        Args:
+            results: A directory that is left out of the copies.
+            limits_volumes: Whether each volume is a small file system in memory.
+        """
+        self._specs = {node: self._complete(node) for node in self._model.containers}
+        options = {
+            "type": "tmpfs",
+            "device": "tmpfs",
+            "o": f"size={self._model.volume_size},mode=755",
+        }
+        with engine_errors("create a volume"):
+            for name in self.list_volumes(self._specs):
+                self.api.create_volume(
+                    name, driver_opts=options if limits_volumes else None, labels=self._labels
+                )
+        if limits_volumes:  # A file system in memory exists only while a container uses it.
+            self.get_storage_helper()
+        self._restore_copies(results)
+        self._create()
+
+    def _complete(self, node: NodeId) -> ContainerSpec:
+        """Return a container with the volumes and the health check that its image declares."""
+        spec = self._model.containers[node]
+        image = self._inspect_image(spec)
+        mounts = (*spec.volumes, *spec.copies, *spec.config.get("volumes", ()))
+        targets = {os.path.normpath(mount["target"]) for mount in mounts}
+        targets |= {it.partition(":")[0] for it in spec.config.get("tmpfs", ())}
+        declared = [
+            {"type": "volume", "source": f"{node}.image{index}", "target": target}
+            for index, target in enumerate(sorted(image.get("Volumes") or ()))
+            if os.path.normpath(target) not in targets
+        ]
+        volumes = (
+            {**mount, "source": f"{self._name}_{mount['source']}"}
+            for mount in (*spec.volumes, *declared)
+        )
+        check = spec.health_check
+        if check is None:
+            check = parse_health_check((image.get("Healthcheck") or {}).get("Test"))
+        return replace(spec, volumes=tuple(volumes), health_check=check)
+
+    def get_health_check(self, node: NodeId) -> Sequence[str]:
+        """Return the command that tests a node's container, or () if there is none."""
+        return self._specs[node].health_check or ()
+
+    def list_volumes(self, nodes: Iterable[NodeId], *, only_writable: bool = False) -> list[str]:
+        """Return the names of the volumes that these nodes mount."""
+        mounts = (it for node in nodes if node in self._specs for it in self._specs[node].volumes)
+        return sorted(
+            {it["source"] for it in mounts if not (only_writable and it.get("read_only"))}
+        )
+
+    def get_storage_helper(self) -> HelperContainer:
+        """Return a helper that has each volume at /volumes/NAME. It starts at the first call."""
+        if self._storage_helper is None:
+            mounts = [
+                {
+                    "Type": "volume",
+                    "Source": name,
+                    "Target": f"/volumes/{name}",
+                    "VolumeOptions": {"NoCopy": True},
+                }
+                for name in self.list_volumes(self._specs)
+            ]
+            self._storage_helper = self.helpers.start("storage", mounts)
+        return self._storage_helper
+
+    def _locate_copy(self, source: str) -> str:
+        """Return the path of the run's copy of a bind mount's source."""
+        if source in self._model.files:
+            return f"{self._directory}/{source}"
+        path = os.path.realpath(source)
+        index, root = next(
+            it for it in enumerate(self._copy_roots) if f"{path}/".startswith(f"{it[1]}/")
+        )
+        return f"{self._directory}/copy{index}{path.removeprefix(root)}"
+
+    def _restore_copies(self, results: Path) -> None:
+        helper = self.holders[CLIENTS]
+        for name, text in self._model.files.items():
+            (self._directory / name).write_text(text)
+            (self._directory / name).chmod(0o644)
+        for index, root in enumerate(self._copy_roots):
+            excluded = [
+                f"/sources/{index}/{path.relative_to(root)}"
+                for path in (results.resolve(), self._directory)
+                if Path(root) in path.parents
+            ]
+            try:
+                helper.call(
+                    helper_main.mirror, f"/sources/{index}", self._locate_copy(root), excluded
+                )
+            except InfrastructureError as error:
+                raise error.with_context(f"cannot copy the bind mount {root}") from None
+        for spec in self._specs.values():
+            for mount in spec.copies:
+                helper.call(helper_main.ensure_exists, self._locate_copy(mount["source"]))
+
+    def _list_services(self) -> Iterator[tuple[NodeId, dict[str, Any]]]:
+        for node, spec in self._specs.items():
+            copies = (
+                {**mount, "source": self._locate_copy(mount["source"]).replace("$", "$$")}
+                for mount in spec.copies
+            )
+            yield (
+                node,
+                {
+                    **spec.config,
+                    "image": spec.image,
+                    "pull_policy": "never",
+                    "network_mode": f"container:{self.holders.get(node, self.holders[CLIENTS]).id}",
+                    "healthcheck": {"disable": True},  # It would run during the whole test.
+                    "labels": {**self._labels, NODE_LABEL: node},
+                    "volumes": [*spec.config.get("volumes", ()), *spec.volumes, *copies],
+                },
+            )
+
+    def _create(self, *nodes: NodeId) -> None:
+        """Have Compose create the containers of these nodes, or of all."""
+        volumes = {
+            name: {"name": name, "external": True} for name in self.list_volumes(self._specs)
+        }
+        document = {"services": dict(self._list_services()), "volumes": volumes}
+        self._run_compose(document, ["create", "--no-build", *nodes], "create the containers")
+        with engine_errors("list the containers"):
+            listed = self.api.containers(
+                all=True, filters={"label": f"{PROJECT_LABEL}={self._name}"}
+            )
+        self.containers = {
+            it["Labels"][NODE_LABEL]: it["Id"] for it in listed if NODE_LABEL in it["Labels"]
+        }
+
+    def wipe(self, node: NodeId) -> int:
+        """Give a stopped node a new container and empty its own volumes. Count their files."""
+        remove_containers(self.api, [self.containers.pop(node)])
+        shared = self.list_volumes(self._model.identities.keys() - {node})
+        count = 0
+        for name in self.list_volumes([node], only_writable=True):
+            if name not in shared:
+                count += self.get_storage_helper().call(helper_main.clear, f"/volumes/{name}")
+        self._create(node)
+        return count
+
+    def remove_containers(self) -> None:
+        """Remove the containers and volumes of the run, or raise InfrastructureError."""
+        storage = [self._storage_helper.id] if self._storage_helper else []
+        remove_containers(self.api, [*self.containers.values(), *storage])
+        with engine_errors("remove a volume"):
+            for name in self.list_volumes(self._specs):
+                self.api.remove_volume(name)
+        self.containers, self._specs, self._storage_helper = {}, {}, None
+        self._is_idle = True

@@ -1,0 +1,90 @@
+"""The first start of containers, in the order of Compose's `depends_on`."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Mapping
+from contextlib import suppress
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.contracts.containers import StartCondition, SupportsContainers
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.external_startup import StartupSequence
+from weaklink.harness.drivers.live.hosts.host import Host
+from weaklink.harness.drivers.live.supervisor import RESTART_DELAY_S
+from weaklink.harness.history.node_state import NodeId
+
+# Compose does not wait for `service_started`. A start-up race is not what a test should find, so
+# Weaklink waits, but not for long: the dependency may need the node that is waiting.
+STARTED_GRACE_S = 15.0
+MAX_UNEXPLAINED_EXITS = 3
+ONESHOT_HINT = "If it is a job that runs once, set `oneshot: true` for it in the plan's `services`"
+
+
+class ContainerStartup(StartupSequence):
+    """Starts each node, job and setup task as soon as its dependencies allow."""
+
+    async def run(self, nodes: Mapping[NodeId, ClusterMember], job_host: Host) -> None:
+        """Start everything, and wait until it is ready. Raises InfrastructureError."""
+        assert isinstance(self._system, SupportsContainers)
+        self._project = self._system.container_project
+        self._nodes, self._job_host = nodes, job_host
+        self._started = defaultdict[str, asyncio.Event](asyncio.Event)
+        self._ready = defaultdict[str, asyncio.Event](asyncio.Event)
+        self._first_attempts: set[str] = set()  # What is starting, and has not exited yet.
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                for name in self._project.dependencies:
+                    tasks.create_task(self._bring_up(name))
+        except ExceptionGroup as group:
+            expected = (it for it in group.exceptions if isinstance(it, InfrastructureError))
+            raise next(expected, group) from None
+
+    async def _bring_up(self, name: str) -> None:
+        dependencies = self._project.dependencies[name].items()
+        await asyncio.gather(*(self._wait_for(name, *dependency) for dependency in dependencies))
+        self._first_attempts.add(name)
+        if name in self._nodes:
+            await self._start_node(self._nodes[name])
+        elif name in self._project.containers:
+            await self._run_job(ClusterMember(name, self._job_host))
+        else:
+            await self._run_setup_task(name, asyncio.gather())
+        self._first_attempts.discard(name)
+        self._started[name].set()
+        self._ready[name].set()
+
+    async def _wait_for(self, name: str, other: str, condition: StartCondition) -> None:
+        await self._started[other].wait()
+        if condition is StartCondition.READY:
+            await self._ready[other].wait()
+        elif self._system.service_of(name) is not self._system.service_of(other):
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._ready[other].wait(), STARTED_GRACE_S)
+
+    async def _start_node(self, member: ClusterMember) -> None:
+        """Start a node until it is ready. Like Compose, restart it if its policy says so."""
+        settings = self._system.service_of(member.name).node_settings
+        deadline, unexplained_exits = time.monotonic() + settings.startup_timeout_s, 0
+        while True:
+            await self._supervisor.spawn(member, self._launcher)
+            self._started[member.name].set()
+            try:
+                return await self._probe.wait_until_ready(member)
+            except InfrastructureError as error:
+                if error.code != ErrorCode.NODE_START_FAILED:
+                    raise
+                await asyncio.sleep(0)  # Let the supervisor notice the exit too.
+                assert member.crash_error is not None
+                status = (await member.crash_error).info.fields.get("exit_status")
+                self._first_attempts.discard(member.name)
+                unexplained_exits += not self._first_attempts  # It may wait for any of those.
+                gives_up = unexplained_exits >= MAX_UNEXPLAINED_EXITS or time.monotonic() > deadline
+                if gives_up or not settings.restart_on_exit:
+                    hints = (error.info.fields.get("hint"), ONESHOT_HINT if status == 0 else "")
+                    hint = "\n".join(filter(None, hints))
+                    raise error.with_context(hint=hint, exit_status=status) from None
+            await asyncio.sleep(RESTART_DELAY_S)

@@ -1,0 +1,148 @@
+"""Have Compose resolve a project's files. This starts no container, and needs no engine."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import lru_cache
+from pathlib import Path
+from typing import Any
+
+from msgspec import Struct, json
+
+from weaklink.harness.base.errors import truncate_middle
+from weaklink.harness.base.literal_braces import restore_braces
+from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
+from weaklink.harness.drivers.live.containers.compose_command import (
+    INHERITED_VARIABLES,
+    compose_environment,
+    find_compose,
+)
+from weaklink.systems.external.compose.options import ComposeOptions
+
+ServiceConfig = Mapping[str, Any]  # A service as `docker compose config` prints it.
+_TIMEOUT_S = 120
+_VARIABLE_REFERENCE = re.compile(r"(?<!\$)\$\{?([A-Za-z_]\w*)")
+
+
+class ComposeModel(Struct, frozen=True):
+    """A resolved Compose project. Paths are absolute, and `$$` stands for a dollar sign.
+
+    Attributes:
+        name: The project's name.
+        services: The services that the profiles enable.
+        secrets: The definitions of the secrets. One from a variable has its value as `content`.
+        configs: The definitions of the configs, in the same form.
+        ignored_variables: The shell's variables that the files refer to, but that are not passed.
+    """
+
+    name: str
+    services: Mapping[str, ServiceConfig] = {}
+    secrets: dict[str, dict[str, Any]] = {}
+    configs: dict[str, dict[str, Any]] = {}
+    ignored_variables: tuple[str, ...] = ()
+
+
+def unescape(text: str) -> str:
+    """Return the value that a string of a ComposeModel stands for."""
+    return text.replace("$$", "$")
+
+
+def escape(value: str) -> str:
+    """Return the string that stands for a value in a Compose file."""
+    return value.replace("$", "$$")
+
+
+def get_environment(service: ServiceConfig) -> dict[str, str]:
+    """Return the values of the variables that are set in a service's containers."""
+    variables = service.get("environment") or {}
+    return {name: unescape(value) for name, value in variables.items() if value is not None}
+
+
+def load_compose_model(options: ComposeOptions) -> ComposeModel:
+    """Resolve the files that `options` names.
+
+    Raises:
+        OptionErrors: If a file is missing, or Compose rejects it.
+        InfrastructureError: If Compose is not installed.
+    """
+    if not options.compose:
+        raise OptionError(("compose",), "expected at least one file")
+    files = {"compose": options.compose, "env_file": options.env_file}
+    raise_errors(
+        OptionError(
+            (key,), f"cannot find {path} in the directory {Path.cwd()}", OptionCode.UNREADABLE_FILE
+        )
+        for key, paths in files.items()
+        for path in paths
+        if not os.path.isfile(path)
+    )
+    arguments = (
+        *(f"--file={os.path.abspath(path)}" for path in options.compose),
+        *(f"--env-file={os.path.abspath(path)}" for path in options.env_file),
+        *(f"--profile={name}" for name in options.profiles),
+    )
+    variables = {name: restore_braces(value) for name, value in options.variables.items()}
+    directory = Path(options.compose[0]).absolute().parent
+    environment = tuple({**compose_environment(), "PWD": str(directory), **variables}.items())
+    versions = _list_versions(directory, [*options.compose, *options.env_file])
+
+    def run_config(flag: str) -> bytes:
+        return _run_compose((*find_compose(), *arguments, "config", flag), environment, versions)
+
+    document = json.decode(run_config("--format=json"))
+    model = ComposeModel(
+        document["name"],
+        *(document.get(key) or {} for key in ("services", "secrets", "configs")),
+        ignored_variables=_find_ignored_variables(options),
+    )
+    for definition in (*model.secrets.values(), *model.configs.values()):
+        if name := definition.get("environment"):
+            listing = run_config("--environment").decode(errors="replace")
+            found = re.search(rf"(?ms)^{re.escape(name)}=(.*?)\n(?=\w+=|\Z)", listing)
+            definition["content"] = escape(found[1]) if found else ""
+    return model
+
+
+def _list_versions(directory: Path, files: list[str]) -> tuple[tuple[str, int], ...]:
+    """Return the modification times of the files that a project is likely to consist of."""
+    versions = []
+    with suppress(OSError):
+        files = [*files, *sorted(entry.path for entry in os.scandir(directory) if entry.is_file())]
+    for path in files:
+        with suppress(OSError):
+            versions.append((path, os.stat(path).st_mtime_ns))
+    return tuple(versions)
+
+
+@lru_cache(maxsize=16)  # A system is built several times for each run.
+def _run_compose(
+    command: tuple[str, ...], environment: tuple[tuple[str, str], ...], versions: object
+) -> bytes:
+    """Return the output of Compose, or raise OptionError. `versions` invalidates the cache."""
+    try:
+        result = subprocess.run(
+            command,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            env=dict(environment),
+            timeout=_TIMEOUT_S,
+        )
+    except subprocess.TimeoutExpired:
+        message = f"Compose did not resolve the file within {_TIMEOUT_S} s"
+        raise OptionError(("compose",), message) from None
+    if result.returncode:
+        lines = result.stderr.decode(errors="replace").strip().splitlines()
+        problem = truncate_middle(" ".join(it for it in lines if "level=warning" not in it), 600)
+        hint = "; set it in `variables`" if "required variable" in problem else ""
+        raise OptionError(("compose",), f"Compose rejects the file: {problem}{hint}")
+    return result.stdout
+
+
+def _find_ignored_variables(options: ComposeOptions) -> tuple[str, ...]:
+    text = "".join(Path(path).read_text(errors="replace") for path in options.compose)
+    passed = {*options.variables, *INHERITED_VARIABLES, "PWD"}
+    return tuple(sorted((os.environ.keys() & _VARIABLE_REFERENCE.findall(text)) - passed))

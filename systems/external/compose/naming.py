@@ -1,0 +1,65 @@
+"""Map the services of a Compose file to Weaklink's services and nodes."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Mapping
+
+from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.external.compose.loader import ServiceConfig
+from weaklink.systems.external.services import RESERVED_NAMES
+
+_NUMBERED = re.compile(r"(.*?[a-z])([-_]?)(\d+)")
+
+
+def to_service_name(name: str) -> str:
+    """Return the name under which plans refer to a Compose service.
+
+    >>> [to_service_name(name) for name in ("api", "Web.App", "client", "2fa", "es01")]
+    ['api', 'web-app', 'client-service', 'service-2fa', 'es1']
+    """
+    name = re.sub(r"[^\w-]", "-", name.lower())
+    name = re.sub(r"(?<!\d)0+(?=\d+$)", "", name if name[0].isalpha() else f"service-{name}")
+    return f"{name}-service" if name in RESERVED_NAMES else name
+
+
+def group_services(services: Mapping[str, ServiceConfig]) -> dict[str, str]:
+    """Return the Weaklink service of each Compose service.
+
+    Services with the same image whose names differ only in a number form one service.
+
+    >>> group_services({name: {"image": "etcd"} for name in ("etcd1", "etcd2", "s3")})
+    {'etcd1': 'etcd', 'etcd2': 'etcd', 's3': 's3'}
+    """
+    names = {name: to_service_name(name) for name in services}
+    by_stem = defaultdict(list)
+    for name in services:
+        if numbered := _NUMBERED.fullmatch(names[name]):
+            by_stem[to_service_name(numbered[1])].append(name)
+    taken = set(names.values())
+    for stem, members in by_stem.items():
+        images = {str(services[it].get("build") or services[it].get("image")) for it in members}
+        if len(members) > 1 and len(images) == 1 and stem not in taken:
+            names |= dict.fromkeys(members, stem)
+    return names
+
+
+def name_nodes(replicas: Mapping[str, int]) -> dict[str, tuple[NodeId, ...]]:
+    """Return the nodes of each Compose service, given its number of replicas.
+
+    >>> name_nodes({"api": 2, "etcd1": 1, "s3": 2, "db": 1, "db1": 1})
+    ... # doctest: +NORMALIZE_WHITESPACE
+    {'api': ('api1', 'api2'), 'etcd1': ('etcd1',), 's3': ('s3-1', 's3-2'), 'db': ('db-1',),
+     'db1': ('db1',)}
+    """
+    taken = {to_service_name(name) for name in replicas}
+    nodes = {}
+    for name, count in replicas.items():
+        base = to_service_name(name)
+        numbers = range(1, count + 1)
+        is_ambiguous = base[-1].isdigit() or any(f"{base}{i}" in taken for i in numbers)
+        prefix = f"{base}-" if is_ambiguous else base
+        is_numbered = count == 1 and base[-1].isdigit()
+        nodes[name] = (base,) if is_numbered else tuple(f"{prefix}{i}" for i in numbers)
+    return nodes
