@@ -261,10 +261,9 @@ def check_fault(
         yield OptionError(path, message, OptionCode.UNSUPPORTED)
     if isinstance(system, ExternalSystem):
         reasons = system.capabilities.unsupported_actions
-        for reason in sorted({reasons[it] for it in nemesis.required_actions if it in reasons})[:1]:
-            yield OptionError(
-                path, f"{fault.name} is unavailable: {reason}", OptionCode.UNSUPPORTED
-            )
+        if unsupported := [reasons[it] for it in reasons if it in nemesis.required_actions]:
+            message = f"{fault.name} is unavailable: {unsupported[0]}"
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
     for error in check_triggers(fault.options, system):
         yield OptionError((*path, *error.path), error.message, error.code)
     yield from _check_targets(path, fault, nemesis, system)

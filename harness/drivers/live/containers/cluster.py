@@ -134,9 +134,10 @@ class ContainerCluster(ExternalCluster):
         """Return the usual notes, and one about variables that the Compose file did not get."""
         notes = [*await super().collect_notes()]
         if names := self.hosts.model.ignored_variables:
+            example = f'{names[0]}: "${{{names[0]}}}"'
             message = (
                 f"the Compose file uses {', '.join(names)} of your shell, which Weaklink does not "
-                f'pass on; to pass one, add `variables: {{{names[0]}: "${{{names[0]}}}"}}` to `system`'
+                f"pass on; to pass one, add `variables: {{{example}}}` to `system`"
             )
             notes.append(RunNote(NoteCode.VARIABLE_IGNORED, message))
         return notes

@@ -159,7 +159,7 @@ class ContainerHosts:
         self._project = project = await run_in_thread(acquire_project, self.model)
         if which("nft") is None:
             raise InfrastructureError(
-                f"containers need the program nft on this machine: {apt_install_command('nftables')}",
+                f"containers need the program nft: {apt_install_command('nftables')}",
                 code=ErrorCode.DEPENDENCY_MISSING,
                 program="nft",
             )

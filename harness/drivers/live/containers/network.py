@@ -237,12 +237,10 @@ class ContainerNetwork(ExternalNetwork):
                 f"it listens on port {port} only at {local[0]}, which no other container can reach"
             )
         others = " and ".join(map(str, sorted({other for _, other in listeners})))
-        problem = (
-            f"it listens on port {others} instead of {port}"
-            if others
-            else f"it does not listen on port {port}"
-        )
-        return f"{problem}; if that is correct, set its `port` in the plan's `services`{'' if others else ' to `none`'}"
+        remedy = "if that is correct, set its `port` in the plan's `services`"
+        if others:
+            return f"it listens on port {others} instead of {port}; {remedy}"
+        return f"it does not listen on port {port}; {remedy} to `none`"
 
     def bind_in_node(self, node: NodeId) -> socket.socket:
         """Return a socket that is bound to a stub's port in its holder."""
