@@ -1,0 +1,16 @@
+# Run this from its directory: weaklink run plan.yaml
+# With READ_MODE=serializable, the isolated member serves stale reads, and the run fails.
+name: compose-etcd
+title: The etcd cluster in compose.yaml is linearizable
+system:
+  compose: compose.yaml
+  services:
+    etcd:
+      etcd: {read_mode: "${READ_MODE:-strong}"}
+workload: {name: register, keys: 3, readers: {node: etcd3, threads: 3}}
+nemesis:
+  - {fault: partition, targets: [etcd3], at: 2s, duration: 6s}
+  - {fault: kill, targets: leader, at: 10s, duration: 5s}
+time_limit: 16s
+concurrency: 9
+rate: 100
