@@ -20,6 +20,7 @@ from typing import Any
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.engine import (
+    NODE_LABEL,
     PROJECT_LABEL,
     connect,
     engine_errors,
@@ -86,8 +87,8 @@ def _remove_project(api: Any, project: str, directory: Path) -> bool:
     with engine_errors("remove the project"):
         containers = api.containers(all=True, filters=filters)
         # A node uses the network of a helper, which Podman does not remove before it.
-        for is_helper in (False, True):
-            selected = [it for it in containers if it["Image"].endswith(":helper") == is_helper]
+        for is_node in (True, False):
+            selected = [it for it in containers if (NODE_LABEL in it["Labels"]) == is_node]
             remove_containers(api, [it["Id"] for it in selected])
         networks = api.networks(filters=filters)
         for network in networks:

@@ -20,6 +20,7 @@ from weaklink.harness.base.install_hints import pip_install_command
 T = TypeVar("T")
 
 PROJECT_LABEL = "weaklink.project"  # Everything that a project creates has its name in this label.
+NODE_LABEL = "weaklink.node"  # On the containers of nodes and jobs, but not on helpers.
 UNIX_SCHEME = "unix://"
 API_TIMEOUT_S = 180
 MAX_CONNECTIONS = 256
@@ -88,7 +89,7 @@ def connect(address: str) -> Any:
     except docker.errors.DockerException:
         is_denied = os.path.exists(path) and not os.access(path, os.W_OK)
         problem = (
-            "permission denied; add your user to the group `docker`, or use rootless Podman"
+            "you may not open its socket; add your user to the group `docker`, or use rootless Podman"
             if is_denied
             else f"it does not respond; {START_HINT}"
         )

@@ -16,9 +16,6 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
-import weaklink
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.containers import helper_main
@@ -41,19 +38,22 @@ def make_bind(source: str, target: str = "", *, read_only: bool = True) -> dict[
     return {"Type": "bind", "Source": source, "Target": target or source, "ReadOnly": read_only}
 
 
+def _locate_package(name: str) -> str:
+    return str(Path(sys.modules[name].__file__ or "").resolve().parent)
+
+
 def _list_import_directories() -> list[str]:
     """Return the directories from which a helper imports Weaklink and msgspec."""
-    return [str(Path(module.__file__ or "").resolve().parents[1]) for module in (weaklink, msgspec)]
+    return [os.path.dirname(_locate_package(name)) for name in ("weaklink", "msgspec")]
 
 
 def _list_runtime_paths() -> list[str]:
     """Return the paths that a helper needs from this machine. None contains another."""
-    packages = (weaklink, weaklink.harness, msgspec)
     paths = {
         *filter(os.path.exists, SYSTEM_PATHS),
         os.path.realpath(sys.base_prefix),
         PYTHON,
-        *(str(Path(package.__file__ or "").resolve().parent) for package in packages),
+        *map(_locate_package, ("weaklink", "weaklink.harness", "msgspec")),
     }
     return sorted(it for it in paths if not any(it.startswith(f"{other}/") for other in paths))
 
@@ -68,14 +68,13 @@ class HelperFactory:
     def __init__(self, api: Any, project: str, directory: Path) -> None:
         """Prepare to create helpers. They can write to `directory`, under the same path."""
         self._api, self._project, self._directory = api, project, directory
-        self.image = f"localhost/{project}:helper"
+        self.image = f"localhost/{project}-helper"
 
     def import_image(self) -> None:
         """Create the empty image, or raise InfrastructureError."""
-        repository, _, tag = self.image.partition(":")
         with engine_errors("create the helper image"):
             self._api.import_image_from_data(
-                _EMPTY_TAR, repository, tag, changes=[f"LABEL {PROJECT_LABEL}={self._project}"]
+                _EMPTY_TAR, self.image, changes=[f"LABEL {PROJECT_LABEL}={self._project}"]
             )
 
     def start(

@@ -33,8 +33,11 @@ from weaklink.harness.drivers.live.hosts.host import (
     ProcessHandle,
     ProcessSpec,
 )
+from weaklink.harness.drivers.live.hosts.libc import call_libc
 from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
 from weaklink.harness.history.node_state import NodeId
+
+MFD_CLOEXEC = 1
 
 
 class ContainerHost(LocalCallMixin):
@@ -91,7 +94,7 @@ class ContainerHost(LocalCallMixin):
         self, command: Sequence[str], *, input: bytes = b"", timeout_s: float = 30.0
     ) -> CommandResult:
         """Run one of this machine's programs in the holder; see `Host.run`."""
-        stdio = [os.memfd_create("stdio") for _ in range(3)]
+        stdio = [call_libc("memfd_create", b"stdio", MFD_CLOEXEC) for _ in range(3)]
         try:
             os.pwrite(stdio[0], input, 0)
             process = await self._spawn(command, {}, stdio)

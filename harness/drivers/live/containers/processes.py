@@ -180,7 +180,7 @@ class HolderProcess:
     ) -> None:
         """Start the command with these standard streams, or raise InfrastructureError."""
         loop = asyncio.get_running_loop()
-        ends = socket.socketpair() if pipe else ()
+        ends = [*socket.socketpair()] if pipe else []
         try:
             connection = self._holder.connect()
             fds = [*stdio, *(end.fileno() for end in ends[1:])]

@@ -40,6 +40,7 @@ from weaklink.harness.drivers.live.containers.compose_command import (
     find_compose,
 )
 from weaklink.harness.drivers.live.containers.engine import (
+    NODE_LABEL,
     PROJECT_LABEL,
     connect,
     engine_errors,
@@ -54,7 +55,6 @@ from weaklink.harness.drivers.live.containers.helper import (
 from weaklink.harness.drivers.live.hosts.namespaces import MAX_RTO_SYSCTL
 from weaklink.harness.history.node_state import NodeId
 
-NODE_LABEL = "weaklink.node"
 OUTPUT_TAIL_LINES = 15
 # The sockets of a killed node must not keep its ports, as they would not in a new namespace.
 HOLDER_SYSCTLS = {"net.ipv4.tcp_max_tw_buckets": "0", "net.ipv4.tcp_orphan_retries": "1"}
