@@ -89,7 +89,7 @@ def connect(address: str) -> Any:
     except docker.errors.DockerException:
         is_denied = os.path.exists(path) and not os.access(path, os.W_OK)
         problem = (
-            "you may not open its socket; add your user to the group `docker`, or use rootless Podman"
+            "you may not open its socket; join the group `docker`, or use rootless Podman"
             if is_denied
             else f"it does not respond; {START_HINT}"
         )

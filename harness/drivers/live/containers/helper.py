@@ -13,6 +13,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -39,7 +40,7 @@ def make_bind(source: str, target: str = "", *, read_only: bool = True) -> dict[
 
 
 def _locate_package(name: str) -> str:
-    return str(Path(sys.modules[name].__file__ or "").resolve().parent)
+    return str(Path(import_module(name).__file__ or "").resolve().parent)
 
 
 def _list_import_directories() -> list[str]:
