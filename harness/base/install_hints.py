@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 NETEM_HINT = "a kernel with sch_netem, ifb, cls_flower and act_mirred, and iproute2"
+NFQUEUE_HINT = "a kernel with xt_NFQUEUE, and iptables (apt-get install iptables)"
 
 NAMESPACES_HINT = "allow user namespaces (Docker: --security-opt seccomp=unconfined)"
 NON_ROOT_HINT = f"run Weaklink as an ordinary user (Docker: --user), or {NAMESPACES_HINT}"

@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.install_hints import (
     NETEM_HINT,
+    NFQUEUE_HINT,
     NON_ROOT_HINT,
     apt_install_command,
     pip_install_command,
@@ -135,7 +136,14 @@ HOST_FEATURES = (
         "packet delay (netem)",
         (Prerequisite("netem", NETEM_HINT),),
         remote_prerequisites=(ROOT,),
-        fallback="bundled systems use Weaklink's proxy; databases cannot get these faults",
+        fallback="NFQUEUE delays and reorders packets; a database's packets cannot be duplicated",
+    ),
+    HostFeature(
+        FAULTS_GROUP,
+        "packet delay (NFQUEUE)",
+        (Prerequisite("nfqueue", NFQUEUE_HINT),),
+        remote_prerequisites=(ROOT,),
+        fallback="netem is used if available; otherwise a database's packets cannot be delayed",
     ),
     HostFeature(FAULTS_GROUP, "clock faults (databases)", (SHIMS,)),
     HostFeature(

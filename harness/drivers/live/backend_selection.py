@@ -22,9 +22,9 @@ from weaklink.harness.drivers.live.hosts.simulated import SimulatedFabric, Simul
 from weaklink.harness.drivers.live.network.fabric import DirectFabric, NetworkFabric
 from weaklink.harness.drivers.live.network.nftables_fabric import (
     NftablesFabric,
-    format_netem_required,
-    netem_unavailable_reason,
+    ShapingSupport,
     nft_unavailable_reason,
+    probe_shaping_support,
 )
 from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
@@ -117,28 +117,27 @@ async def select_fabric(
     if backend == NetworkBackend.NFT:
         effects: frozenset[str] = getattr(config.nemesis, "disturbs", LINK_EFFECTS)
         reason = await nft_unavailable_reason(hosts) if effects else ""
-        netem_effects = sorted(effects - {CUT, LOSS})
-        no_netem_reason = (
-            await netem_unavailable_reason(hosts) if netem_effects and not reason else ""
+        shaping_effects = sorted(effects - {CUT, LOSS})
+        shaping = (
+            await probe_shaping_support(hosts)
+            if shaping_effects and not reason
+            else ShapingSupport()
         )
         # Reliable partitions matter more than delays that may never be asked for.
         keeps_nft = config.has_unplanned_faults and replicas_share_addresses(config.system)
-        if can_relay and no_netem_reason and hosts.kind == "namespaces" and not keeps_nft:
+        # Relays are the last resort for delays, because programs can bypass them.
+        if can_relay and shaping.no_nfqueue_reason and hosts.kind == "namespaces" and not keeps_nft:
             return TcpRelayFabric(str(config.seed), hosts.controller_host.address)
         # If the nemesis does not declare its effects, an unsupported one is skipped when it occurs.
-        needs_netem = not config.has_unplanned_faults and (
-            hasattr(config.nemesis, "disturbs") or options.network_backend == NetworkBackend.AUTO
+        can_use_proxy = not is_external and options.network_backend == NetworkBackend.AUTO
+        needs_all_effects = not config.has_unplanned_faults and (
+            hasattr(config.nemesis, "disturbs") or can_use_proxy
         )
-        if no_netem_reason and needs_netem:
-            alternative = "" if is_external else ", or `network_backend: proxy`"
-            reason = format_netem_required(netem_effects, no_netem_reason) + alternative
+        if needs_all_effects and (unsupported := shaping.unsupported_reason(shaping_effects)):
+            reason = unsupported + ("" if is_external else ", or `network_backend: proxy`")
         if not reason:
             return NftablesFabric(
-                names,
-                hosts,
-                options.base_port,
-                match_ports=not is_external,
-                no_netem_reason=no_netem_reason,
+                names, hosts, options.base_port, match_ports=not is_external, shaping=shaping
             )
         if options.network_backend == NetworkBackend.NFT or is_external:
             if isinstance(hosts, LocalHosts) and hosts.fallback_reason:

@@ -21,7 +21,7 @@ class NetworkBackend(StrEnum):
 
     AUTO = "auto"
     PROXY = "proxy"  # Traffic passes through the harness.
-    NFT = "nft"  # The hosts' packet filter and netem.
+    NFT = "nft"  # The hosts' packet filter, with netem or NFQUEUE.
 
 
 class DiskBackend(StrEnum):

@@ -199,23 +199,24 @@ def test_packet_loss_is_counted_and_recovered_by_tcp(tmp_path: Path) -> None:
     run_in_namespaces(scenario, tmp_path)
 
 
-def test_packet_filter_rejects_delay_and_reorder_without_netem(
+def test_packet_filter_rejects_delay_and_reorder_without_netem_and_nfqueue(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    hide_program("tc", tmp_path, monkeypatch)
+    hide_programs({"tc", "iptables"}, tmp_path, monkeypatch)
 
     def scenario() -> ScenarioCoroutine:
         (outcome,) = yield InjectActions((ShapeLinks("a", N1_TO_N2, delay=MS, reorder=0.1),))
         assert not outcome.applied
-        first, second = outcome.reason.split("; ")
-        assert (
-            first
-            == "the packet filter can only drop packets, so netem is required for delay, reorder"
-        )
+        first, second, third = outcome.reason.split("; ")
+        assert first == "netem or NFQUEUE is required for delay, reorder"
         assert second.startswith("namespace n1 has no netem (sh: ")
         assert second.endswith(
             "tc: not found): it requires a kernel with sch_netem, ifb, cls_flower and act_mirred, "
             "and iproute2"
+        )
+        assert third == (
+            "namespace n1: program 'iptables' was not found: NFQUEUE requires a kernel with "
+            "xt_NFQUEUE, and iptables (apt-get install iptables)"
         )
 
     run_in_namespaces(scenario, tmp_path / "run")
@@ -235,9 +236,9 @@ def test_node_started_during_partition_is_reachable_after_heal(tmp_path: Path) -
 # Backend selection and missing dependencies
 
 
-def hide_program(program: str, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Restrict the search path to the required tools, except `program`."""
-    for name in {"ip", "nft", "sh", "tc", "unshare"} - {program}:
+def hide_programs(programs: set[str], directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Restrict the search path to the required tools, except `programs`."""
+    for name in {"ip", "iptables", "nft", "sh", "tc", "unshare"} - programs:
         (directory / name).symlink_to(str(which(name)))
     monkeypatch.setenv("PATH", str(directory))
     monkeypatch.setattr(capability_probe, "SBIN_DIRECTORIES", ())
@@ -246,7 +247,7 @@ def hide_program(program: str, directory: Path, monkeypatch: pytest.MonkeyPatch)
 def test_missing_nft_falls_back_to_proxy_unless_plan_requires_nft(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    hide_program("nft", tmp_path, monkeypatch)
+    hide_programs({"nft"}, tmp_path, monkeypatch)
     run_end = run_scenario(
         LiveDriver(), empty_scenario, directory=tmp_path / "a", hosts="namespaces"
     ).driver_result
@@ -259,11 +260,22 @@ def test_missing_nft_falls_back_to_proxy_unless_plan_requires_nft(
     )
 
 
-def test_missing_netem_falls_back_to_proxy_except_for_databases(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("hidden", "effect", "problem"),
+    [
+        ({"tc", "iptables"}, {"delay": "50ms"}, "netem or NFQUEUE is required for delay"),
+        ({"tc"}, {"duplicate": 0.5}, "netem is required to duplicate packets"),
+    ],
+)
+def test_unsupported_effect_falls_back_to_proxy_except_for_databases(
+    hidden: set[str],
+    effect: dict[str, Any],
+    problem: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    hide_program("tc", tmp_path, monkeypatch)
-    slow = ComponentSpec("packet", {"delay": "50ms", "at": "0s", "duration": "100ms"})
+    hide_programs(hidden, tmp_path, monkeypatch)
+    slow = ComponentSpec("packet", {**effect, "at": "0s", "duration": "100ms"})
     plan = Plan(
         name="slow",
         system=ComponentSpec("toy"),
@@ -280,7 +292,7 @@ def test_missing_netem_falls_back_to_proxy_except_for_databases(
     external_plan = replace(plan, system=ComponentSpec("tiny:Tiny"))
     with pytest.raises(
         InfrastructureError,
-        match=r"netem is required for delay; namespace n1 has no netem \(.*tc: not",
+        match=rf"{problem}; namespace n1 has no netem \(.*tc: not",
     ):
         run_plan(
             external_plan, RunOptions(results_dir=tmp_path / "b", retention=Retention.HISTORIES)
@@ -288,7 +300,7 @@ def test_missing_netem_falls_back_to_proxy_except_for_databases(
 
 
 def test_missing_ip_error_has_install_hint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    hide_program("ip", tmp_path, monkeypatch)
+    hide_programs({"ip"}, tmp_path, monkeypatch)
     with pytest.raises(InfrastructureError) as error:
         run_in_namespaces(empty_scenario, tmp_path / "run")
     assert str(error.value) == (

@@ -20,6 +20,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, HealLinks, Sh
 from weaklink.harness.drivers.live import backend_selection
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network import peer_identity
+from weaklink.harness.drivers.live.network.nftables_fabric import ShapingSupport
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
 from weaklink.harness.testing.scenario import InjectActions, RunOp, run_scenario
 
@@ -187,10 +188,10 @@ http.server.ThreadingHTTPServer((address, int(port)), Handler).serve_forever()
 def test_partition_at_shared_address_blocks_only_partitioned_peers(
     mode: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def no_netem(hosts: object) -> str:
-        return "this kernel has no netem"
+    async def report_no_shaping(hosts: object) -> ShapingSupport:
+        return ShapingSupport("this kernel has no netem", "this kernel has no NFQUEUE")
 
-    monkeypatch.setattr(backend_selection, "netem_unavailable_reason", no_netem)
+    monkeypatch.setattr(backend_selection, "probe_shaping_support", report_no_shaping)
     program = {
         "files": {"connects.py": CONNECT_PROBE_SOURCE},
         "command": [sys.executable, "connects.py", "{address}:{client}", "{each_peer}"],

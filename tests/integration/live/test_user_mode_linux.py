@@ -21,8 +21,8 @@ TIMEOUT_S = 540.0  # The tests take one or two minutes, and longer under load.
 )
 def test_netem_suite_passes_in_user_mode_linux(tmp_path: Path) -> None:
     if probe_capabilities()["packet delay (netem)"].available:
-        pytest.skip("this kernel has netem: tests/integration/live/test_netem.py runs here")
-    tests = Path(__file__).with_name("test_netem.py")
-    command = f"{sys.executable} -m pytest -q --real -rs -p no:cacheprovider {tests}"
+        pytest.skip("this kernel has netem: test_packet_shaping.py runs here")
+    tests = Path(__file__).with_name("test_packet_shaping.py")
+    command = f"{sys.executable} -m pytest -q --real -rs -k netem -p no:cacheprovider {tests}"
     code, output = user_mode_linux.run_in_guest(command, tmp_path, TIMEOUT_S)
     assert code == 0 and " passed" in output, output

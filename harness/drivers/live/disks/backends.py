@@ -114,7 +114,7 @@ class ExternalDisks:
                 directory=directory,
                 log_path=log_path,
                 argv=tuple(command),
-                mounts_filesystem=True,
+                inherits_capabilities=True,
             )
         )
         self._fuse_processes[member.name] = fuse_process

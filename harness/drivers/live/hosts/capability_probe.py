@@ -65,6 +65,9 @@ ip link add wl type ifb
 tc qdisc add dev lo clsact
 tc filter add dev lo ingress protocol ip flower ip_proto tcp action mirred egress redirect dev wl
 """
+IPTABLES_MANGLE = ("iptables", "--wait", "--table", "mangle")
+# No packet has this source address, which is reserved for documentation.
+NFQUEUE_PROBE_RULE = ("INPUT", "--source", "192.0.2.0", "--jump", "NFQUEUE", "--queue-bypass")
 
 
 # When run as a script, this module prints why network namespaces are unavailable.
@@ -388,6 +391,9 @@ PROBES: dict[str, Callable[[], ProbeResult]] = {
         "nft", "-f", "-", stdin=NFT_LOSS_RULES, success_message="numgen random"
     ),
     "netem": _network_probe("sh", "-e", stdin=NETEM_SCRIPT, success_message="netem, ifb"),
+    "nfqueue": _network_probe(
+        *IPTABLES_MANGLE, "--append", *NFQUEUE_PROBE_RULE, success_message="iptables, NFQUEUE"
+    ),
     "rto-max": _network_probe("sysctl", "net.ipv4.tcp_rto_max_ms"),
     "cc": _probe_compiler,
     "shims": _probe_shims,

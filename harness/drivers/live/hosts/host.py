@@ -40,7 +40,8 @@ class ProcessSpec(Struct, frozen=True, kw_only=True):
         cwd: The working directory. "" selects that of the controller or the host's agent.
         stdio: File descriptors for standard input and output, on local hosts only. None means empty
             input, and output to the log.
-        mounts_filesystem: Whether the process inherits the controller's capability to mount.
+        inherits_capabilities: Whether the process inherits the controller's capabilities, which a
+            helper needs to mount a file system or to bind a packet queue.
         is_native_server: Whether the process is a native server attached to a simulation.
         init_argv: For a native server, `LaunchSpec.init_argv`.
         as_nobody: Whether the process drops root, which requires a user namespace.
@@ -54,7 +55,7 @@ class ProcessSpec(Struct, frozen=True, kw_only=True):
     environment: Mapping[str, str] = {}
     cwd: str = ""
     stdio: tuple[int, int] | None = None
-    mounts_filesystem: bool = False
+    inherits_capabilities: bool = False
     is_native_server: bool = False
     init_argv: tuple[str, ...] = ()
     as_nobody: bool = False
@@ -273,3 +274,9 @@ class HostGroup(Protocol):
 def distinct_hosts(hosts: HostGroup) -> list[Host]:
     """Return the nodes' hosts without duplicates, in node order."""
     return list({id(host): host for host in hosts.by_node.values()}.values())
+
+
+def one_host_per_kernel(hosts: HostGroup) -> list[Host]:
+    """Return the hosts on which a kernel feature must be probed."""
+    shares_kernel = hosts.kind in ("namespaces", "containers")
+    return distinct_hosts(hosts)[: 1 if shares_kernel else None]

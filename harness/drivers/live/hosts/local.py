@@ -135,7 +135,9 @@ class LocalHost(LocalCallMixin):
             Path(spec.log_path).open("ab") as log,
             process_tree.open_mark(mark) as mark_fds,
             unshare.in_netns(self.netns_fd),
-            unshare.ambient_capabilities() if spec.mounts_filesystem else contextlib.nullcontext(),
+            unshare.ambient_capabilities()
+            if spec.inherits_capabilities
+            else contextlib.nullcontext(),
         ):
             stdin, stdout = spec.stdio or (subprocess.DEVNULL, log.fileno())
             return subprocess.Popen(

@@ -3,7 +3,7 @@
 A live run uses one of these:
 
 - a proxy that forwards whole frames (proxy_fabric.py);
-- the hosts' packet filters and netem (nftables_fabric.py);
+- the hosts' packet filters, with netem or NFQUEUE (nftables_fabric.py);
 - TCP relays that forward the byte streams of external programs (tcp_relay_fabric.py);
 - the controller itself, for stdio programs (harness.drivers.live.stdio_cluster).
 """

@@ -1,7 +1,7 @@
 """A fabric in which nodes connect directly, and the hosts' kernels inject link faults.
 
-nftables drops packets for partitions and loss. netem, if available, delays, duplicates and reorders
-them.
+nftables drops packets for partitions and loss. netem delays, duplicates and reorders them. On hosts
+without netem, NFQUEUE delays and reorders them (see nfqueue_shaper.py).
 
 A fault is applied at the node end of a link: a packet from n1 to n2 is dropped as it enters n2's
 host, and one from n2 to the clients as it leaves that host. TCP retransmits lost packets, so data
@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,12 +20,27 @@ from msgspec.structs import replace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import NETEM_HINT
-from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink, DropLinks, ShapeLinks
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    DUPLICATE,
+    DirectedLink,
+    DropLinks,
+    ShapeLinks,
+)
 from weaklink.harness.drivers.live.hosts.capability_probe import NETEM_SCRIPT
-from weaklink.harness.drivers.live.hosts.host import Host, HostGroup, distinct_hosts
+from weaklink.harness.drivers.live.hosts.host import (
+    Host,
+    HostGroup,
+    distinct_hosts,
+    one_host_per_kernel,
+)
 from weaklink.harness.drivers.live.network import tc_nft_commands
 from weaklink.harness.drivers.live.network.connections import RECONNECT_DELAY_S, SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.network.nfqueue_shaper import (
+    NfqueueShaper,
+    nfqueue_unavailable_reason,
+)
 from weaklink.harness.history.node_state import NodeId
 
 DEFAULT_BASE_PORT = 7100  # State machine nodes use two consecutive ports each.
@@ -52,10 +67,7 @@ async def nft_unavailable_reason(hosts: HostGroup) -> str:
 
 async def netem_unavailable_reason(hosts: HostGroup) -> str:
     """Return why netem is unusable on these hosts and how to fix that, or "" if it works."""
-    probed_hosts = distinct_hosts(hosts)
-    if hosts.kind == "namespaces":
-        probed_hosts = probed_hosts[:1]  # Namespaces share one kernel.
-    for host in probed_hosts:
+    for host in one_host_per_kernel(hosts):
         try:
             result = await host.run(["unshare", "--net", "sh", "-e"], input=NETEM_SCRIPT.encode())
             filtered_devices = (
@@ -76,21 +88,42 @@ async def netem_unavailable_reason(hosts: HostGroup) -> str:
     return ""
 
 
-def format_netem_required(effects: Sequence[str], reason: str) -> str:
-    """Return a message that these link `effects` need netem, which is unavailable for `reason`."""
-    return (
-        f"the packet filter can only drop packets, so netem is required for {', '.join(effects)}; "
-        f"{reason}"
-    )
+class ShapingSupport(Struct, frozen=True):
+    """Which mechanisms the hosts have for link effects other than dropping packets.
+
+    Attributes:
+        no_netem_reason: Why the hosts lack netem, or "" if they have it.
+        no_nfqueue_reason: Why they also lack NFQUEUE, or "" if they have one of the two.
+    """
+
+    no_netem_reason: str = ""
+    no_nfqueue_reason: str = ""
+
+    def unsupported_reason(self, effects: Collection[str]) -> str:
+        """Return why the hosts cannot apply all of these effects, or "" if they can."""
+        if self.no_netem_reason and DUPLICATE in effects:
+            return f"netem is required to duplicate packets; {self.no_netem_reason}"
+        if self.no_nfqueue_reason and effects:
+            return (
+                f"netem or NFQUEUE is required for {', '.join(effects)}; "
+                f"{self.no_netem_reason}; {self.no_nfqueue_reason}"
+            )
+        return ""
+
+
+async def probe_shaping_support(hosts: HostGroup) -> ShapingSupport:
+    """Check whether the hosts have netem, and if not, whether they have NFQUEUE."""
+    if no_netem_reason := await netem_unavailable_reason(hosts):
+        return ShapingSupport(no_netem_reason, await nfqueue_unavailable_reason(hosts))
+    return ShapingSupport()
 
 
 class NftablesFabric(NetworkFabric):
-    """A fabric that injects link faults with nftables and netem on the nodes' hosts.
+    """A fabric that injects link faults with nftables, and netem or NFQUEUE, on the nodes' hosts.
 
     Args:
         match_ports: Whether to match a link's packets by port as well as by address. This is for
             state machines; faults of external programs affect all ports.
-        no_netem_reason: Why the hosts lack netem, or "" if they have it.
     """
 
     kind = "nft"
@@ -102,9 +135,9 @@ class NftablesFabric(NetworkFabric):
         base_port: int,
         *,
         match_ports: bool,
-        no_netem_reason: str = "",
+        shaping: ShapingSupport,
     ) -> None:
-        """Create a network layer that injects link faults with nftables and netem.
+        """Create a network layer that injects link faults in the hosts' kernels.
 
         Args:
             names: The nodes. Each node gets two ports, for peers and for clients.
@@ -112,15 +145,16 @@ class NftablesFabric(NetworkFabric):
             base_port: The first port to assign, or 0 for the default.
             match_ports: Whether a fault affects only the nodes' ports. Otherwise a fault affects
                 all traffic between the nodes' addresses.
-            no_netem_reason: Why the hosts lack netem, or "" if they have it.
+            shaping: Selects netem or NFQUEUE.
         """
         self._hosts = hosts
         self._table = f"weaklink_{hosts.token}"
         first_port = base_port or DEFAULT_BASE_PORT
         self._ports = {n: (first_port + 2 * i, first_port + 2 * i + 1) for i, n in enumerate(names)}
         self._match_ports = match_ports
-        self._no_netem_reason = no_netem_reason
-        self._shaper = NetemShaper(hosts, self._match_link)
+        self._shaping = shaping
+        shaper_type = NfqueueShaper if shaping.no_netem_reason else NetemShaper
+        self._shaper = shaper_type(hosts, self._match_link)
         self._active_faults: dict[str, tuple[int, DropLinks | ShapeLinks]] = {}
         self._hosts_with_table: set[int] = set()
         self._attached_nodes: set[NodeId] = set()
@@ -150,20 +184,16 @@ class NftablesFabric(NetworkFabric):
         self._attached_nodes.add(node)
 
     def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
-        """Return why nftables and netem cannot apply this link fault, or "" if they can."""
-        if isinstance(action, ShapeLinks) and action.late:
+        """Return why the hosts cannot apply this link fault, or "" if they can."""
+        if isinstance(action, DropLinks):
+            return ""
+        if action.late:
             return "`duplicate_delay` requires `driver_options: {network_backend: proxy}`"
-        if (
-            self._no_netem_reason
-            and isinstance(action, ShapeLinks)
-            and (effects := tc_nft_commands.list_netem_effects(action))
-        ):
-            return format_netem_required(effects, self._no_netem_reason)
-        return ""
+        return self._shaping.unsupported_reason(tc_nft_commands.list_shaping_effects(action))
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
         """Install a fault's rules on all affected hosts, or on none if one of them fails."""
-        if isinstance(action, ShapeLinks) and tc_nft_commands.list_netem_effects(action):
+        if isinstance(action, ShapeLinks) and tc_nft_commands.list_shaping_effects(action):
             await self._shaper.apply_fault(action)
             return
         self._last_fault_id += 1

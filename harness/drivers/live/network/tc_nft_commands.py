@@ -1,4 +1,4 @@
-"""Build `ip`, `tc` and `nft` scripts for link faults, and parse the output of these tools.
+"""Build `ip`, `tc`, `nft` and `iptables` commands for link faults, and parse their output.
 
 netem delays, loses, duplicates and reorders packets. A filter at a host's ingress or egress
 redirects each link's packets through a dedicated ifb device that has only a netem qdisc. Each link
@@ -31,10 +31,10 @@ DROP_MARK = "0x40000000"  # A single bit, so that the rest of a packet's mark is
 LOSS_RESOLUTION = 10_000  # A loss probability is rounded to a multiple of 1 / LOSS_RESOLUTION.
 
 
-def list_netem_effects(shape: ShapeLinks) -> list[str]:
+def list_shaping_effects(shape: ShapeLinks) -> list[str]:
     """Return which of "delay", "jitter", "duplicate" and "reorder" a link fault uses.
 
-    These effects need netem. Loss does not, because nftables can drop packets.
+    These effects need netem or NFQUEUE. Loss does not, because nftables can drop packets.
     """
     return [
         effect for effect in ("delay", "jitter", "duplicate", "reorder") if getattr(shape, effect)
@@ -218,6 +218,24 @@ class PacketMatch(Struct, frozen=True):
             )
         clauses.append(f'counter meta mark set meta mark | {DROP_MARK} comment "{fault_id}"')
         return " ".join(clauses)
+
+    def build_nfqueue_rule(self, queue_number: int) -> list[str]:
+        """Return the iptables chain and rule that divert all matching packets to a queue.
+
+        Packets bypass the queue if no process serves it.
+
+        >>> print(*PacketMatch(OUTBOUND, "10.77.0.254", exempt_port=22).build_nfqueue_rule(7))
+        OUTPUT -d 10.77.0.254 -p tcp ! --sport 22 -j NFQUEUE --queue-num 7 --queue-bypass
+        """
+        chain, remote, local = (
+            ("INPUT", "-s", "--dport") if self.direction == INBOUND else ("OUTPUT", "-d", "--sport")
+        )
+        rule = [chain, remote, self.address]
+        if self.port:
+            rule += ["-p", "tcp", local, str(self.port)]
+        elif self.exempt_port:
+            rule += ["-p", "tcp", "!", local, str(self.exempt_port)]
+        return [*rule, "-j", "NFQUEUE", "--queue-num", str(queue_number), "--queue-bypass"]
 
 
 class InstalledNftRule(Struct, frozen=True):

@@ -87,7 +87,7 @@ def test_missing_netem_is_reported_with_its_fallback() -> None:
         False,
         "Specified qdisc kind is unknown.",
         ("a kernel with sch_netem, ifb, cls_flower and act_mirred, and iproute2",),
-        "bundled systems use Weaklink's proxy; databases cannot get these faults",
+        "NFQUEUE delays and reorders packets; a database's packets cannot be duplicated",
     )
 
 

@@ -1,6 +1,6 @@
-"""Tests of link faults with netem.
+"""Tests of link faults with netem and with NFQUEUE.
 
-If the kernel lacks netem, test_user_mode_linux.py runs them in one that has it.
+If the kernel lacks netem, test_user_mode_linux.py runs the netem cases in one that has it.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from tests.support.live.ssh_servers import SshTestServers, run_checked, start_ss
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, HealLinks, ShapeLinks
+from weaklink.harness.drivers.live.network import nftables_fabric
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.testing.driver_conformance import (
     N1_TO_N2,
@@ -24,15 +25,29 @@ from weaklink.harness.testing.driver_conformance import (
     expect_ok,
     inject,
 )
-from weaklink.harness.testing.scenario import RunOp, WaitFor, run_scenario
+from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, run_scenario
 
 pytestmark = [
     pytest.mark.live,
     pytest.mark.real,
-    pytest.mark.needs("hosts: namespaces", "packet delay (netem)"),
+    pytest.mark.needs("hosts: namespaces"),
 ]
 BOTH_DIRECTIONS = (("n1", "n2"), ("n2", "n1"))
 LONG_TIMEOUT_OPTIONS = {"timeout": "5s"}
+NETEM = pytest.param("netem", marks=pytest.mark.needs("packet delay (netem)"))
+NFQUEUE = pytest.param("nfqueue", marks=pytest.mark.needs("packet delay (NFQUEUE)"))
+
+
+@pytest.fixture(autouse=True, params=[NETEM, NFQUEUE])
+def shaper(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Run each test with both mechanisms, hiding netem for the second."""
+
+    async def report_no_netem(hosts: object) -> str:
+        return "this kernel has no netem"
+
+    if request.param == "nfqueue":
+        monkeypatch.setattr(nftables_fabric, "netem_unavailable_reason", report_no_netem)
+    return str(request.param)
 
 
 def run_with_nft(scenario: Callable[[], ScenarioCoroutine], run_dir: Path) -> None:
@@ -88,16 +103,17 @@ def test_links_of_clients_are_delayed_in_either_direction(tmp_path: Path) -> Non
     run_with_nft(scenario, tmp_path)
 
 
-def test_packet_faults_are_counted_and_recovered_by_tcp(tmp_path: Path) -> None:
+def test_packet_faults_are_counted_and_recovered_by_tcp(shaper: str, tmp_path: Path) -> None:
     def scenario() -> ScenarioCoroutine:
         slow = ShapeLinks("slow", N1_TO_N2, delay=5 * MS, jitter=5 * MS)
-        yield from inject(
-            slow,
-            ShapeLinks("double", N1_TO_N2, duplicate=0.5),
-            ShapeLinks("mixed", N1_TO_N2, reorder=0.5),
-        )
+        yield from inject(slow, ShapeLinks("mixed", N1_TO_N2, reorder=0.5))
+        (double,) = yield InjectActions((ShapeLinks("double", N1_TO_N2, duplicate=0.5),))
         yield from send_one_per_packet(range(40))
-        assert set((yield from inject(HealLinks("double")))) == {"duplicated"}
+        if shaper == "netem":
+            assert set((yield from inject(HealLinks("double")))) == {"duplicated"}
+        else:
+            assert not double.applied
+            assert double.reason.startswith("netem is required to duplicate packets; ")
         assert set((yield from inject(HealLinks("mixed")))) == {"reordered"}
         assert set((yield from inject(HealLinks("slow")))) == {"delayed"}
         yield from inject(ShapeLinks("lossy", N1_TO_N2, delay=MS, loss=0.3))
@@ -175,7 +191,7 @@ def servers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[SshTest
 
 @pytest.mark.needs("hosts: [ssh://...]", "SSH server")
 def test_remote_hosts_delay_links_and_clean_up(servers: SshTestServers, tmp_path: Path) -> None:
-    before = [list_devices_and_qdiscs(namespace) for namespace in servers.namespaces]
+    before = [list_shaping_state(namespace) for namespace in servers.namespaces]
 
     def scenario() -> ScenarioCoroutine:
         yield from inject(ShapeLinks("a", (("n1", "n2"), (CLIENTS, "n3")), delay=400 * MS))
@@ -183,14 +199,20 @@ def test_remote_hosts_delay_links_and_clean_up(servers: SshTestServers, tmp_path
         assert (yield from measure_client_latency("n3", after="n1")) >= 400 * MS
         evidence = yield from inject(HealLinks("a"))
         assert evidence["delayed"] > 0, evidence
-        assert list_devices_and_qdiscs(servers.namespaces[1]) != before[1]
+        yield from inject(ShapeLinks("never healed", N1_TO_N2, delay=MS))
+        assert list_shaping_state(servers.namespaces[1]) != before[1]
 
     driver = LiveDriverOnHosts(tuple(servers.hosts), {"network_backend": "nft"})
     run_scenario(driver, scenario, directory=tmp_path / "run", system_options=LONG_TIMEOUT_OPTIONS)
-    assert [list_devices_and_qdiscs(namespace) for namespace in servers.namespaces] == before
+    assert [list_shaping_state(namespace) for namespace in servers.namespaces] == before
 
 
-def list_devices_and_qdiscs(namespace: str) -> list[str]:
+def list_shaping_state(namespace: str) -> list[str]:
     devices = json.loads(run_checked("ip", "-n", namespace, "-json", "link"))
     queues = json.loads(run_checked("tc", "-n", namespace, "-json", "qdisc"))
-    return [entry["ifname"] for entry in devices] + [entry["kind"] for entry in queues]
+    rules = run_checked("ip", "netns", "exec", namespace, "nft", "list", "ruleset").splitlines()
+    return [
+        *(entry["ifname"] for entry in devices),
+        *(entry["kind"] for entry in queues),
+        *(rule for rule in rules if "queue" in rule.lower()),
+    ]
