@@ -31,7 +31,7 @@ from weaklink.harness.contracts.python_workload import PythonDeclarations
 from weaklink.harness.contracts.system import System, is_import_path, node_names
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
+from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, list_package_names
 from weaklink.harness.plan.tunables import strip_service_prefix
 from weaklink.harness.runner import components, validation
 from weaklink.harness.runner.plan_info import tunable_settings
@@ -276,6 +276,8 @@ class PlanBuilder:
     def _build_faults(self, system: System | None) -> None:
         """Construct and validate the plan's faults. `system` is None if it could not be built."""
         plan = self.plan
+        if system is None and plan.system.name == COMPOSE:
+            return  # The names of its services are unknown, so every target would seem wrong.
         services = system.services if system else _placeholder_services(plan)
         for index, (fault, name) in enumerate(
             zip(plan.nemesis, list_package_names(plan), strict=True)
