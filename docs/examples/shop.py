@@ -6,7 +6,7 @@
     python3 shop.py audit         exit with an error if the stock does not match the orders
 
 DATABASE_URL and REDIS_URL are the addresses of the servers. BUG is a comma-separated list of
-seeded bugs to enable, such as lost,twice.
+seeded bugs to enable, such as lost,twice. LISTEN_ADDRESS is where the API listens.
 """
 
 from __future__ import annotations
@@ -149,7 +149,8 @@ async def main(command: str, argument: str = "") -> None:
         ordered = await database.fetchval("select count(*) from orders")
         sys.exit(f"{sold} items were sold, and {ordered} ordered" if sold != ordered else 0)
     elif command == "serve":
-        server = await asyncio.start_server(shop.handle_request, "127.0.0.1", int(argument))
+        host = os.environ.get("LISTEN_ADDRESS", "127.0.0.1")
+        server = await asyncio.start_server(shop.handle_request, host, int(argument))
         await server.serve_forever()
     else:
         await shop.run_worker(argument)
