@@ -34,6 +34,9 @@ jobs:
         with: {node-version: "22"}
       - uses: actions/setup-go@v5
         with: {go-version: stable, cache: false}
+      # .ci/install uses it to install Compose.
+      - uses: mamba-org/setup-micromamba@v2
+        with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
       - name: Trust the checkout, which belongs to the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Allow unprivileged user namespaces
