@@ -342,6 +342,9 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
             )
             yield OptionError(("nodes",), message, OptionCode.CONFLICT)
         values["nodes"] = count
+    if values["system"].name == COMPOSE and values.get("nodes", _DEFAULT_NODES) != _DEFAULT_NODES:
+        message = "does not apply to a Compose file; set `replicas` in the system's `services`"
+        yield OptionError(("nodes",), message, OptionCode.CONFLICT)
 
 
 def count_service_nodes(services: Any) -> int:

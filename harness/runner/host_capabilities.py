@@ -169,6 +169,16 @@ HOST_FEATURES = (
     ),
 )
 
+CONTAINERS_GROUP = "Containers"
+# The name of each row, and its probe. A probe's detail says how to fix a failure.
+CONTAINER_FEATURES = {
+    "system: compose (kill, pause, partitions)": "containers",
+    "packet loss (containers)": "container-loss",
+    "packet delay (containers)": "container-delay",
+    "request-level faults (containers)": "container-redirects",
+    "full disk (containers)": "container-full-disk",
+}
+
 DATABASE_PROGRAMS: Mapping[str, tuple[Prerequisite, ...]] = {
     "zookeeper-server": (
         _apt_package("java", "default-jre-headless"),
@@ -220,6 +230,17 @@ def evaluate_features(probes: ProbeResults, *, is_controller: bool = True) -> li
         feature = HostFeature(DATABASES_GROUP, f"system: {name}", (*prerequisites, *library, *user))
         statuses.append(_evaluate_feature(feature, probes))
     return statuses
+
+
+def evaluate_containers(probes: ProbeResults) -> list[FeatureStatus]:
+    """Return which faults work in containers. Without an engine, one status gives the reason."""
+    return [
+        FeatureStatus(
+            CONTAINERS_GROUP, name, _is_present(probe, probes), _probe_detail(probe, probes)
+        )
+        for name, probe in CONTAINER_FEATURES.items()
+        if probe in probes
+    ]
 
 
 def _evaluate_feature(

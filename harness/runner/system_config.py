@@ -7,7 +7,7 @@ operations, because only `services` can execute those requests.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from weaklink.harness.base.options import (
@@ -99,14 +99,17 @@ def check_single_program(plan: Plan) -> Iterator[OptionError]:
         yield OptionError(("system", REPLICAS), message, OptionCode.CONFLICT)
 
 
-def check_log_services(plan: Plan) -> Iterator[OptionError]:
-    """Yield an error for each unknown service in the `logs` of a plan whose system is valid."""
+def check_log_services(plan: Plan, services: Collection[str]) -> Iterator[OptionError]:
+    """Yield an error for each unknown service in the `logs` of a plan whose system is valid.
+
+    `services` are the system's services. The plan's `services` may also name one-shot jobs.
+    """
     sections: dict[OptionPath, Any] = {("logs",): plan.logs.services}
     for path, data in _log_sections(plan.system):
         sections["system", *path] = data.get("services") if isinstance(data, Mapping) else None
     for section_path, names in sections.items():
         for name in names if isinstance(names, Mapping) else ():
-            if name not in plan.system.options.get("services", ()):
+            if name not in (*services, *plan.system.options.get("services", ())):
                 message = f"there is no service {name!r}"
                 yield OptionError(
                     (*section_path, "services", name), message, OptionCode.UNKNOWN_NAME

@@ -55,7 +55,11 @@ from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.faults.triggers import check_triggers
 from weaklink.harness.plan.schema import OPERATIONS, ComponentSpec, Plan, ScheduledOp
 from weaklink.harness.properties.functions import SupportsPropertyFunctions
-from weaklink.harness.runner.system_config import check_log_services, check_single_program
+from weaklink.harness.runner.system_config import (
+    check_log_services,
+    check_single_program,
+    runs_as_service,
+)
 from weaklink.systems import get_system_traits
 
 
@@ -515,7 +519,7 @@ def check_checkers(
     from weaklink.checker.run.node_reports import NO_DATA_REASONS
 
     if system:
-        yield from check_log_services(plan)
+        yield from check_log_services(plan, () if runs_as_service(plan) else system.services)
         yield from check_single_program(plan)
     for i, name in enumerate(plan.checkers):
         if name not in REGISTRY and not is_import_path(name):

@@ -12,6 +12,7 @@ from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
+from weaklink.harness.drivers.live.containers.capabilities import probe_containers
 from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
 from weaklink.harness.drivers.live.hosts.local import RunReaper
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
@@ -39,7 +40,9 @@ def report_host_capabilities(
     exit_code = EXIT_OK
     for index, host in enumerate(hosts or [LOCAL_HOST]):
         try:
-            probes = probe_host() if host == LOCAL_HOST else probe_remote_host(host, ssh_options)
+            probes = (
+                _probe_local_host() if host == LOCAL_HOST else probe_remote_host(host, ssh_options)
+            )
         except InfrastructureError as error:
             exit_code = EXIT_ERROR
             if as_json:
@@ -49,7 +52,7 @@ def report_host_capabilities(
             continue
         features = host_capabilities.evaluate_features(probes, is_controller=host == LOCAL_HOST)
         if host == LOCAL_HOST:
-            features.append(_describe_kernels())
+            features += [*host_capabilities.evaluate_containers(probes), _describe_kernels()]
         if as_json:
             echo_json({"host": host, "able": features, "seen": probes})
         else:
@@ -58,6 +61,12 @@ def report_host_capabilities(
                 + host_capabilities.format_feature_table(host, probes, features)
             )
     return exit_code
+
+
+def _probe_local_host() -> Mapping[str, list[str]]:
+    """Return the results of `probe_host`, and those of the probes of the container engine."""
+    with ScratchDirectory() as scratch_dir, temporary_event_loop() as loop:
+        return probe_host() | loop.run_until_complete(probe_containers(scratch_dir))
 
 
 def _describe_kernels() -> host_capabilities.FeatureStatus:

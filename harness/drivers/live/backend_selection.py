@@ -117,7 +117,7 @@ async def select_fabric(
     if backend == NetworkBackend.NFT:
         effects: frozenset[str] = getattr(config.nemesis, "disturbs", LINK_EFFECTS)
         reason = await nft_unavailable_reason(hosts) if effects else ""
-        shaping_effects = sorted(effects - {CUT, LOSS})
+        shaping_effects = sorted(effects & LINK_EFFECTS - {CUT, LOSS})
         shaping = (
             await probe_shaping_support(hosts)
             if shaping_effects and not reason

@@ -27,7 +27,7 @@ from weaklink.harness.history.formatting import (
     strip_control_chars,
 )
 from weaklink.harness.history.history import History
-from weaklink.harness.plan.schema import Plan, format_hosts
+from weaklink.harness.plan.schema import COMPOSE, Plan, format_hosts
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.plots.palette import get_fault_color
 from weaklink.harness.report.plots.panels import list_display_events, list_fault_bands
@@ -511,9 +511,10 @@ def format_evidence(evidence: Mapping[str, Any]) -> str:
 
 def _list_run_facts(plan: Plan, system: SystemInfo, history: History) -> list[tuple[str, str]]:
     """Return `(label, value)` pairs of the plan's settings, for the top of the page."""
+    size = "in containers" if plan.system.name == COMPOSE else pluralize(plan.nodes, "node")
     return [
         ("plan", plan.name),
-        ("system", f"{system.name}, {pluralize(plan.nodes, 'node')}"),
+        ("system", f"{system.name}, {size}"),
         *([("hosts", format_hosts(plan.hosts))] if plan.hosts != "local" else []),
         ("workload", plan.workload.name),
         ("faults", ", ".join(dict.fromkeys(n.name for n in plan.nemesis)) or "none"),

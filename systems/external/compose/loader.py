@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec import Struct, json
 
-from weaklink.harness.base.errors import truncate_middle
+from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
 from weaklink.harness.drivers.live.containers.compose_command import (
@@ -66,8 +66,7 @@ def load_compose_model(options: ComposeOptions) -> ComposeModel:
     """Resolve the files that `options` names.
 
     Raises:
-        OptionErrors: If a file is missing, or Compose rejects it.
-        InfrastructureError: If Compose is not installed.
+        OptionErrors: If a file is missing, Compose is not installed, or it rejects the files.
     """
     if not options.compose:
         raise OptionError(("compose",), "expected at least one file")
@@ -80,6 +79,10 @@ def load_compose_model(options: ComposeOptions) -> ComposeModel:
         for path in paths
         if not os.path.isfile(path)
     )
+    try:
+        command = find_compose()
+    except InfrastructureError as error:
+        raise OptionError(("compose",), str(error), OptionCode.UNSUPPORTED) from None
     arguments = (
         *(f"--file={os.path.abspath(path)}" for path in options.compose),
         *(f"--env-file={os.path.abspath(path)}" for path in options.env_file),
@@ -91,12 +94,14 @@ def load_compose_model(options: ComposeOptions) -> ComposeModel:
     versions = _list_versions(directory, [*options.compose, *options.env_file])
 
     def run_config(flag: str) -> bytes:
-        return _run_compose((*find_compose(), *arguments, "config", flag), environment, versions)
+        return _run_compose((*command, *arguments, "config", flag), environment, versions)
 
     document = json.decode(run_config("--format=json"))
     model = ComposeModel(
         document["name"],
-        *(document.get(key) or {} for key in ("services", "secrets", "configs")),
+        services=document.get("services") or {},
+        secrets=document.get("secrets") or {},
+        configs=document.get("configs") or {},
         ignored_variables=_find_ignored_variables(options),
     )
     for definition in (*model.secrets.values(), *model.configs.values()):

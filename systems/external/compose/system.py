@@ -467,8 +467,7 @@ def _add_environment(config: ServiceConfig, variables: Mapping[str, str]) -> Ser
 
 
 def _count_replicas(config: ServiceConfig) -> int:
-    count: int = (config.get("deploy") or {}).get("replicas", config.get("scale", 1))
-    return count
+    return int((config.get("deploy") or {}).get("replicas", config.get("scale", 1)))
 
 
 def _find_restart_policy(config: ServiceConfig) -> bool | None:

@@ -173,13 +173,13 @@ class ContainerHosts:
             host.bind(project)
         self._is_open = True
 
-    async def close(self) -> None:
+    async def close(self, *, keep_project: bool = True) -> None:
         """Remove the containers. Keep the project for the next run, if it is in a known state."""
         await self.controller_host.close()
         project, self._project = self._project, None
         if project is None:
             return
-        if self._is_open:
+        if self._is_open and keep_project:
             with contextlib.suppress(InfrastructureError):
                 await asyncio.gather(*(host.close() for host in self.containers.values()))
                 await run_in_thread(project.remove_containers)

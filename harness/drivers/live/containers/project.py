@@ -9,6 +9,7 @@ containers and volumes, and the copies of bind mounts are restored. All methods 
 
 from __future__ import annotations
 
+import mmap
 import os
 import secrets
 import subprocess
@@ -106,6 +107,7 @@ class EngineProject:
     """One project on an engine. The creator must call `close` or `release_project`.
 
     Attributes:
+        name: The unique prefix of the names of its containers and volumes.
         api: The client of the Docker SDK.
         helpers: Creates further helper containers.
         holders: The holder of each node. That of CLIENTS serves the clients and the jobs.
@@ -117,16 +119,16 @@ class EngineProject:
         self.api, self._address, self._model = connect(address), address, model
         self._compose = find_compose()
         self._shared_parts = _describe_shared_parts(address, model)
-        self._name = f"weaklink-{secrets.token_hex(6)}"
-        self._labels = {PROJECT_LABEL: self._name}
-        self._directory = Path(tempfile.gettempdir()).resolve() / self._name
-        self._reaper = ProjectReaper(address, self._name, self._directory)
+        self.name = f"weaklink-{secrets.token_hex(6)}"
+        self._labels = {PROJECT_LABEL: self.name}
+        self._directory = Path(tempfile.gettempdir()).resolve() / self.name
+        self._reaper = ProjectReaper(address, self.name, self._directory)
         self._directory.mkdir(0o700)
         self._copy_roots = _find_copy_roots(model)
         self._is_idle = False
         # Unlike `atexit`, this also runs at the end of a worker process.
         self.close = Finalize(None, self._remove, exitpriority=0)
-        self.helpers = HelperFactory(self.api, self._name, self._directory)
+        self.helpers = HelperFactory(self.api, self.name, self._directory)
         self.holders: dict[NodeId, HelperContainer] = {}
         self.containers: dict[NodeId, str] = {}
         self._specs: dict[NodeId, ContainerSpec] = {}
@@ -166,7 +168,7 @@ class EngineProject:
         self._build_images()
         self.helpers.import_image()
         with engine_errors("create the network"):
-            self.api.create_network(self._name, driver="bridge", labels=self._labels)
+            self.api.create_network(self.name, driver="bridge", labels=self._labels)
         identities = {**self._model.identities, CLIENTS: NetworkIdentity(hostname=CLIENTS)}
         starts = {
             node: start_thread(self._start_holder, node, it) for node, it in identities.items()
@@ -217,16 +219,16 @@ class EngineProject:
             sources,
             Hostname=identity.hostname,
             HostConfig={
-                "NetworkMode": self._name,
+                "NetworkMode": self.name,
                 "CapAdd": ["NET_ADMIN", "NET_RAW"],
                 "ExtraHosts": identity.extra_hosts,
                 "Sysctls": sysctls | dict(identity.sysctls),
             },
-            NetworkingConfig={"EndpointsConfig": {self._name: {"Aliases": identity.aliases}}},
+            NetworkingConfig={"EndpointsConfig": {self.name: {"Aliases": identity.aliases}}},
         )
         with engine_errors(f"inspect the holder of {node}"):
             networks = self.api.inspect_container(holder.id)["NetworkSettings"]["Networks"]
-        holder.address = networks[self._name]["IPAddress"]
+        holder.address = networks[self.name]["IPAddress"]
         return holder
 
     def _run_compose(self, document: Mapping[str, Any], arguments: list[str], action: str) -> None:
@@ -254,7 +256,7 @@ class EngineProject:
     @property
     def _compose_prefix(self) -> tuple[str, ...]:
         file = self._directory / "compose.json"
-        return (*self._compose, f"--project-name={self._name}", f"--file={file}")
+        return (*self._compose, f"--project-name={self.name}", f"--file={file}")
 
     @property
     def _compose_variables(self) -> dict[str, str]:
@@ -275,20 +277,23 @@ class EngineProject:
             limits_volumes: Whether each volume is a small file system in memory.
         """
         self._specs = {node: self._complete(node) for node in self._model.containers}
-        options = {
-            "type": "tmpfs",
-            "device": "tmpfs",
-            "o": f"size={self._model.volume_size},mode=755",
-        }
-        with engine_errors("create a volume"):
-            for name in self.list_volumes(self._specs):
-                self.api.create_volume(
-                    name, driver_opts=options if limits_volumes else None, labels=self._labels
-                )
+        for name in self.list_volumes(self._specs):
+            self.create_volume(name, is_limited=limits_volumes)
         if limits_volumes:  # A file system in memory exists only while a container uses it.
             self.get_storage_helper()
         self._restore_copies(results)
-        self._create()
+        if self._specs:
+            self._create()
+
+    def create_volume(self, name: str, *, is_limited: bool) -> None:
+        """Create a volume, optionally as a small tmpfs, or raise InfrastructureError."""
+        # Podman would interpret the option `size` as a disk quota.
+        blocks = self._model.volume_size // mmap.PAGESIZE
+        options = {"type": "tmpfs", "device": "tmpfs", "o": f"nr_blocks={blocks},mode=755"}
+        with engine_errors("create a volume"):
+            self.api.create_volume(
+                name, driver_opts=options if is_limited else None, labels=self._labels
+            )
 
     def _complete(self, node: NodeId) -> ContainerSpec:
         """Return a container with the volumes and the health check that its image declares."""
@@ -303,7 +308,7 @@ class EngineProject:
             if os.path.normpath(target) not in targets
         ]
         volumes = (
-            {**mount, "source": f"{self._name}_{mount['source']}"}
+            {**mount, "source": f"{self.name}_{mount['source']}"}
             for mount in (*spec.volumes, *declared)
         )
         check = spec.health_check
@@ -323,19 +328,16 @@ class EngineProject:
         )
 
     def get_storage_helper(self) -> HelperContainer:
-        """Return a helper that has each volume at /volumes/NAME. It starts at the first call."""
+        """Return a helper that has all volumes of the run. It starts at the first call."""
         if self._storage_helper is None:
-            mounts = [
-                {
-                    "Type": "volume",
-                    "Source": name,
-                    "Target": f"/volumes/{name}",
-                    "VolumeOptions": {"NoCopy": True},
-                }
-                for name in self.list_volumes(self._specs)
-            ]
-            self._storage_helper = self.helpers.start("storage", mounts)
+            self._storage_helper = self.start_volume_helper(self.list_volumes(self._specs))
         return self._storage_helper
+
+    def start_volume_helper(self, volumes: Iterable[str]) -> HelperContainer:
+        """Start a helper that has each volume at /volumes/NAME, or raise InfrastructureError."""
+        options = {"Type": "volume", "VolumeOptions": {"NoCopy": True}}
+        mounts = [{**options, "Source": name, "Target": f"/volumes/{name}"} for name in volumes]
+        return self.helpers.start("storage", mounts)
 
     def _locate_copy(self, source: str) -> str:
         """Return the path of the run's copy of a bind mount's source."""
@@ -396,7 +398,7 @@ class EngineProject:
         self._run_compose(document, ["create", "--no-build", *nodes], "create the containers")
         with engine_errors("list the containers"):
             listed = self.api.containers(
-                all=True, filters={"label": f"{PROJECT_LABEL}={self._name}"}
+                all=True, filters={"label": f"{PROJECT_LABEL}={self.name}"}
             )
         self.containers = {
             it["Labels"][NODE_LABEL]: it["Id"] for it in listed if NODE_LABEL in it["Labels"]

@@ -67,6 +67,8 @@ async def nft_unavailable_reason(hosts: HostGroup) -> str:
 
 async def netem_unavailable_reason(hosts: HostGroup) -> str:
     """Return why netem is unusable on these hosts and how to fix that, or "" if it works."""
+    if hosts.kind == "containers":
+        return "containers do not use netem"
     for host in one_host_per_kernel(hosts):
         try:
             result = await host.run(["unshare", "--net", "sh", "-e"], input=NETEM_SCRIPT.encode())
