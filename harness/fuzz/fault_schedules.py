@@ -294,11 +294,23 @@ class FaultSampler:
         if name in ("restart", "replace"):
             options["node_interval"] = format_ms(log_uniform(rng, 10, 2000))
         if name == "packet":
-            options |= self._sample_loss() if self._is_live else self._sample_packet_options()
+            options |= (
+                self._sample_live_packet_options()
+                if self._is_live
+                else self._sample_packet_options()
+            )
         return ComponentSpec(name, options | self._sample_schedule())
 
+    def _sample_live_packet_options(self) -> dict[str, Any]:
+        """Sample delay or loss. Live runs cannot duplicate packets without netem."""
+        if self._rng.random() < 0.5:
+            return self._sample_loss()
+        return self._sample_delay(self._sample_duration_ms(1, 1000))
+
+    def _sample_delay(self, delay_ms: float) -> dict[str, Any]:
+        return {"delay": format_ms(delay_ms), "jitter": format_ms(delay_ms * self._rng.random())}
+
     def _sample_loss(self) -> dict[str, Any]:
-        """Sample packet loss, the only packet fault that works in live runs without netem."""
         return {"loss": self._rng.choice((0.05, 0.3, 0.8))}
 
     def _sample_packet_options(self) -> dict[str, Any]:
@@ -309,7 +321,7 @@ class FaultSampler:
             self._sample_duration_ms(1, 3000),
         )
         effects: list[dict[str, Any]] = [
-            {"delay": format_ms(delay), "jitter": format_ms(delay * rng.random())},
+            self._sample_delay(delay),
             self._sample_loss(),
             {
                 "duplicate": 0.3,

@@ -67,6 +67,6 @@ def test_plan_in_namespaces_has_expected_verdict(name: str, tmp_path: Path) -> N
     assert not {
         check_name: check for check_name, check in outcome.results.items() if check.exit_code
     }
-    needs_netem = name in ("craq-packet", "raft-storm")  # They delay, duplicate or reorder.
+    needs_netem = name in ("craq-packet", "raft-storm")  # They duplicate packets.
     is_direct = not needs_netem or probe_capabilities()["packet delay (netem)"].available
     assert outcome.metrics["fabric"] == ("nft" if is_direct else "proxy")

@@ -88,6 +88,19 @@ def test_partitioned_etcd_member_serves_stale_serializable_reads(
     assert not find_processes(run_token)
 
 
+@pytest.mark.ci
+@pytest.mark.needs("system: etcd", "network isolation", "packet delay (NFQUEUE)")
+def test_etcd_with_a_slow_member_is_linearizable(tmp_path: Path, run_token: str) -> None:
+    slow = ComponentSpec(
+        "slow", {"targets": ["n3"], "delay": "50ms", "jitter": "10ms", "at": "1s", "duration": "2s"}
+    )
+    result = run_until_conclusive(make_plan("etcd", REGISTER, slow), tmp_path)
+    assert verdicts_by_check(result) == dict.fromkeys(result.results, "valid"), result.results
+    assert result.metrics["fabric"] == "nft"
+    assert result.results["faults-applied"].data["packet"]["delayed"] > 0
+    assert not find_processes(run_token)
+
+
 @pytest.mark.needs("system: etcd", "hosts: namespaces", "partitions (nftables)")
 @pytest.mark.parametrize(
     ("read_mode", "verdict", "exit_code"),
