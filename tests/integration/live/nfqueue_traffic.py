@@ -21,8 +21,10 @@ from weaklink.harness.contracts.nemesis import HealLinks, ShapeLinks
 from weaklink.harness.drivers.live.hosts.capability_probe import IPTABLES_MANGLE
 from weaklink.harness.drivers.live.network import nfqueue_main
 from weaklink.harness.drivers.live.network.tc_nft_commands import INBOUND, PacketMatch
+from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 
 SOURCE, TARGET = "127.0.0.2", "127.0.0.1"
+CONTROL_FD = 1500  # As from a controller with many connections. It is beyond the range of select().
 
 
 class DelayedLoopback:
@@ -31,8 +33,11 @@ class DelayedLoopback:
     def __init__(self, delay: int) -> None:
         self._control, child_end = socket.socketpair()
         with child_end:
-            command = [sys.executable, "-m", nfqueue_main.__name__, "n1", str(child_end.fileno())]
-            self.process = subprocess.Popen(command, pass_fds=[child_end.fileno()])
+            ensure_open_file_limit(CONTROL_FD + 1)
+            os.dup2(child_end.fileno(), CONTROL_FD)
+            command = [sys.executable, "-m", nfqueue_main.__name__, "n1", str(CONTROL_FD)]
+            self.process = subprocess.Popen(command, pass_fds=[CONTROL_FD])
+            os.close(CONTROL_FD)
         (number,) = self._request(ShapeLinks("a", (("n2", "n1"),), delay=delay)).queue_numbers
         self._rule = PacketMatch(INBOUND, SOURCE).build_nfqueue_rule(number)
         subprocess.run([*IPTABLES_MANGLE, "--append", *self._rule], check=True)

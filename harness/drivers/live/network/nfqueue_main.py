@@ -204,4 +204,5 @@ class QueueServer:
 
 
 if __name__ == "__main__":
-    QueueServer(socket.socket(fileno=int(sys.argv[2]))).serve()
+    # The inherited descriptor may be too high for select(). Its duplicate has a low number.
+    QueueServer(socket.socket(fileno=os.dup(int(sys.argv[2])))).serve()

@@ -2,7 +2,7 @@
 
 While a link has a fault, an iptables rule diverts its packets to the host's queue process (see
 nfqueue_main.py). The rule is in the mangle table, which precedes the nftables chains of partitions,
-so a partition also drops the packets that were waiting when it began. iptables is used because the
+so a partition also drops the packets that become due while it lasts. iptables is used because the
 `queue` statement of nftables needs a kernel option that is missing more often.
 """
 
