@@ -3,7 +3,8 @@
 The arguments are the run directory and the base port, optionally followed by one of:
 
 - `fork`: leave a forked child that holds the controller's files open, like a pool worker.
-- `--hosts HOSTS`: a kind of host, or comma-separated SSH addresses.
+- `--hosts HOSTS`: a kind of host, or comma-separated SSH addresses. If `delay` follows, the
+  packet filter also delays a link.
 """
 
 from __future__ import annotations
@@ -15,15 +16,18 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.nemesis import DropLinks, PauseNode
+from weaklink.harness.contracts.nemesis import DropLinks, PauseNode, ShapeLinks
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, run_scenario
+
+HAS_DELAY = sys.argv[5:] == ["delay"]
 
 
 def pause_node_and_wait() -> Any:
     completion = yield RunOp("put", 1, node="n2")
     assert completion.type == "ok", completion
-    outcomes = yield InjectActions((DropLinks("cut", (("n1", "n3"),)), PauseNode("n2")))
+    delays = [ShapeLinks("slow", (("n1", "n2"),), delay=SECOND)] if HAS_DELAY else []
+    outcomes = yield InjectActions((*delays, DropLinks("cut", (("n1", "n3"),)), PauseNode("n2")))
     assert all(outcome.applied for outcome in outcomes), outcomes
     fork_pid = os.fork() if sys.argv[3:] == ["fork"] else -1
     if fork_pid == 0:
@@ -43,7 +47,7 @@ if __name__ == "__main__":
             LiveDriver(),
             pause_node_and_wait,
             directory=run_dir,
-            options={"base_port": port},
+            options={"base_port": port, "network_backend": "nft" if HAS_DELAY else "auto"},
             hosts=hosts,
         )
     except KeyboardInterrupt:

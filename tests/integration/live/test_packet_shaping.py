@@ -6,11 +6,14 @@ If the kernel lacks netem, test_user_mode_linux.py runs the netem cases in one t
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.conftest import probe_capabilities
 from tests.support.live.driver_on_hosts import LiveDriverOnHosts
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.live.ssh_servers import SshTestServers, run_checked, start_ssh_servers
@@ -205,6 +208,27 @@ def test_remote_hosts_delay_links_and_clean_up(servers: SshTestServers, tmp_path
     driver = LiveDriverOnHosts(tuple(servers.hosts), {"network_backend": "nft"})
     run_scenario(driver, scenario, directory=tmp_path / "run", system_options=LONG_TIMEOUT_OPTIONS)
     assert [list_shaping_state(namespace) for namespace in servers.namespaces] == before
+
+
+@pytest.mark.needs("hosts: [ssh://...]", "SSH server")
+def test_killed_controller_leaves_no_delay_on_remote_hosts(
+    shaper: str, servers: SshTestServers, run_token: str, tmp_path: Path
+) -> None:
+    if shaper == "nfqueue" and probe_capabilities()["packet delay (netem)"].available:
+        pytest.skip("netem cannot be hidden from a controller in another process")
+    namespace = servers.namespaces[1]
+    before = list_shaping_state(namespace)
+    script = str(Path(__file__).with_name("controller.py"))
+    argv = [sys.executable, script, str(tmp_path), "0", "--hosts", ",".join(servers.hosts), "delay"]
+    with subprocess.Popen(argv, stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout is not None
+            assert process.stdout.readline().startswith(b"paused")
+            assert list_shaping_state(namespace) != before
+        finally:
+            process.kill()
+    assert servers.wait_for_leftovers(run_token) == {}
+    assert list_shaping_state(namespace) == before
 
 
 def list_shaping_state(namespace: str) -> list[str]:

@@ -1,7 +1,8 @@
-"""Tests of real databases under kills, pauses and partitions."""
+"""Tests of real databases under kills, pauses, partitions and delays."""
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +11,7 @@ from msgspec.structs import replace
 
 from tests.support.live.leaked_processes import find_processes
 from tests.support.live.retry_inconclusive import run_until_conclusive
-from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.driver_kind import DriverMode
@@ -90,15 +91,32 @@ def test_partitioned_etcd_member_serves_stale_serializable_reads(
 
 @pytest.mark.ci
 @pytest.mark.needs("system: etcd", "network isolation", "packet delay (NFQUEUE)")
-def test_etcd_with_a_slow_member_is_linearizable(tmp_path: Path, run_token: str) -> None:
+def test_slow_etcd_member_answers_late_and_is_linearizable(tmp_path: Path, run_token: str) -> None:
     slow = ComponentSpec(
-        "slow", {"targets": ["n3"], "delay": "50ms", "jitter": "10ms", "at": "1s", "duration": "2s"}
+        "slow", {"targets": ["n3"], "delay": "50ms", "jitter": "10ms", "at": "1s", "duration": "3s"}
     )
-    result = run_until_conclusive(make_plan("etcd", REGISTER, slow), tmp_path)
+    result = run_until_conclusive(
+        make_plan("etcd", REGISTER, slow, time_limit=6 * SECOND), tmp_path
+    )
     assert verdicts_by_check(result) == dict.fromkeys(result.results, "valid"), result.results
     assert result.metrics["fabric"] == "nft"
-    assert result.results["faults-applied"].data["packet"]["delayed"] > 0
+    assert result.results["faults-applied"].data["packet slow"]["delayed"] > 0
+    # The request and the response are each delayed by at least 40 ms.
+    assert min(list_latencies_during_fault(tmp_path / "latest", "n3")) >= 80 * MS
     assert not find_processes(run_token)
+
+
+def list_latencies_during_fault(run_dir: Path, node: str) -> list[int]:
+    """Return the latencies of a node's successful operations within the run's only fault."""
+    ops = [json.loads(line) for line in (run_dir / "history.jsonl").read_text().splitlines()]
+    _, installed, healing, *_ = (op["index"] for op in ops if op["process"] == "nemesis")
+    invoked_at, latencies = {}, []
+    for op in ops[installed:healing]:
+        if op["type"] == "invoke":
+            invoked_at[op["process"]] = op["time"]
+        elif op["type"] == "ok" and op["node"] == node and op["process"] in invoked_at:
+            latencies.append(op["time"] - invoked_at[op["process"]])
+    return latencies
 
 
 @pytest.mark.needs("system: etcd", "hosts: namespaces", "partitions (nftables)")

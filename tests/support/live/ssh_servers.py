@@ -8,6 +8,7 @@ under the given directory.
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -33,6 +34,8 @@ KbdInteractiveAuthentication no
 SetEnv XDG_CACHE_HOME={cache}
 """
 SFTP_CONFIG = "Subsystem sftp internal-sftp\n"
+# iptables creates its built-in table and chains on first use, and keeps them when they are empty.
+EMPTY_MANGLE_TABLE = re.compile(r"table ip mangle {(\s+chain \w+ {\s+type .*accept;\s+})*\s+}")
 
 
 class SshTestServers:
@@ -158,8 +161,8 @@ class SshTestServers:
             if running:
                 leftovers[f"processes on {i}"] = list(running)
             if shutil.which("nft"):
-                rules = run_checked("ip", "netns", "exec", namespace, "nft", "list", "tables")
-                if rules.strip():
+                rules = run_checked("ip", "netns", "exec", namespace, "nft", "list", "ruleset")
+                if EMPTY_MANGLE_TABLE.sub("", rules).strip():
                     leftovers[f"rules on {i}"] = [rules]
         directories = [str(path) for path in Path("/tmp").glob(f"weaklink-{token[:12]}-*")]
         if directories:

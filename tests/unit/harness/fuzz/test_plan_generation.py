@@ -54,6 +54,13 @@ def test_generated_faults_have_short_trigger_delays_and_no_clock_or_disk_faults(
     assert names == expected
 
 
+def test_live_plans_delay_or_lose_packets_but_never_duplicate_them() -> None:
+    base = [load_plan(find_bundled_plan("databases/etcd-faults"))]
+    faults = [fault for seed in range(60) for fault in generate_plan(base, seed).nemesis]
+    options = {name for fault in faults if fault.name == "packet" for name in fault.options}
+    assert options & {"delay", "loss", "duplicate"} == {"delay", "loss"}
+
+
 @pytest.mark.usefixtures("in_process_runs")
 def test_fuzz_finds_a_bug_and_prints_the_command_to_reproduce_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
