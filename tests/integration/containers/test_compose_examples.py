@@ -1,0 +1,35 @@
+"""Run the Compose examples of the documentation on Docker and on rootless Podman."""
+
+from __future__ import annotations
+
+from tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.store.run_result import RunResult
+
+
+def list_failed_checks(result: RunResult) -> list[str]:
+    return [name for name, outcome in result.results.items() if outcome.exit_code == EXIT_FAILED]
+
+
+@on_engines(DOCKER, PODMAN)
+def test_correct_shop_passes(engine: EngineSession) -> None:
+    result = engine.run_plan(engine.copy_example("compose-shop"))
+    assert result.exit_code == EXIT_OK, result.summary
+
+
+@on_engines(DOCKER, PODMAN)
+def test_lost_orders_are_found(engine: EngineSession) -> None:
+    result = engine.run_plan(engine.copy_example("compose-shop"), BUG="lost")
+    assert list_failed_checks(result) == ["every accepted order is charged"]
+
+
+@on_engines(DOCKER, PODMAN)
+def test_etcd_is_linearizable(engine: EngineSession) -> None:
+    result = engine.run_plan(engine.copy_example("compose-etcd"))
+    assert result.exit_code == EXIT_OK, result.summary
+
+
+@on_engines(DOCKER, PODMAN)
+def test_stale_serializable_reads_are_found(engine: EngineSession) -> None:
+    result = engine.run_plan(engine.copy_example("compose-etcd"), READ_MODE="serializable")
+    assert list_failed_checks(result) == ["linearizable"]

@@ -1,0 +1,173 @@
+"""Run a private container engine, as the first process of new PID, mount and network namespaces.
+
+Usage: `container_engine_main.py docker|podman CGROUP PATH...`, as root. The engine's socket is at
+its default location, and its data is in memory. The user with USER_ID can reach each PATH.
+
+At the end of its input, this process removes everything that the engine has created. So nothing
+is left even if pytest is killed.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import stat
+import subprocess
+import sys
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+USER_ID = 4242  # Also the ID of the user's primary group.
+SOCKET_GROUP_ID = 4243
+USER_HOME = "/run/home/tester"
+RUNTIME_DIRECTORY = f"/run/user/{USER_ID}"
+SOCKETS = {"docker": "/run/docker.sock", "podman": f"{RUNTIME_DIRECTORY}/podman/podman.sock"}
+SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+CGROUP_ROOT = Path("/sys/fs/cgroup")
+CGROUP_REMOVAL_TIMEOUT_S = 30
+
+# crun rejects hybrid cgroups, and the other defaults need systemd.
+CONTAINERS_CONF = """\
+[containers]
+log_driver = "k8s-file"
+[engine]
+runtime = "runc"
+cgroup_manager = "cgroupfs"
+events_logger = "file"
+[network]
+network_backend = "netavark"
+"""
+
+
+def switch_user_command(*groups: int) -> list[str]:
+    """Return the arguments that run a command as the ordinary user, with these further groups."""
+    membership = f"--groups={','.join(map(str, groups))}" if groups else "--clear-groups"
+    return ["setpriv", f"--reuid={USER_ID}", f"--regid={USER_ID}", membership]
+
+
+def mount(*arguments: str | Path) -> None:
+    subprocess.run(["mount", "--no-canonicalize", *arguments], check=True)
+
+
+def mount_tmpfs(directory: str | Path, mode: str = "755") -> None:
+    mount("-t", "tmpfs", "-o", f"mode={mode}", "tmpfs", directory)
+
+
+def mount_overlay(directory: str) -> None:
+    """Keep changes to a directory from reaching the machine."""
+    upper, work = Path(f"/run/overlay{directory}/upper"), Path(f"/run/overlay{directory}/work")
+    upper.mkdir(parents=True)
+    work.mkdir()
+    options = f"lowerdir={directory},upperdir={upper},workdir={work}"
+    mount("-t", "overlay", "-o", options, "overlay", directory)
+
+
+def expose_directories(directories: Iterable[Path]) -> None:
+    """Let every user reach these directories, by replacing their private ancestors."""
+    descriptors = {path: os.open(path, os.O_PATH) for path in sorted(directories)}
+    for path, descriptor in descriptors.items():
+        for ancestor in reversed(path.parents):
+            if ancestor.exists() and not ancestor.stat().st_mode & stat.S_IXOTH:
+                mount_tmpfs(ancestor)
+        if not path.exists():
+            path.mkdir(parents=True)
+            mount("--rbind", f"/proc/{os.getpid()}/fd/{descriptor}", path)
+        os.close(descriptor)
+
+
+def add_user() -> None:
+    with open("/etc/passwd", "a") as file:
+        file.write(f"tester:x:{USER_ID}:{USER_ID}::{USER_HOME}:/bin/sh\n")
+    for name in ("subuid", "subgid"):
+        Path("/etc", name).write_text("tester:200000:65536\n")
+    for directory in (USER_HOME, RUNTIME_DIRECTORY, os.path.dirname(SOCKETS["podman"])):
+        os.makedirs(directory, 0o700)
+        os.chown(directory, USER_ID, USER_ID)
+
+
+def prepare_namespaces(directories: Iterable[Path]) -> None:
+    os.umask(0o022)
+    mount_tmpfs("/run")
+    mount_tmpfs("/dev/shm", "1777")  # Podman keeps its locks there.
+    mount_overlay("/etc")
+    if not os.path.exists("/opt/containerd"):  # Docker would create it.
+        mount_overlay("/opt")
+    expose_directories(directories)
+    add_user()
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    # The peer groups are new, so no mount propagates to the machine.
+    mount("--make-rshared", "/")
+
+
+def start_docker(cgroup: str) -> subprocess.Popen[bytes]:
+    Path("/run/daemon.json").write_text("{}")
+    command = [
+        *("dockerd", "--config-file=/run/daemon.json", "--data-root=/run/docker-data"),
+        *(f"--group={SOCKET_GROUP_ID}", f"--cgroup-parent=/{cgroup}"),
+        "--exec-opt=native.cgroupdriver=cgroupfs",
+    ]
+    return subprocess.Popen(command, stdin=subprocess.DEVNULL, env={"PATH": SYSTEM_PATH})
+
+
+def start_podman() -> subprocess.Popen[bytes]:
+    Path("/run/containers.conf").write_text(CONTAINERS_CONF)
+    # slirp4netns needs this device, which may be accessible only to root.
+    os.mknod("/run/tun", stat.S_IFCHR, os.stat("/dev/net/tun").st_rdev)
+    os.chmod("/run/tun", 0o666)
+    mount("--bind", "/run/tun", "/dev/net/tun")
+    environment = {
+        "PATH": SYSTEM_PATH,
+        "HOME": USER_HOME,
+        "XDG_RUNTIME_DIR": RUNTIME_DIRECTORY,
+        "TMPDIR": RUNTIME_DIRECTORY,
+        "CONTAINERS_CONF": "/run/containers.conf",
+        "STORAGE_DRIVER": "overlay",
+    }
+    command = ["podman", "system", "service", "--time=0", f"unix://{SOCKETS['podman']}"]
+    return subprocess.Popen(
+        [*switch_user_command(), *command], stdin=subprocess.DEVNULL, env=environment
+    )
+
+
+def remove_cgroups(name: str) -> None:
+    """Remove the cgroups of killed containers, in all hierarchies of version 1 and 2."""
+    deadline = time.monotonic() + CGROUP_REMOVAL_TIMEOUT_S
+    while roots := [*CGROUP_ROOT.glob(name), *CGROUP_ROOT.glob(f"*/{name}")]:
+        for root in roots:
+            for directory, _, files in os.walk(root, topdown=False):
+                with suppress(OSError):  # Its processes have not exited yet.
+                    if "freezer.state" in files:  # In version 1, frozen processes ignore SIGKILL.
+                        Path(directory, "freezer.state").write_text("THAWED")
+                    os.rmdir(directory)
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"cannot remove the cgroup {roots[0]}")
+        time.sleep(0.05)
+
+
+def main(kind: str, cgroup: str, directories: Sequence[str]) -> None:
+    if os.getpid() != 1:
+        sys.exit("this program must be the first process of new namespaces")
+    prepare_namespaces(map(Path, directories))
+    engine = start_docker(cgroup) if kind == "docker" else start_podman()
+
+    def reap_children(*_: object) -> None:
+        with suppress(ChildProcessError):
+            while pid := os.waitpid(-1, os.WNOHANG)[0]:
+                if pid == engine.pid:
+                    sys.exit(f"{kind} has exited")
+
+    try:
+        signal.signal(signal.SIGCHLD, reap_children)
+        reap_children()
+        sys.stdin.buffer.read()
+    finally:
+        signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+        with suppress(ProcessLookupError):
+            os.kill(-1, signal.SIGKILL)  # This reaches only the processes of this PID namespace.
+        remove_cgroups(cgroup)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], sys.argv[2], sys.argv[3:])
