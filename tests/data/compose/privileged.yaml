@@ -1,0 +1,4 @@
+# Services that could change the machine.
+services:
+  agent: {image: example/agent, privileged: true}
+  clock: {image: example/ntp, cap_add: [SYS_TIME]}
