@@ -18,7 +18,13 @@ from weaklink.harness.cli.global_options import (
     verbose_option,
     version_option,
 )
-from weaklink.harness.cli.help_format import CommandWithExamples, SectionedGroup, argument
+from weaklink.harness.cli.help_format import (
+    YAML_SUFFIXES,
+    CommandWithExamples,
+    CommandWithProgram,
+    SectionedGroup,
+    argument,
+)
 
 DEFAULT_RESULTS_DIR = Path("results")
 CONTEXT_SETTINGS = {
@@ -149,7 +155,7 @@ def register_command(
     `click.command`.
     """
     create = click.command if parent is None else parent.command
-    decorate = create(cls=CommandWithExamples, epilog="\n".join(examples), **settings)
+    decorate = create(epilog="\n".join(examples), **{"cls": CommandWithExamples, **settings})
 
     def register(function: Callable[..., int]) -> click.Command:
         command: click.Command = decorate(function)
@@ -710,16 +716,21 @@ def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
 
 
 @register_command(
+    "weaklink init compose.yaml",
     "weaklink init --openapi openapi.json uvicorn app:app --port {client}",
     "weaklink init ./kvd --port {client} --data {data} --peers {peers}",
-    context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False},
+    cls=CommandWithProgram,
 )
 @argument(
     "command",
     nargs=-1,
     required=False,
-    metavar="[COMMAND]...",
-    help="The command that starts your server. If omitted, the plan has a blank for it.",
+    metavar="[FILE...|COMMAND...]",
+    help="Compose files, or the command that starts your server. If omitted, the plan has a "
+    "blank for the command.",
+)
+@click.option(
+    "--profile", "profiles", multiple=True, metavar="NAME", help="A Compose profile to enable."
 )
 @click.option(
     "--openapi",
@@ -729,16 +740,26 @@ def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
 @click.option(
     "-o", "--output", type=Path, default="plan.yaml", metavar="FILE", help="The plan to create."
 )
-def init(command: tuple[str, ...], openapi: str | None, output: Path) -> int:
-    """Write a starter plan from an OpenAPI document, or a template.
+def init(
+    command: tuple[str, ...], profiles: tuple[str, ...], openapi: str | None, output: Path
+) -> int:
+    """Write a starter plan from a Compose file, an OpenAPI document or a command.
 
-    The command can contain these placeholders: {client} is the port for clients, {address} the
+    Nothing is started, and no file is overwritten.
+
+    A command can contain these placeholders: {client} is the port for clients, {address} the
     address to listen on, {data} a directory that survives restarts, {node} the node's name, and
     {peers} the other nodes. Any other placeholder, such as {raft}, allocates an additional port.
     Options for Weaklink must come before the command.
     """
     from weaklink.harness.cli.commands import init as commands
 
+    if command and command[0].endswith(YAML_SUFFIXES):
+        if openapi:
+            raise click.UsageError("--openapi takes a command, not a Compose file")
+        return commands.init_compose_plan(command, profiles, output)
+    if profiles:
+        raise click.UsageError("--profile needs a Compose file")
     return commands.init_plan(command, openapi, output)
 
 

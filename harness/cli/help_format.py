@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+YAML_SUFFIXES = (".yaml", ".yml")
 # Section title -> command names, in the order of `weaklink --help`.
 COMMAND_SECTIONS = {
     "Run": ("run", "demo", "replay", "shell", "maelstrom"),
@@ -84,6 +85,21 @@ class CommandWithExamples(click.Command):
         with formatter.section("Examples"):
             for example in self.examples:
                 formatter.write(f"  {example}\n")
+
+
+class CommandWithProgram(CommandWithExamples):
+    """Ends its options at the first argument, which starts a program's command line.
+
+    If that argument is a YAML file instead of a program, options may also follow it.
+    """
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the command line in the way that its first argument calls for."""
+        ctx.allow_interspersed_args, ctx.ignore_unknown_options = False, True
+        words = self.make_parser(ctx).parse_args([*args])[0].get(self.arguments[0].name)
+        if isinstance(words, tuple) and words and words[0].endswith(YAML_SUFFIXES):
+            ctx.allow_interspersed_args, ctx.ignore_unknown_options = True, False
+        return super().parse_args(ctx, args)
 
 
 def _get_summary(command: Any) -> str:

@@ -1,1 +1,1 @@
-"""Generate a starter plan from an OpenAPI document or a command, for `weaklink init`."""
+"""Generate a starter plan from a Compose file, an OpenAPI document or a command."""

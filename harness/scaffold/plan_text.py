@@ -73,13 +73,18 @@ driver: live  # or `sim` for Python programs, where each seed gives the same run
 """
 
 
+def format_header(path: str) -> str:
+    """Return the comment at the top of a plan that is saved at `path`."""
+    return _HEADER.format(path=path)
+
+
 def format_template(path: str, command: Sequence[str]) -> str:
     """Return a plan whose requests are blanks, to be saved at `path`.
 
     A command that refers to other nodes gets a plan for a replicated key-value store. Any other
     command gets a plan for an application. An empty command is a blank.
     """
-    header = _HEADER.format(path=path)
+    header = format_header(path)
     if any(map(_PEER_PLACEHOLDER.fullmatch, _PLACEHOLDER.findall(" ".join(command)))):
         system = f"system:\n{textwrap.indent(_format_command(command), '  ')}{_CLUSTER_TEST}"
         return f"{header}\n{system}{_FOOTER}"
@@ -96,20 +101,20 @@ def format_api_plan(
     credentials: PlanCredentials,
 ) -> str:
     """Return a plan for the API named `title`, to be saved at `path`."""
-    header = _HEADER.format(path=path).splitlines()
+    header = format_header(path).splitlines()
     if credentials.variables:
         header += ["#", "# Set these environment variables, or replace them in the requests below."]
         header += ["# Each run starts a new system, which must accept these credentials."]
     for name, description in credentials.variables.items():
         # `init` prints each line that starts with BLANK, so it must not be wrapped.
-        header += _format_comment(f"{BLANK}: {name} is {description}", width=1000)
-    header += [line for note in credentials.notes for line in _format_comment(note)]
+        header += format_comment(f"{BLANK}: {name} is {description}", width=1000)
+    header += [line for note in credentials.notes for line in format_comment(note)]
     header += [f"title: {format_flow(' '.join(title.split()).replace('${', '$${'))}", ""]
     workload = ["workload:"]
     if credentials.login:
-        workload += ["  login:", *_indent(_format_entries(credentials.login), 4)]
+        workload += ["  login:", *indent_lines(format_entries(credentials.login), 4)]
     workload += ["  operations:"]
-    workload += _indent(
+    workload += indent_lines(
         _format_operations([it for it in operations if it.is_enabled], credentials), 4
     )
     disabled = [it for it in operations if not it.is_enabled]
@@ -127,7 +132,7 @@ def format_api_plan(
             "To use one of these operations, move it to `operations`. If it deletes a record or "
             "changes a field that a property reads, adjust that property."
         )
-        lines = [*_format_comment(advice), *_format_operations(disabled, credentials), ""]
+        lines = [*format_comment(advice), *_format_operations(disabled, credentials), ""]
         sections.append("\n".join(lines))
     return "\n".join(sections)
 
@@ -166,12 +171,12 @@ def _format_operations(
         request = credentials.authenticate(operation.request)
         summary = " ".join(filter(None, (operation.endpoint.summary, operation.note)))
         if operation.is_enabled:
-            yield from _format_comment(summary)
+            yield from format_comment(summary)
             if has_blank(operation.request):
                 yield f"# {BLANK}: the document has no value for a part of this request."
-            yield from (f"{operation.name}:", *_indent(_format_entries(request), 2))
+            yield from (f"{operation.name}:", *indent_lines(format_entries(request), 2))
         else:
-            comment = "".join(f"  {line}" for line in _format_comment(summary)[:1])
+            comment = "".join(f"  {line}" for line in format_comment(summary)[:1])
             yield f"# {operation.name}: {format_flow(request)}{comment}"
 
 
@@ -187,24 +192,26 @@ def _format_properties(
     for draft in sorted(properties, key=lambda it: not it.is_enabled):
         query = credentials.authenticate(draft.query)
         if draft.is_enabled:
-            yield from _indent(_format_comment(draft.note), 2)
+            yield from indent_lines(format_comment(draft.note), 2)
             yield from (f"  - name: {draft.name}", "    eventually:")
-            yield from _indent(_format_entries(query), 6)
+            yield from indent_lines(format_entries(query), 6)
         else:
             yield f"  # - {format_flow({'name': draft.name, 'eventually': query})}"
 
 
-def _format_entries(mapping: Mapping[str, Any]) -> list[str]:
+def format_entries(mapping: Mapping[str, Any]) -> list[str]:
+    """Format a mapping as YAML with one line for each key."""
     return [f"{key}: {format_flow(value)}" for key, value in mapping.items()]
 
 
-def _format_comment(text: str, width: int = COMMENT_WIDTH) -> list[str]:
+def format_comment(text: str, width: int = COMMENT_WIDTH) -> list[str]:
     """Format text, which may come from the document, as at most four lines of a comment."""
     printable = " ".join("".join(char if char.isprintable() else " " for char in text).split())
     return [f"# {line}" for line in textwrap.wrap(printable, width - 6, max_lines=4)]
 
 
-def _indent(lines: Iterable[str], width: int) -> list[str]:
+def indent_lines(lines: Iterable[str], width: int) -> list[str]:
+    """Return the lines with `width` spaces before each."""
     return [" " * width + line for line in lines]
 
 

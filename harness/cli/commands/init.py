@@ -1,9 +1,11 @@
-"""`weaklink init`: write a starter plan from an OpenAPI document or a command."""
+"""`weaklink init`: write a starter plan from a Compose file, an OpenAPI document or a command."""
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
@@ -12,10 +14,12 @@ from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.runner.repro_command import executable_name
+from weaklink.harness.scaffold.compose_project import read_compose_project
+from weaklink.harness.scaffold.container_plan import draft_container_plan
 from weaklink.harness.scaffold.credentials import find_credentials
 from weaklink.harness.scaffold.document import DOCUMENT_SUFFIXES, OpenApiDocument, as_mapping
 from weaklink.harness.scaffold.endpoints import read_endpoints
-from weaklink.harness.scaffold.plan_text import format_api_plan, format_template
+from weaklink.harness.scaffold.plan_text import format_api_plan, format_header, format_template
 from weaklink.harness.scaffold.resources import draft_workload
 from weaklink.harness.scaffold.schemas import BLANK
 
@@ -39,6 +43,39 @@ def init_plan(command: Sequence[str], openapi: str | None, output: Path) -> int:
         text, contents = format_template(shown_path, command), "a template"
     else:
         text, contents = _draft_api_plan(OpenApiDocument(Path(openapi)), shown_path, command)
+    _write_plan(text, contents, output)
+    echo(f"Next: {executable_name()} run {shown_path} --smoke")
+    return EXIT_OK
+
+
+def init_compose_plan(files: Sequence[str], profiles: Sequence[str], output: Path) -> int:
+    """Write a plan for a Compose project, list its guesses and blanks, and return the exit code.
+
+    Args:
+        files: The Compose files. Later files override earlier ones.
+        profiles: The profiles to enable.
+        output: The file to create.
+
+    Raises:
+        UserError: If the files cannot be used, or `output` exists or cannot be written.
+    """
+    _check_output(output)
+    with suppress(OSError):
+        if re.search(rb"(?m)^[\"']?(openapi|swagger)\b", Path(files[0]).read_bytes()):
+            raise _misplaced_document_error(files[0], "a Compose file")
+    project = read_compose_project(files, profiles)
+    lines, notes = draft_container_plan(project)
+    shown_path = shlex.quote(str(output))
+    contents = f"a plan for {' and '.join(project.options.compose)}"
+    _write_plan("\n".join([format_header(shown_path), *lines, ""]), contents, output)
+    for note in notes:
+        echo(f"  {note}")
+    echo(f"Next: {executable_name()} run {shown_path}")
+    return EXIT_OK
+
+
+def _write_plan(text: str, contents: str, output: Path) -> None:
+    """Create the file, and print a description of its `contents` and a list of its blanks."""
     try:
         output.parent.mkdir(parents=True, exist_ok=True)
         with output.open("x", encoding="utf-8") as file:
@@ -49,16 +86,18 @@ def init_plan(command: Sequence[str], openapi: str | None, output: Path) -> int:
     for number, line in enumerate(text.splitlines(), 1):
         if line.lstrip().startswith(f"# {BLANK}: "):
             echo(f"  line {number}: {line.lstrip().removeprefix('# ')}")
-    echo(f"Next: {executable_name()} run {shown_path} --smoke")
-    return EXIT_OK
+
+
+def _misplaced_document_error(path: str, expected: str) -> UserError:
+    return UserError(
+        f"{path} is not {expected}. If it is an OpenAPI document, run "
+        f"`{executable_name()} init --openapi {shlex.quote(path)}`"
+    )
 
 
 def _check_arguments(command: Sequence[str], openapi: str | None, output: Path) -> None:
     if command and command[0].endswith(DOCUMENT_SUFFIXES):
-        raise UserError(
-            f"{command[0]} is not a command. If it is an OpenAPI document, run "
-            f"`{executable_name()} init --openapi {shlex.quote(command[0])}`"
-        )
+        raise _misplaced_document_error(command[0], "a command")
     if command and command[0].startswith("-"):
         raise UserError(f"unknown option {command[0]}; see `{executable_name()} init --help`")
     if openapi and openapi.startswith(("http://", "https://")):
@@ -66,6 +105,10 @@ def _check_arguments(command: Sequence[str], openapi: str | None, output: Path) 
             "--openapi: expected a file. Download the document first: "
             f"curl -o openapi.json {shlex.quote(openapi)}"
         )
+    _check_output(output)
+
+
+def _check_output(output: Path) -> None:
     if output.exists() or output.is_symlink():
         raise UserError(f"{output} already exists. Remove it, or choose a name with --output")
 

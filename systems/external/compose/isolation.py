@@ -65,7 +65,7 @@ def check_isolation(
     name: str, service: ServiceConfig, model: ComposeModel
 ) -> Iterator[OptionError]:
     """Yield an error for each setting of a service that a private copy of it cannot have."""
-    for problem in _list_problems(service, model):
+    for problem in list_problems(service, model):
         message = (
             f"the service {name} cannot be isolated: {problem}. Leave it out with "
             f"`exclude: [{name}]`, or change it in an override file"
@@ -73,7 +73,8 @@ def check_isolation(
         yield OptionError(("compose",), message, OptionCode.UNSUPPORTED)
 
 
-def _list_problems(service: ServiceConfig, model: ComposeModel) -> Iterator[str]:
+def list_problems(service: ServiceConfig, model: ComposeModel) -> Iterator[str]:
+    """Yield each reason why a service cannot be isolated."""
     for key in sorted(service.keys() - _KEPT_KEYS - _TRANSLATED_KEYS - _DROPPED_KEYS):
         if service[key] and not key.startswith("x-"):
             yield f"`{key}` {_REJECTED_KEYS.get(key, 'is not supported')}"
@@ -156,6 +157,12 @@ def list_aliases(name: str, model: ComposeModel) -> list[str]:
         links = (link.partition(":") for link in other.get("links", ()))
         aliases += [alias for target, _, alias in links if target == name]
     return [alias for alias in dict.fromkeys(aliases) if alias]
+
+
+def list_host_names(model: ComposeModel) -> set[str]:
+    """Return the host names of all services of a Compose project, in lower case."""
+    identities = (derive_identity(name, name, 1, model) for name in model.services)
+    return {alias.lower() for identity in identities for alias in identity.aliases}
 
 
 def derive_identity(name: str, node: NodeId, replica: int, model: ComposeModel) -> NetworkIdentity:

@@ -45,6 +45,11 @@ class ComposeModel(Struct, frozen=True):
     configs: dict[str, dict[str, Any]] = {}
     ignored_variables: tuple[str, ...] = ()
 
+    def is_awaited(self, name: str, condition: str) -> bool:
+        """Return whether any service depends on the service `name` with this condition."""
+        edges = (it.get("depends_on", {}).get(name, {}) for it in self.services.values())
+        return any(edge.get("condition") == condition for edge in edges)
+
 
 def unescape(text: str) -> str:
     """Return the value that a string of a ComposeModel stands for."""
@@ -68,6 +73,45 @@ def load_compose_model(options: ComposeOptions) -> ComposeModel:
     Raises:
         OptionErrors: If a file is missing, Compose is not installed, or it rejects the files.
     """
+    document = json.decode(_read_config(options, "--format=json"))
+    model = ComposeModel(
+        document["name"],
+        services=document.get("services") or {},
+        secrets=document.get("secrets") or {},
+        configs=document.get("configs") or {},
+        ignored_variables=_find_ignored_variables(options),
+    )
+    for definition in (*model.secrets.values(), *model.configs.values()):
+        if name := definition.get("environment"):
+            listing = _read_config(options, "--environment").decode(errors="replace")
+            found = re.search(rf"(?ms)^{re.escape(name)}=(.*?)\n(?=\w+=|\Z)", listing)
+            definition["content"] = escape(found[1]) if found else ""
+    return model
+
+
+def find_unset_variables(options: ComposeOptions) -> dict[str, bool]:
+    """Return the variables without a value or a default, and whether each is marked as required.
+
+    Compose may stop at a required variable, and report others only once that one is set.
+    """
+    messages = _run_config(options, "--format=json").stderr.decode(errors="replace")
+    optional = re.findall(r'The \\?"(\w+)\\?" variable is not set', messages)
+    required = re.findall(r'required variable \\?"?(\w+)', messages)
+    return dict.fromkeys(optional, False) | dict.fromkeys(required, True)
+
+
+def _read_config(options: ComposeOptions, flag: str) -> bytes:
+    """Return the output of `compose config`, or raise OptionError."""
+    result = _run_config(options, flag)
+    if result.returncode:
+        lines = result.stderr.decode(errors="replace").strip().splitlines()
+        problem = truncate_middle(" ".join(it for it in lines if "level=warning" not in it), 600)
+        hint = "; set it in `variables`" if "required variable" in problem else ""
+        raise OptionError(("compose",), f"Compose rejects the file: {problem}{hint}")
+    return result.stdout
+
+
+def _run_config(options: ComposeOptions, flag: str) -> subprocess.CompletedProcess[bytes]:
     if not options.compose:
         raise OptionError(("compose",), "expected at least one file")
     files = {"compose": options.compose, "env_file": options.env_file}
@@ -92,24 +136,7 @@ def load_compose_model(options: ComposeOptions) -> ComposeModel:
     directory = Path(options.compose[0]).absolute().parent
     environment = tuple({**compose_environment(), "PWD": str(directory), **variables}.items())
     versions = _list_versions(directory, [*options.compose, *options.env_file])
-
-    def run_config(flag: str) -> bytes:
-        return _run_compose((*command, *arguments, "config", flag), environment, versions)
-
-    document = json.decode(run_config("--format=json"))
-    model = ComposeModel(
-        document["name"],
-        services=document.get("services") or {},
-        secrets=document.get("secrets") or {},
-        configs=document.get("configs") or {},
-        ignored_variables=_find_ignored_variables(options),
-    )
-    for definition in (*model.secrets.values(), *model.configs.values()):
-        if name := definition.get("environment"):
-            listing = run_config("--environment").decode(errors="replace")
-            found = re.search(rf"(?ms)^{re.escape(name)}=(.*?)\n(?=\w+=|\Z)", listing)
-            definition["content"] = escape(found[1]) if found else ""
-    return model
+    return _run_compose((*command, *arguments, "config", flag), environment, versions)
 
 
 def _list_versions(directory: Path, files: list[str]) -> tuple[tuple[str, int], ...]:
@@ -126,10 +153,10 @@ def _list_versions(directory: Path, files: list[str]) -> tuple[tuple[str, int], 
 @lru_cache(maxsize=16)  # A system is built several times for each run.
 def _run_compose(
     command: tuple[str, ...], environment: tuple[tuple[str, str], ...], versions: object
-) -> bytes:
-    """Return the output of Compose, or raise OptionError. `versions` invalidates the cache."""
+) -> subprocess.CompletedProcess[bytes]:
+    """Run Compose, or raise OptionError after a timeout. `versions` invalidates the cache."""
     try:
-        result = subprocess.run(
+        return subprocess.run(
             command,
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -139,12 +166,6 @@ def _run_compose(
     except subprocess.TimeoutExpired:
         message = f"Compose did not resolve the file within {_TIMEOUT_S} s"
         raise OptionError(("compose",), message) from None
-    if result.returncode:
-        lines = result.stderr.decode(errors="replace").strip().splitlines()
-        problem = truncate_middle(" ".join(it for it in lines if "level=warning" not in it), 600)
-        hint = "; set it in `variables`" if "required variable" in problem else ""
-        raise OptionError(("compose",), f"Compose rejects the file: {problem}{hint}")
-    return result.stdout
 
 
 def _find_ignored_variables(options: ComposeOptions) -> tuple[str, ...]:

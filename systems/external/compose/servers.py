@@ -56,7 +56,7 @@ def _first_value(variables: Mapping[str, str], *names: str) -> str:
     return next(filter(None, map(variables.get, names)), "")
 
 
-def _find_option(words: Sequence[str], *flags: str) -> str:
+def find_option(words: Sequence[str], *flags: str) -> str:
     """Return the value of the first of these command-line options, or ""."""
     for word, following in zip(words, [*words[1:], ""], strict=False):
         flag, equals, value = word.partition("=")
@@ -83,7 +83,7 @@ def _mysql_login(variables: Mapping[str, str], words: Sequence[str]) -> _Login:
 
 def _redis_login(variables: Mapping[str, str], words: Sequence[str]) -> _Login:
     arguments = _first_value(variables, "REDIS_ARGS", "VALKEY_EXTRA_FLAGS").split()
-    password = _find_option([*words, *arguments], "--requirepass")
+    password = find_option([*words, *arguments], "--requirepass")
     if "bitnami" in words[0]:  # The official image ignores these variables.
         password = password or _first_value(variables, "REDIS_PASSWORD", "VALKEY_PASSWORD")
     return _Login(password=password)
@@ -117,7 +117,7 @@ _SERVER_KINDS = {
         "redis",
         _redis_login,
     ),
-    "etcd": _ServerKind("etcd", "etcd", 2379, "http"),
+    "etcd": _ServerKind("(.*-)?etcd", "etcd", 2379, "http"),
     "rabbitmq": _ServerKind(
         "rabbitmq",
         "rabbitmq-server",
@@ -146,11 +146,11 @@ def find_endpoint(service: ServiceConfig, model: ComposeModel) -> Endpoint:
     """
     declared = _list_declared_ports(service)
     variables = _read_file_variables(service, model) | get_environment(service)
-    words = _split_command(service, variables)
+    words = split_command(service, variables)
     for name, kind in _SERVER_KINDS.items():
         if _runs_server(service, words, kind):
             login = kind.find_login(variables, [service.get("image", ""), *words])
-            option = _find_option(words, "--port", "-p") or (
+            option = find_option(words, "--port", "-p") or (
                 variables.get("PGPORT", "") if name == "postgres" else ""
             )
             is_default = kind.port in declared or not declared or name != "etcd"
@@ -177,7 +177,7 @@ def _list_declared_ports(service: ServiceConfig) -> tuple[int, ...]:
     return tuple(dict.fromkeys(int(number[1]) for number in numbers if number))
 
 
-def _split_command(service: ServiceConfig, variables: Mapping[str, str]) -> list[str]:
+def split_command(service: ServiceConfig, variables: Mapping[str, str]) -> list[str]:
     """Return the words of the entrypoint and the command, including those of a shell script."""
     words: list[str] = []
     for word in map(

@@ -69,7 +69,6 @@ from weaklink.systems.external.stub import StubSystem
 
 DEFAULT_STUB_PORT = 80
 MIN_STARTUP_TIMEOUT = 60 * SECOND
-_COMPLETED = "service_completed_successfully"
 _NO_CLOCK = "the clock of a container cannot be changed"
 _UNSUPPORTED_ACTIONS: Mapping[type, str] = {
     BumpClock: _NO_CLOCK,
@@ -209,7 +208,7 @@ class _Layout:
             name: config
             for name, config in model.services.items()
             if name not in (*options.exclude, *self._stubs, *requests)
-            and (_count_replicas(config) or name in options.services)
+            and (count_replicas(config) or name in options.services)
         }
         self._service_of = group_services(self._configs)
         jobs = [*filter(self._is_job, self._configs), *requests]
@@ -218,7 +217,7 @@ class _Layout:
         self._service_of |= {name: to_service_name(name) for name in (*jobs, *self._stubs)}
         self.jobs = {self._service_of[name] for name in jobs}
         replicas = {
-            name: self._get_additions(name).replicas or _count_replicas(config) or 1
+            name: self._get_additions(name).replicas or count_replicas(config) or 1
             for name, config in running.items()
         }
         self._nodes = name_nodes(replicas | dict.fromkeys(self._stubs, 1))
@@ -249,11 +248,7 @@ class _Layout:
             members = " and ".join(name for name, nodes in self._nodes.items() if node in nodes)
             message = f"the services {members} would both have a node named {node}; rename one"
             yield OptionError(("compose",), message, OptionCode.CONFLICT)
-        hosts = {
-            alias.lower()
-            for name in self.model.services
-            for alias in isolation.derive_identity(name, name, 1, self.model).aliases
-        }
+        hosts = isolation.list_host_names(self.model)
         for name, config in self._configs.items():
             yield from isolation.check_isolation(name, config, self.model)
             allowed = [*options.allow_external, *self._get_additions(name).environment]
@@ -272,10 +267,7 @@ class _Layout:
     def _is_job(self, member: str) -> bool:
         if (oneshot := self._get_additions(member).oneshot) is not None:
             return oneshot
-        return any(
-            config.get("depends_on", {}).get(member, {}).get("condition") == _COMPLETED
-            for config in self.model.services.values()
-        )
+        return self.model.is_awaited(member, "service_completed_successfully")
 
     def _list_members(self, service: str) -> list[str]:
         """Return the members that a name of the plan stands for."""
@@ -331,7 +323,7 @@ class _Layout:
         if not endpoint.ports and (additions.client or additions.etcd):
             message = "required, because the Compose file does not say where the service listens"
             raise OptionError(("port",), message, OptionCode.MISSING_KEY)
-        policies = (additions.restart, _find_restart_policy(config), self._options.restart)
+        policies = (additions.restart, find_restart_policy(config), self._options.restart)
         options = ProgramOptions(
             command=[self._service_of[member]],
             url=endpoint.url,
@@ -466,11 +458,13 @@ def _add_environment(config: ServiceConfig, variables: Mapping[str, str]) -> Ser
     return {**config, "environment": {**(config.get("environment") or {}), **added}}
 
 
-def _count_replicas(config: ServiceConfig) -> int:
-    return int((config.get("deploy") or {}).get("replicas", config.get("scale", 1)))
+def count_replicas(config: ServiceConfig) -> int:
+    """Return the number of containers that Compose starts for a service."""
+    deploy: dict[str, int] = config.get("deploy") or {}
+    return deploy.get("replicas", int(config.get("scale", 1)))
 
 
-def _find_restart_policy(config: ServiceConfig) -> bool | None:
+def find_restart_policy(config: ServiceConfig) -> bool | None:
     """Return whether Compose restarts a service that fails, or None if the file does not say."""
     deployed = ((config.get("deploy") or {}).get("restart_policy") or {}).get("condition")
     policy = config.get("restart") or deployed

@@ -1,0 +1,118 @@
+"""Draft a plan that runs a Compose project in containers. It contains no value from `.env`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.scaffold.compose_project import ComposeProject
+from weaklink.harness.scaffold.plan_text import format_comment, format_flow, indent_lines
+from weaklink.harness.scaffold.schemas import BLANK
+from weaklink.harness.scaffold.starter_workload import (
+    ServiceSummary,
+    choose_entry_service,
+    format_starter_workload,
+)
+from weaklink.systems.external.compose import isolation
+from weaklink.systems.external.compose.loader import get_environment
+from weaklink.systems.external.compose.naming import group_services
+from weaklink.systems.external.compose.servers import find_endpoint
+
+
+def draft_container_plan(project: ComposeProject) -> tuple[list[str], list[str]]:
+    """Return the lines of the plan, and a note on each service that it leaves out or guesses.
+
+    Raises:
+        UserError: If no service can be isolated.
+    """
+    excluded = {
+        name: problem
+        for name, service in project.services.items()
+        if (problem := next(isolation.list_problems(service, project.model), ""))
+    }
+    notes = [f"Left out {name}: {problem}." for name, problem in excluded.items()]
+    included = [name for name in project.services if name not in excluded]
+    undeclared = [name for name in included if not project.is_declared_job(name)]
+    jobs = [name for name in undeclared if project.is_probable_job(name)]
+    running = group_services({it: project.services[it] for it in undeclared if it not in jobs})
+    if not running:
+        raise UserError("\n".join([f"{project.options.compose[0]}: no service is left", *notes]))
+    notes += [f"Guessed that {name} is a job that runs once." for name in jobs]
+    summaries = {group: _summarize(project, name, group) for name, group in running.items()}
+    entry = choose_entry_service([*summaries.values()])
+
+    additions = {name: [*_format_external_variables(project, name)] for name in included}
+    for name in jobs:
+        additions[name] += ["oneshot: true  # a guess; remove it if the service keeps running"]
+    members = [name for name, group in running.items() if group == entry.name]
+    if entry.server == "etcd":
+        # The additions to a member replace those to its group.
+        is_shared = members[1:] and not any(additions[name] for name in members)
+        for key in [entry.name] if is_shared else members:
+            additions.setdefault(key, []).append("etcd: {}  # use Weaklink's client for etcd")
+    for name in members:
+        ports = find_endpoint(project.services[name], project.model).ports
+        if not entry.server and (probe := project.find_http_probe(name)):
+            if ports[:1] != (probe.port,):
+                additions[name] += [f"port: {probe.port}  # from its health check"]
+    system = [*_format_sources(project), *_format_exclusions(excluded)]
+    system += _format_additions(additions, entry)
+    workload = format_starter_workload([*summaries.values()])
+    return ["system:", *indent_lines(system, 2), "", *workload], notes
+
+
+def _summarize(project: ComposeProject, name: str, plan_name: str) -> ServiceSummary:
+    service, probe = project.services[name], project.find_http_probe(name)
+    endpoint = find_endpoint(service, project.model)
+    return ServiceSummary(
+        plan_name,
+        endpoint.server,
+        has_port=bool(endpoint.ports or probe),
+        is_built="build" in service,
+        health_path=probe.path if probe else "",
+    )
+
+
+def _format_sources(project: ComposeProject) -> Iterator[str]:
+    options = project.options
+    files = [*options.compose]
+    yield f"compose: {format_flow(files if files[1:] else files[0])}"
+    if options.profiles:
+        yield f"profiles: {format_flow([*options.profiles])}"
+    if options.env_file:
+        yield f"env_file: {format_flow(options.env_file[0])}  # because there is no .env"
+    if options.variables:
+        yield f"# {BLANK}: set the variables that have no value: {', '.join(options.variables)}."
+        yield "variables:  # from your shell, or else a stand-in"
+        for name, value in options.variables.items():
+            yield f'  {format_flow(name)}: "${{{name}:-{value}}}"'
+
+
+def _format_exclusions(excluded: Mapping[str, str]) -> Iterator[str]:
+    if excluded:
+        yield "exclude:  # these cannot be isolated from your machine"
+    for name, problem in excluded.items():
+        yield f"  - {format_flow(name)}  {format_comment(problem, width=1000)[0]}"
+
+
+def _format_external_variables(project: ComposeProject, name: str) -> Iterator[str]:
+    """Yield an `environment` that empties each variable that points at an outside server."""
+    hosts = isolation.list_host_names(project.model) | {*group_services(project.services).values()}
+    external = [
+        variable
+        for variable, value in get_environment(project.services[name]).items()
+        if any(isolation.check_variables(name, {variable: value}, hosts, ()))
+    ]
+    if external:
+        yield f"# {BLANK}: replace the servers outside the project in {', '.join(external)}."
+        yield f"environment: {format_flow(dict.fromkeys(external, ''))}"
+
+
+def _format_additions(additions: Mapping[str, list[str]], entry: ServiceSummary) -> Iterator[str]:
+    if any(additions.values()):
+        yield "services:  # additions to the file's services"
+    elif not entry.server:
+        yield f"# services: {{{entry.name}: {{replicas: 2}}}}  # additions to the file's services"
+    for name, lines in additions.items():
+        if lines:
+            yield from indent_lines([f"{format_flow(name)}:", *indent_lines(lines, 2)], 2)

@@ -1,0 +1,119 @@
+"""Format the workload and the faults with which a plan for a Compose project starts."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from msgspec import Struct
+
+from weaklink.harness.scaffold.plan_text import format_flow
+from weaklink.harness.scaffold.schemas import BLANK
+
+_PINGS: dict[str, dict[str, object]] = {
+    "postgres": {"sql": "select 1"},
+    "mysql": {"sql": "select 1"},
+    "redis": {"redis": ["PING"]},
+}
+_QUERIES = {
+    "postgres": "sql: select id from orders",
+    "mysql": "sql: select id from orders",
+    "redis": "redis: [SMEMBERS, orders]",
+}
+# Without a health check, any of these shows that the server is up.
+_ANY_ANSWER = [200, 301, 302, 307, 308, 400, 401, 403, 404, 405]
+_MAIN_NAME = re.compile(r"(?i)api|backend|web|app|server|django")
+_TOOL_NAME = re.compile(r"(?i)admin|mail|flower|dashboard|grafana|prometheus|jaeger|docs|exporter")
+_FAULT_SPACING_S = 8
+
+
+class ServiceSummary(Struct, frozen=True):
+    """What the workload and the faults need to know about a service that keeps running.
+
+    Attributes:
+        name: Its name in the plan.
+        server: The kind of server, such as "postgres", or "".
+        has_port: Whether clients can connect to it.
+        is_built: Whether it is built from the project's own code.
+        health_path: The path that its HTTP health check requests, or "".
+    """
+
+    name: str
+    server: str = ""
+    has_port: bool = False
+    is_built: bool = False
+    health_path: str = ""
+
+
+def choose_entry_service(services: Sequence[ServiceSummary]) -> ServiceSummary:
+    """Return the service that most probably receives the requests of the system's users."""
+    return max(
+        services,
+        key=lambda it: (
+            not _TOOL_NAME.search(it.name),
+            it.has_port and not it.server,
+            it.server in (*_PINGS, "etcd"),
+            it.is_built,
+            bool(_MAIN_NAME.search(it.name)),
+            bool(it.health_path),
+        ),
+    )
+
+
+def format_starter_workload(services: Sequence[ServiceSummary]) -> list[str]:
+    """Return the lines of a plan from `workload` to `time_limit`."""
+    entry = choose_entry_service(services)
+    if entry.server == "etcd":
+        workload = [
+            f"workload: {{name: register, service: {entry.name}}}  # checks linearizability"
+        ]
+    else:
+        workload = [*_format_operations(entry), "", *_format_properties(services)]
+    return [*workload, "", *_format_faults(entry, services)]
+
+
+def _format_operations(entry: ServiceSummary) -> Iterator[str]:
+    yield "workload:"
+    yield "  operations:  # see docs/reference/services.md"
+    if entry.server in _PINGS:
+        yield f"    ping: {format_flow({**_PINGS[entry.server], 'service': entry.name})}"
+    elif entry.server or not entry.has_port:
+        yield f"    # {BLANK}: no service seems to serve HTTP. Give one a `port`, or run a command."
+        yield f"    request: {{run: [{BLANK}]}}"
+    elif entry.health_path:
+        yield f"    health: {format_flow({'get': entry.health_path, 'service': entry.name})}"
+    else:
+        yield "    # There is no HTTP health check, so even an error page counts as a success."
+        yield f"    root: {format_flow({'get': '/', 'service': entry.name, 'ok_on': _ANY_ANSWER})}"
+    yield f"    # {BLANK}: add a request that writes. {{unique}} differs in each request."
+    yield f'    # order: {{post: /orders, json: {{id: "{{unique}}"}}, service: {entry.name}}}'
+
+
+def _format_properties(services: Sequence[ServiceSummary]) -> Iterator[str]:
+    yield f"# {BLANK}: add a property. Without one, the plan detects only crashes and outages."
+    yield "# properties:  # see docs/reference/properties.md"
+    yield "#   - name: every accepted order can be read"
+    entry = choose_entry_service(services)
+    query = f'get: "/orders/{{order.id}}", service: {entry.name}, value_path: id'
+    yield f'#     eventually: {{{query}, expect: "{{order.id}}"}}'
+    for database in (it for it in services if it.server in _QUERIES):
+        query = f"{_QUERIES[database.server]}, service: {database.name}"
+        yield f"#   - name: every accepted order is in {database.name}"
+        yield f'#     eventually: {{{query}, expect: {{contains_each: "{{order.id}}"}}}}'
+    yield "checkers: [availability]  # the system serves requests again after the last fault"
+
+
+def _format_faults(entry: ServiceSummary, services: Sequence[ServiceSummary]) -> Iterator[str]:
+    """Yield faults that follow each other, and that have an effect whatever the workload is."""
+    servers = [it.name for it in services if it.server and it.name != entry.name]
+    target = f"{entry.name}.one"
+    faults = [f"partition, targets: {target}, clients: true", f"kill, targets: {target}"]
+    faults += [f"pause, targets: {servers[0] + '.one' if servers else target}"]
+    faults += [f"kill, targets: {name}.one" for name in servers[:2]]
+    yield "nemesis:  # see docs/reference/faults.md"
+    for index, fault in enumerate(faults):
+        yield f"  - {{fault: {fault}, at: {2 + index * _FAULT_SPACING_S}s, duration: 3s}}"
+    if servers:
+        yield f"  # Once an operation makes {entry.name} use {servers[0]}, also cut their link:"
+        yield f"  # - {{fault: partition, links: [[{entry.name}, {servers[0]}]], interval: 5s}}"
+    yield f"time_limit: {(len(faults) + 1) * _FAULT_SPACING_S}s"
