@@ -51,8 +51,9 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(data)
 
 
-if sys.argv[1] == "serve":
-    ORDERS.mkdir(exist_ok=True)
-    ThreadingHTTPServer(("", 8000), Handler).serve_forever()
-else:
-    json.dump(read_orders(), sys.stdout)
+if __name__ == "__main__":
+    if sys.argv[1] == "serve":
+        ORDERS.mkdir(exist_ok=True)
+        ThreadingHTTPServer(("", 8000), Handler).serve_forever()
+    else:
+        json.dump(read_orders(), sys.stdout)
