@@ -48,3 +48,32 @@ jobs:
       - if: failure()
         uses: actions/upload-artifact@v4
         with: {name: "results-${{ matrix.python }}", path: results/}
+  # The test suite never pulls an image. This job runs the Compose examples with the official ones.
+  compose:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {example: compose-shop, bug: BUG=lost}
+          - {example: compose-etcd, bug: READ_MODE=serializable}
+    defaults:
+      run: {working-directory: "docs/examples/${{ matrix.example }}"}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.11"}
+      - run: sudo apt-get update -qq && sudo apt-get install -y -qq nftables iptables
+      - run: pip install "${GITHUB_WORKSPACE}[compose]" asyncpg redis
+      - run: docker compose pull --ignore-buildable
+      - name: The correct version passes
+        run: weaklink run plan.yaml
+      - name: The bug is found
+        run: |
+          status=0
+          ${{ matrix.bug }} weaklink run plan.yaml || status=$?
+          test "$status" = 1
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with: {name: "results-${{ matrix.example }}", path: "docs/examples/${{ matrix.example }}/results/"}

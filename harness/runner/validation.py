@@ -431,7 +431,11 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
 
 
 def _check_containers(plan: Plan) -> Iterator[OptionError]:
-    """Yield an error if a plan for containers selects the simulator or other hosts."""
+    """Yield an error if a plan for containers selects the simulator, hosts or duplication."""
+    for path, fault, _ in _known_faults(plan):
+        if fault.name == "packet" and fault.options.get("duplicate"):
+            message = "the packets of containers cannot be duplicated"
+            yield OptionError((*path, "duplicate"), message, OptionCode.UNSUPPORTED)
     if plan.driver.deterministic:
         message = (
             "containers cannot be simulated: use `driver: live`, or write a plan for the simulator "

@@ -1,24 +1,29 @@
 """An echo system node as a standalone program that uses only the standard library.
 
-Usage: `echo_node.py NAME DATA_DIR n1=PORT ...`. Each message is one UDP packet, and each WAL record
-is one line. See harness/testing/echo_system.py for the protocol.
+Usage: `echo_node.py NAME DATA_DIR n1=HOST:PORT ...`. Each message is one UDP packet, and each WAL
+record is one line. See harness/testing/echo_system.py for the protocol.
 """
 
 import json
 import os
+import re
 import socket
 import sys
 import threading
 import time
+from contextlib import suppress
 from pathlib import Path
 
 node_name, wal = sys.argv[1], Path(sys.argv[2], "log").open("a+b", buffering=0)
-addresses = {name: ("127.0.0.1", int(port)) for name, port in (w.split("=") for w in sys.argv[3:])}
+addresses = {
+    name: (socket.gethostbyname(host), int(port))
+    for name, host, port in (re.split("[=:]", word) for word in sys.argv[3:])
+}
 udp_socket = socket.socket(type=socket.SOCK_DGRAM)
 udp_socket.bind(addresses[node_name])
-readiness_listener = socket.create_server(addresses[node_name])  # Target of the readiness probe.
+tcp_listener = socket.create_server(addresses[node_name])
 udp_socket.settimeout(0.05)
-RECORD_SIZE = 2000  # Bytes. A record spans several sectors, so it can be torn.
+RECORD_SIZE = int(os.environ.get("RECORD_SIZE", 2000))  # Several sectors, so it can be torn.
 values, received_numbers, alarms, timers = [], [], [], {}
 request_count = 0
 
@@ -81,14 +86,29 @@ def handle_request(client, f, value):
     }.get(f)
 
 
+def serve_tcp():
+    """Accept readiness probes, and forward the requests of clients that cannot use UDP."""
+    while True:
+        connection, _ = tcp_listener.accept()
+        if request := connection.recv(1 << 16):
+            gateway = socket.socket(type=socket.SOCK_DGRAM)
+            gateway.sendto(request, addresses[node_name])
+            threading.Thread(target=forward_reply, args=(gateway, connection)).start()
+        else:
+            connection.close()
+
+
+def forward_reply(gateway, connection):
+    with gateway, connection, suppress(OSError):
+        connection.sendall(gateway.recv(1 << 16))
+
+
 wal.seek(0)
 complete_lines = wal.read().split(b"\n")[:-1]  # Discard a torn final record.
 wal.truncate(sum(len(one) + 1 for one in complete_lines))
 for replaces, record in map(json.loads, complete_lines):
     values[:] = record if replaces else values + record
-threading.Thread(
-    target=lambda: [readiness_listener.accept()[0].close() for _ in iter(int, 1)]
-).start()
+threading.Thread(target=serve_tcp).start()
 while True:
     try:
         packet, source = udp_socket.recvfrom(1 << 16)
@@ -105,5 +125,6 @@ while True:
             send(rest[0], time.time_ns() - rest[1])
         elif (reply := handle_request(source, *rest)) is not ...:
             send(source, reply)
-    except OSError:  # the disk is full
+    except OSError as error:  # The disk is full.
+        sys.stderr.write(f"{error}\n")
         os._exit(1)

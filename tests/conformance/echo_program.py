@@ -40,6 +40,8 @@ async def send_request(address: NodeAddress, f: str, value: Any = None) -> Any:
 class EchoProgramClient:
     """A client that behaves like the client of the in-process echo system."""
 
+    send_request = staticmethod(send_request)
+
     def __init__(self, address: NodeAddress, on_observation: ObservationCallback) -> None:
         self._address, self._on_observation, self._request_count = address, on_observation, 0
 
@@ -48,7 +50,7 @@ class EchoProgramClient:
         name = self._address.name
         session, value = (
             f"{name}/{self._request_count}",
-            await send_request(self._address, op.f, op.value),
+            await self.send_request(self._address, op.f, op.value),
         )
         if op.f == "see":
             self._on_observation(observation("watch", ["before", op.value]))
@@ -65,6 +67,7 @@ class EchoProgramClient:
 class EchoProgram(ExternalSystem):
     name, supports = "echo", EchoSystem.supports
     capabilities = ExternalCapabilities(simulation=SimulationSupport.PYTHON)
+    client_class = EchoProgramClient
 
     def __init__(self, nodes: int, timeout: str = "300ms", managers: int = 0) -> None:
         super().__init__(nodes)
@@ -74,7 +77,7 @@ class EchoProgram(ExternalSystem):
         )
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        ports = (f"{name}={address.ports['client']}" for name, address in addresses.items())
+        ports = (f"{name}=127.0.0.1:{it.ports['client']}" for name, it in addresses.items())
         return LaunchSpec(
             (sys.executable, str(NODE_SCRIPT), node.name, f"{directory}/data", *ports)
         )
@@ -88,7 +91,7 @@ class EchoProgram(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        return EchoProgramClient(addresses[node], on_observation)
+        return self.client_class(addresses[node], on_observation)
 
     async def dump(self, node: NodeAddress) -> Any:
-        return await send_request(node, "dump")
+        return await self.client_class.send_request(node, "dump")

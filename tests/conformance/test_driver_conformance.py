@@ -1,13 +1,17 @@
-"""Run the same conformance suite on the sim, process-sim and live drivers."""
+"""Run the same conformance suite on the sim, process-sim and live drivers, and on containers."""
 
 from __future__ import annotations
 
 import shutil
+import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.conformance import echo_containers
+from tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
+from tests.support.paths import ROOT
 from weaklink.harness.contracts.nemesis import ALL_ACTIONS
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.process_sim.driver import ProcessSimDriver
@@ -57,3 +61,10 @@ def test_process_simulator_passes_conformance_suite(group: str, tmp_path: Path) 
             ),
         )
         run_conformance_checks(ProcessSimDriver, tmp_path, *scenarios, **PROGRAM_OPTIONS)
+
+
+@on_engines(DOCKER, PODMAN)
+@pytest.mark.parametrize("group", echo_containers.CONTAINER_CHECKS)
+def test_containers_pass_conformance_suite(engine: EngineSession, group: str) -> None:
+    command = (sys.executable, "-m", echo_containers.__name__, group, engine.directory)
+    assert engine.run(*command, PYTHONPATH=str(ROOT)).returncode == 0

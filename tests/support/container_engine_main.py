@@ -21,7 +21,7 @@ from pathlib import Path
 
 USER_ID = 4242  # Also the ID of the user's primary group.
 SOCKET_GROUP_ID = 4243
-USER_HOME = "/run/home/tester"
+USER_HOME = "/dev/shm/tester"  # Not in /run, which Podman hides while it sets up networks.
 RUNTIME_DIRECTORY = f"/run/user/{USER_ID}"
 SOCKETS = {"docker": "/run/docker.sock", "podman": f"{RUNTIME_DIRECTORY}/podman/podman.sock"}
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

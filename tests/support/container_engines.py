@@ -141,7 +141,7 @@ class EngineSession:
         """
         environment = {
             "PATH": f"{Path(sys.executable).parent}:{Path(find_compose()[0]).parent}:{SYSTEM_PATH}",
-            "HOME": "/run/home" if self.situation == DOCKER else USER_HOME,
+            "HOME": "/run" if self.situation == DOCKER else USER_HOME,
             "LANG": "C.UTF-8",
             "TMPDIR": str(self._temporary),
             "XDG_RUNTIME_DIR": RUNTIME_DIRECTORY,
@@ -182,7 +182,7 @@ class EngineSession:
         path = self.directory / plan
         command = ("weaklink", "run", path.name, "--json", *options)
         output = self.run(*command, cwd=path.parent, **variables).stdout
-        return msgspec.json.decode(output, type=RunResult)
+        return msgspec.json.decode(output, type=RunResult, dec_hook=lambda kind, it: kind(it))
 
     def run_compose(self, *arguments: str, cwd: Path | None = None) -> None:
         """Run Compose directly, as a user would, and assert that it succeeds."""
@@ -190,7 +190,7 @@ class EngineSession:
         assert self.run(*find_compose(), *arguments, cwd=cwd, DOCKER_HOST=address).returncode == 0
 
     def list_resources(self) -> set[str]:
-        """Describe everything that a run could leave behind, except for the images that it built."""
+        """Describe everything that a run could leave behind, except for built images."""
         api = self.client.api
         tags = (tag for image in api.images() for tag in image["RepoTags"] or ())
         return {

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
+from tests.support.container_engines import DOCKER, DOCKER_GROUP, PODMAN, EngineSession, on_engines
+from tests.support.paths import ROOT
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.store.run_result import RunResult
 
@@ -33,3 +34,18 @@ def test_etcd_is_linearizable(engine: EngineSession) -> None:
 def test_stale_serializable_reads_are_found(engine: EngineSession) -> None:
     result = engine.run_plan(engine.copy_example("compose-etcd"), READ_MODE="serializable")
     assert list_failed_checks(result) == ["linearizable"]
+
+
+@on_engines(DOCKER_GROUP)
+def test_how_to_guide_reaches_its_verdicts(engine: EngineSession) -> None:
+    plan = engine.copy_example("compose-shop")
+    plan.unlink()
+    assert engine.run("weaklink", "init", "compose.yaml", cwd=plan.parent).returncode == EXIT_OK
+    assert engine.run_plan(plan).exit_code == EXIT_OK
+    guide = (ROOT / "docs/how-to/compose.md").read_text()
+    plan.write_text(guide.partition("```yaml\n")[2].partition("```")[0])
+    smoke_test = engine.run("weaklink", "run", "plan.yaml", "--smoke", cwd=plan.parent)
+    assert smoke_test.returncode == EXIT_OK
+    assert engine.run_plan(plan).exit_code == EXIT_OK
+    failed = list_failed_checks(engine.run_plan(plan, BUG="lost"))
+    assert failed == ["every accepted order is charged"]

@@ -1,0 +1,117 @@
+"""Use faults, stubs, Python workloads, the pytest fixture and campaigns on containers."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from tests.support.container_engines import DOCKER, DOCKER_GROUP, PODMAN, EngineSession, on_engines
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+
+LEDGER = {
+    name: Path(__file__).with_name("ledger").joinpath(name).read_text()
+    for name in ("compose.yaml", "ledger.py", "plan.yaml")
+}
+SYSTEM = LEDGER["plan.yaml"].partition("workload:")[0]
+PLAN_WITHOUT_FAULTS = LEDGER["plan.yaml"].partition("nemesis:")[0]
+
+FIXTURE_TESTS = """\
+import time
+
+import httpx
+import pytest
+
+
+def order(cluster, number, timeout=60):
+    url = cluster.url("api") + "/orders"
+    return httpx.post(url, json={"id": number}, timeout=timeout).status_code
+
+
+def test_each_fault_is_visible_to_a_client(weaklink):
+    cluster = weaklink.start("plan.yaml")
+    assert order(cluster, 1) == 201
+    with cluster.kill("api"), pytest.raises(httpx.TransportError):
+        order(cluster, 2)
+    assert httpx.get(cluster.url("api")).json() == [1]
+    with cluster.pause("api"), pytest.raises(httpx.TimeoutException):
+        order(cluster, 3, timeout=1)
+    with cluster.partition("api", "payments"):
+        assert order(cluster, 4) == 500
+    with cluster.delay("api", "payments", by="200ms"):
+        started = time.monotonic()
+        order(cluster, 5)
+        assert time.monotonic() - started > 0.4
+    with cluster.http_fault("api", "payments", status=503):
+        assert order(cluster, 6) == 500
+    assert "cannot accept order 6: HTTP Error 503" in cluster.logs("api")
+
+
+def test_next_cluster_has_empty_volumes(weaklink):
+    assert httpx.get(weaklink.start("plan.yaml").url("api")).json() == []
+"""
+
+PYTHON_WORKLOAD = """\
+import weaklink
+
+
+class Customer(weaklink.User):
+    @weaklink.operation()
+    def order(self):
+        number = self.unique()
+        self.record(id=number)
+        self.http.post("/orders", json={"id": number})
+
+
+@weaklink.eventually(within="5s")
+def every_order_is_charged_once(run):
+    charged = [call.json["order"] for call in run.stub("payments").applied]
+    run.assert_exactly_once("order.id", charged)
+"""
+
+
+@on_engines(DOCKER, DOCKER_GROUP, PODMAN)
+def test_correct_service_passes_with_evidence_of_each_fault(engine: EngineSession) -> None:
+    engine.write_files(LEDGER)
+    result = engine.run_plan("plan.yaml")
+    assert result.exit_code == EXIT_OK, result.summary
+    assert len(result.evidence.faults) == 5
+    assert result.directory and (engine.directory / result.directory / "report.html").exists()
+    assert "No space left" in (engine.directory / result.directory / "api1/node.log").read_text()
+
+
+@on_engines(DOCKER, DOCKER_GROUP, PODMAN, ci=DOCKER_GROUP)
+def test_pytest_fixture_injects_faults(engine: EngineSession) -> None:
+    engine.write_files({**LEDGER, "test_ledger.py": FIXTURE_TESTS})
+    result = engine.run("pytest", "test_ledger.py")
+    assert result.returncode == 0 and "2 passed" in result.stdout
+
+
+@on_engines(DOCKER_GROUP)
+def test_python_workload_finds_double_charge(engine: EngineSession) -> None:
+    fault = "{fault: http, links: [[api, payments]], effect: lose-response, probability: 0.4}"
+    plan = f"{SYSTEM}workload: customers:Customer\nnemesis: [{fault}]\ntime_limit: 10s\nrate: 10\n"
+    engine.write_files({**LEDGER, "plan.yaml": plan, "customers.py": PYTHON_WORKLOAD})
+    assert engine.run_plan("plan.yaml").exit_code == EXIT_OK
+    result = engine.run_plan("plan.yaml", BUG="twice")
+    assert result.exit_code == EXIT_FAILED and "charged" in result.summary
+
+
+@on_engines(DOCKER_GROUP)
+def test_parallel_sweep_finds_double_charge(engine: EngineSession) -> None:
+    engine.write_files({**LEDGER, "plan.yaml": PLAN_WITHOUT_FAULTS})
+    result = engine.run("weaklink", "sweep", "plan.yaml", "--jobs=2", BUG="twice")
+    assert result.returncode == EXIT_FAILED and "every order is charged once" in result.stdout
+
+
+@on_engines(PODMAN)
+def test_parallel_fuzzing_passes_correct_service(engine: EngineSession) -> None:
+    engine.write_files(LEDGER)
+    options = ("--jobs=2", "--seed=1", "--max-time=40s", "--time-limit=8s")
+    assert engine.run("weaklink", "fuzz", "plan.yaml", *options).returncode == EXIT_OK
+
+
+@on_engines(DOCKER, DOCKER_GROUP, PODMAN)
+def test_doctor_finds_all_container_faults(engine: EngineSession) -> None:
+    report = json.loads(engine.run("weaklink", "doctor", "--json").stdout)
+    found = [it["available"] for it in report["able"] if it["group"] == "Containers"]
+    assert found == [True] * 5
