@@ -75,7 +75,8 @@ class ContainerProject(Struct, frozen=True, kw_only=True):
         ports: The named TCP ports of each node, inside its container.
         dependencies: For each node, job and setup task, what must happen before it starts.
         builds: Compose's `build` section of each image that must be built, by the image's name.
-        build_secrets: Compose's definitions of the secrets that the builds use.
+        build_secrets: Compose's definitions of the secrets that the builds use. A `file` may be a
+            key of `files`.
         files: The text of each secret or config that is not in a file, by the source that stands
             for it in `ContainerSpec.copies`.
         volume_size: The size of each volume in bytes, in a run that can fill disks.

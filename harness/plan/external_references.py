@@ -14,6 +14,7 @@ _SERVERS = (
     "postgres|pg|mysql|maria|mssql|sqlserver|oracle|mongo|redis|valkey|memcache|amqp|rabbit|kafka"
     "|nats|etcd|elastic|smtp"
 )
+_GENERIC_SCHEMES = "https?|tcp|ssl|plaintext"  # Only the variable's name says what the server is.
 _URL = re.compile(r"(?i)\b([a-z][\w+.-]*)://(?:[^/\s]*@)?([^/\s?#;\"']*)([^\s?#;\"']*)")
 _FILE_URL = re.compile(
     r"(?i)(?:jdbc:)?(?:sqlite|duckdb|spatialite|h2|file)[\w+]*:(?:file:)?([^?;]*)"
@@ -74,17 +75,20 @@ def find_server_hosts(name: str, value: str) -> list[str]:
     if _INBOUND_NAME.search(name) or re.search("(?i)ADVERTISE", name):
         return []
     names_server = _SERVER_NAME.search(name)
-    if urls := _URL.findall(value):
+    # Separate the URLs of a list, but not the hosts of one URL.
+    if urls := _URL.findall(re.sub(r",(?=[\w+.-]+://)", " ", value)):
         addresses = [
             address
             for scheme, address, _ in urls
-            if re.match(f"{_SERVERS}|cockroach|clickhouse", scheme.lower())
-            or (names_server and scheme.lower().startswith("http"))
+            if re.search(rf"(?:^|\+)(?:{_SERVERS}|cockroach|clickhouse)", scheme.lower())
+            or (names_server and re.fullmatch(_GENERIC_SCHEMES, scheme.lower()))
         ]
     elif _HOST_NAME.fullmatch(name) and names_server and _is_host(value) and "=" not in value:
-        addresses = [value]
+        is_virtual = re.search("(?i)(?:_V|VIRTUAL_?)HOSTS?$", name)  # A namespace of RabbitMQ.
+        addresses = [] if is_virtual else [re.sub(r"""["']|^\[(?=["'])""", "", value)]
     else:
         addresses = re.findall(r"(?i)(?:^|[\s;:])(?:host|hostaddr|server)\s*=\s*([^\s;,]+)", value)
+        addresses += re.findall(r"@tcp\((.*?)\)", value)  # Go's driver for MySQL.
     hosts = (re.match(_HOST, it.strip()) for address in addresses for it in address.split(","))
     return [host[0] for host in hosts if host]
 

@@ -10,7 +10,7 @@ import hashlib
 import os
 import re
 import stat
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import Any
@@ -22,6 +22,7 @@ from weaklink.harness.plan.external_references import find_server_hosts
 from weaklink.systems.external.compose.loader import (
     ComposeModel,
     ServiceConfig,
+    escape,
     unescape,
 )
 
@@ -54,6 +55,10 @@ _REJECTED_KEYS = {
     "uts": "lets it rename the machine",
     "volumes_from": "is not supported; name the volumes instead",
 }
+# No namespace confines these capabilities.
+_REJECTED_CAPABILITIES = ("ALL", "SYS_MODULE", "SYS_RAWIO", "SYS_TIME")
+_STATELESS_DEVICES = ("/dev/null", "/dev/zero", "/dev/random", "/dev/urandom")
+_SHARED_MEMORY = "/dev/shm"
 _SYSTEM_DIRECTORIES = ("/dev", "/proc", "/sys")
 # Engines and databases keep their sockets here. A read-only mount does not protect a socket.
 _SOCKET_DIRECTORIES = ("/run", "/var/run")
@@ -79,12 +84,18 @@ def list_problems(service: ServiceConfig, model: ComposeModel) -> Iterator[str]:
         if service[key] and not key.startswith("x-"):
             yield f"`{key}` {_REJECTED_KEYS.get(key, 'is not supported')}"
     for key, private in (
-        ("network_mode", ("bridge", "default")),
+        ("network_mode", ("bridge", "default", "none")),
         ("ipc", ("private", "shareable", "none")),
         ("cgroup", ("private",)),
     ):
         if service.get(key, private[0]) not in private:
             yield f"each node needs a private namespace, but it has `{key}: {service[key]}`"
+    for capability in service.get("cap_add", ()):
+        if capability.upper().removeprefix("CAP_") in _REJECTED_CAPABILITIES:
+            yield f"`cap_add: {capability}` lets it change the machine's kernel or clock"
+    for context in service.get("build", {}).get("additional_contexts", {}).values():
+        if context.startswith("service:"):
+            yield f"the build context `{context}` is not supported"
     for device in service.get("devices", ()):
         path = device["source"] if isinstance(device, Mapping) else device.partition(":")[0]
         if stat.S_ISBLK(_file_mode(path)):
@@ -95,7 +106,7 @@ def list_problems(service: ServiceConfig, model: ComposeModel) -> Iterator[str]:
         elif mount["type"] not in ("volume", "tmpfs", "image"):
             yield f"mounts of the type {mount['type']} are not supported"
     for key, definitions in (("secrets", model.secrets), ("configs", model.configs)):
-        for reference in service.get(key, ()):
+        for reference in (*service.get(key, ()), *service.get("build", {}).get(key, ())):
             if not definitions[reference["source"]].keys() & {"file", "content"}:
                 yield f"{reference['source']} in its `{key}` is external"
     everything = str([{**it, "networks": None} for it in model.services.values()])
@@ -106,6 +117,8 @@ def list_problems(service: ServiceConfig, model: ComposeModel) -> Iterator[str]:
 
 
 def _check_bind_mount(source: str, mount: Mapping[str, Any]) -> Iterator[str]:
+    if source in (*_STATELESS_DEVICES, _SHARED_MEMORY):
+        return
     path = PurePosixPath(os.path.realpath(source))
     is_socket = stat.S_ISSOCK(_file_mode(source)) or source.endswith(".sock")
     if is_socket and re.search("docker|podman|containerd", source):
@@ -190,6 +203,14 @@ def derive_builds(model: ComposeModel, names: Collection[str]) -> dict[str, Mapp
     return {_name_built_image(build): build for build in map(_derive_build, builders)}
 
 
+def derive_build_secrets(
+    model: ComposeModel, builds: Iterable[Mapping[str, Any]]
+) -> dict[str, Mapping[str, str]]:
+    """Return `ContainerProject.build_secrets` for these `build` sections."""
+    names = {secret["source"] for build in builds for secret in build.get("secrets", ())}
+    return {name: {"file": model.secrets[name].get("file") or f"secrets-{name}"} for name in names}
+
+
 def _find_builder(name: str, model: ComposeModel) -> ServiceConfig | None:
     """Return the service that builds the image of the service `name`, if there is one."""
     if "build" in model.services[name]:
@@ -229,6 +250,8 @@ def derive_container(name: str, node: NodeId, model: ComposeModel) -> ContainerS
     config["sysctls"] = {key: it for key, it in _get_sysctls(service) if not key.startswith("net.")}
     if resources := (service.get("deploy") or {}).get("resources"):
         config["deploy"] = {"resources": resources}
+    if "security_opt" in config:
+        config["security_opt"] = [_locate_profile(it, model) for it in config["security_opt"]]
     config["volumes"], volumes, copies = [], [], []
     changeable = [
         mount["source"]
@@ -241,8 +264,10 @@ def derive_container(name: str, node: NodeId, model: ComposeModel) -> ContainerS
     ):
         if mount["type"] == "volume":
             volumes.append({**mount, "source": mount.get("source") or f"{node}.anonymous{index}"})
-        elif mount["type"] != "bind":
+        elif mount["type"] != "bind" or mount["source"] in _STATELESS_DEVICES:
             config["volumes"].append(mount)
+        elif mount["source"] == _SHARED_MEMORY:
+            config["volumes"].append({"type": "tmpfs", "target": mount["target"]})
         elif _needs_copy(mount) or any(_overlap(mount["source"], it) for it in changeable):
             copies.append({**mount, "source": unescape(mount["source"]), "bind": {}})
         else:
@@ -257,6 +282,12 @@ def derive_container(name: str, node: NodeId, model: ComposeModel) -> ContainerS
         copies=tuple(copies),
         health_check=parse_health_check(test),
     )
+
+
+def _locate_profile(option: str, model: ComposeModel) -> str:
+    """Make the path in a seccomp option absolute, which `docker compose config` does not do."""
+    profile = re.fullmatch(r"seccomp[:=](?!unconfined$|builtin$)(.+)", option)
+    return f"seccomp={os.path.join(escape(model.directory), profile[1])}" if profile else option
 
 
 def _list_file_mounts(service: ServiceConfig, model: ComposeModel) -> Iterator[dict[str, Any]]:

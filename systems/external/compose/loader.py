@@ -33,6 +33,7 @@ class ComposeModel(Struct, frozen=True):
 
     Attributes:
         name: The project's name.
+        directory: The directory of its first file.
         services: The services that the profiles enable.
         secrets: The definitions of the secrets. One from a variable has its value as `content`.
         configs: The definitions of the configs, in the same form.
@@ -40,6 +41,7 @@ class ComposeModel(Struct, frozen=True):
     """
 
     name: str
+    directory: str = ""
     services: Mapping[str, ServiceConfig] = {}
     secrets: dict[str, dict[str, Any]] = {}
     configs: dict[str, dict[str, Any]] = {}
@@ -76,6 +78,7 @@ def load_compose_model(options: ComposeOptions) -> ComposeModel:
     document = json.decode(_read_config(options, "--format=json"))
     model = ComposeModel(
         document["name"],
+        directory=str(_find_directory(options)),
         services=document.get("services") or {},
         secrets=document.get("secrets") or {},
         configs=document.get("configs") or {},
@@ -133,10 +136,14 @@ def _run_config(options: ComposeOptions, flag: str) -> subprocess.CompletedProce
         *(f"--profile={name}" for name in options.profiles),
     )
     variables = {name: restore_braces(value) for name, value in options.variables.items()}
-    directory = Path(options.compose[0]).absolute().parent
+    directory = _find_directory(options)
     environment = tuple({**compose_environment(), "PWD": str(directory), **variables}.items())
     versions = _list_versions(directory, [*options.compose, *options.env_file])
     return _run_compose((*command, *arguments, "config", flag), environment, versions)
+
+
+def _find_directory(options: ComposeOptions) -> Path:
+    return Path(options.compose[0]).absolute().parent
 
 
 def _list_versions(directory: Path, files: list[str]) -> tuple[tuple[str, int], ...]:

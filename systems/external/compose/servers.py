@@ -19,6 +19,9 @@ from weaklink.systems.external.compose.loader import (
 )
 
 HTTP_URL = "http://{address}:{client}"
+# SSH, SMTP, TLS and debuggers. Clients prefer any other port that a service declares.
+_UNLIKELY_CLIENT_PORTS = frozenset({22, 25, 443, 465, 587, 1025, 5005, 5858, 8443, 9229})
+_PROXY_PORT_LABEL = re.compile(r"traefik\.http\.services\..+\.loadbalancer\.server\.port")
 
 
 class Endpoint(Struct, frozen=True):
@@ -42,14 +45,20 @@ class _Login(Struct, frozen=True):
 
 
 class _ServerKind(Struct, frozen=True):
-    """How to recognize a server. The patterns match the names of its image and its program."""
+    """How to recognize a server. The patterns match the names of its image and its program.
+
+    Attributes:
+        data_directory: Identifies the server if its image has another name.
+        port_variables: The variables that set its port, or a URL with that port.
+    """
 
     image_pattern: str
     program_pattern: str
     port: int
     scheme: str
     find_login: Callable[[Mapping[str, str], Sequence[str]], _Login] = lambda *_: _Login()
-    data_directory: str = ""  # Identifies the server if its image has another name.
+    data_directory: str = ""
+    port_variables: tuple[str, ...] = ()
 
 
 def _first_value(variables: Mapping[str, str], *names: str) -> str:
@@ -89,8 +98,8 @@ def _redis_login(variables: Mapping[str, str], words: Sequence[str]) -> _Login:
     return _Login(password=password)
 
 
-def _login_from(user: str, password: str) -> Callable[[Mapping[str, str], Sequence[str]], _Login]:
-    return lambda variables, _: _Login(variables.get(user, ""), variables.get(password, ""))
+def _login_from(*names: str) -> Callable[[Mapping[str, str], Sequence[str]], _Login]:
+    return lambda variables, _: _Login(*(variables.get(name, "") for name in names))
 
 
 _SERVER_KINDS = {
@@ -101,6 +110,7 @@ _SERVER_KINDS = {
         "postgresql",
         _postgres_login,
         "/var/lib/postgresql",
+        port_variables=("PGPORT", "POSTGRESQL_PORT_NUMBER"),
     ),
     "mysql": _ServerKind(
         "mysql(-server)?|mariadb|percona(-server)?",
@@ -109,6 +119,7 @@ _SERVER_KINDS = {
         "mysql",
         _mysql_login,
         "/var/lib/mysql",
+        port_variables=("MYSQL_TCP_PORT",),
     ),
     "redis": _ServerKind(
         "redis(-stack(-server)?)?|valkey|keydb",
@@ -116,14 +127,21 @@ _SERVER_KINDS = {
         6379,
         "redis",
         _redis_login,
+        port_variables=("REDIS_PORT_NUMBER", "VALKEY_PORT_NUMBER"),
     ),
-    "etcd": _ServerKind("(.*-)?etcd", "etcd", 2379, "http"),
+    "etcd": _ServerKind(
+        "(.*-)?etcd",
+        "etcd",
+        2379,
+        "http",
+        port_variables=("ETCD_LISTEN_CLIENT_URLS",),
+    ),
     "rabbitmq": _ServerKind(
         "rabbitmq",
         "rabbitmq-server",
         5672,
         "amqp",
-        _login_from("RABBITMQ_DEFAULT_USER", "RABBITMQ_DEFAULT_PASS"),
+        _login_from("RABBITMQ_DEFAULT_USER", "RABBITMQ_DEFAULT_PASS", "RABBITMQ_DEFAULT_VHOST"),
     ),
     "mongodb": _ServerKind(
         "mongo(db)?",
@@ -149,14 +167,38 @@ def find_endpoint(service: ServiceConfig, model: ComposeModel) -> Endpoint:
     words = split_command(service, variables)
     for name, kind in _SERVER_KINDS.items():
         if _runs_server(service, words, kind):
+            if name == "redis":
+                words += _read_redis_options(service, words)
             login = kind.find_login(variables, [service.get("image", ""), *words])
-            option = find_option(words, "--port", "-p") or (
-                variables.get("PGPORT", "") if name == "postgres" else ""
-            )
             is_default = kind.port in declared or not declared or name != "etcd"
-            port = int(option) if option.isdigit() else kind.port if is_default else declared[0]
+            port = _find_configured_port(kind, variables, words) or (
+                kind.port if is_default else declared[0]
+            )
             return Endpoint(tuple(dict.fromkeys((port, *declared))), _format_url(kind, login), name)
     return Endpoint(declared)
+
+
+def _find_configured_port(
+    kind: _ServerKind, variables: Mapping[str, str], words: Sequence[str]
+) -> int | None:
+    """Return the port that a server's options or variables select. "port" is as in `-c port=1`."""
+    option = find_option(words, "--port", "-p", "port", "--listen-client-urls")
+    setting = option or _first_value(variables, *kind.port_variables)
+    number = setting.partition(",")[0].rpartition(":")[2]
+    return int(number) if number.isdecimal() else None
+
+
+def _read_redis_options(service: ServiceConfig, words: Sequence[str]) -> list[str]:
+    """Return the settings in a bind-mounted configuration file, as command-line options."""
+    options = []
+    for path in (PurePosixPath(word) for word in words if word.endswith(".conf")):
+        for mount in service.get("volumes", ()):
+            if mount["type"] == "bind" and path.is_relative_to(mount["target"]):
+                file = Path(unescape(mount["source"]), path.relative_to(mount["target"]))
+                with suppress(OSError, ValueError):
+                    lines = re.findall(r"(?m)^\s*((?:port|requirepass) .*)", file.read_text())
+                    options += shlex.split(" ".join(f"--{line}" for line in reversed(lines)))
+    return options
 
 
 def _format_url(kind: _ServerKind, login: _Login) -> str:
@@ -168,13 +210,16 @@ def _format_url(kind: _ServerKind, login: _Login) -> str:
 
 
 def _list_declared_ports(service: ServiceConfig) -> tuple[int, ...]:
-    """Return the container's TCP ports in `ports` and `expose`. A range counts as its first."""
+    """Return the TCP ports in `ports`, `expose` and labels. A range counts as its first."""
     published = [
         f"{port['target']}/{port.get('protocol', 'tcp')}" for port in service.get("ports", ())
     ]
-    entries = (str(entry) for entry in (*published, *service.get("expose", ())))
+    labels = service.get("labels") or {}
+    proxied = [port for label, port in labels.items() if _PROXY_PORT_LABEL.fullmatch(label)]
+    entries = (str(entry) for entry in (*published, *service.get("expose", ()), *proxied))
     numbers = (re.fullmatch(r"(\d+)(-\d+)?(/tcp)?", entry) for entry in entries)
-    return tuple(dict.fromkeys(int(number[1]) for number in numbers if number))
+    ports = dict.fromkeys(int(number[1]) for number in numbers if number)
+    return tuple(sorted(ports, key=_UNLIKELY_CLIENT_PORTS.__contains__))
 
 
 def split_command(service: ServiceConfig, variables: Mapping[str, str]) -> list[str]:
@@ -200,7 +245,10 @@ def _runs_server(service: ServiceConfig, words: Sequence[str], kind: _ServerKind
     has_image = re.fullmatch(kind.image_pattern, image) or any(
         kind.data_directory and mount["target"].startswith(kind.data_directory)
         for mount in service.get("volumes", ())
+        if not mount.get("read_only")
     )
+    if words and re.fullmatch(kind.program_pattern, PurePosixPath(words[0]).name):
+        return True
     if not words or words[0].startswith("-") or words[0].endswith(".conf"):
         return bool(has_image)
     # The name of a program is also a common name of a host or a user: `psql -h postgres`.

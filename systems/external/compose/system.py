@@ -406,7 +406,6 @@ class _Layout:
                     identities[node] = self._derive_identity(member, node, replica)
                     ports[node] = _name_ports(self._find_endpoint(member).ports)
         builds = isolation.derive_builds(self.model, self._configs)
-        build_secrets = {it["source"] for b in builds.values() for it in b.get("secrets", ())}
         return ContainerProject(
             containers=containers,
             identities=identities,
@@ -421,7 +420,7 @@ class _Layout:
                 for node in nodes
             },
             builds=builds,
-            build_secrets={name: self.model.secrets[name] for name in build_secrets},
+            build_secrets=isolation.derive_build_secrets(self.model, builds.values()),
             files=isolation.list_inline_files(self.model),
             volume_size=self._options.volume_size_mb * 1_000_000,
             has_external_network=self._options.external_network,

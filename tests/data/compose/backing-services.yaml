@@ -1,4 +1,4 @@
-# Servers other than SQL databases. HTTP requests are meant for the application.
+# Servers other than SQL databases.
 services:
   app:
     image: example/app

@@ -192,7 +192,13 @@ class EngineProject:
             program=container.image,
         )
 
+    def _write_files(self) -> None:
+        for name, text in self._model.files.items():
+            (self._directory / name).write_text(text)
+            (self._directory / name).chmod(0o644)
+
     def _build_images(self) -> None:
+        self._write_files()
         for image, build in self._model.builds.items():
             service = next(
                 it.service for it in self._model.containers.values() if it.image == image
@@ -351,9 +357,7 @@ class EngineProject:
 
     def _restore_copies(self, results: Path) -> None:
         helper = self.holders[CLIENTS]
-        for name, text in self._model.files.items():
-            (self._directory / name).write_text(text)
-            (self._directory / name).chmod(0o644)
+        self._write_files()
         for index, root in enumerate(self._copy_roots):
             excluded = [
                 f"/sources/{index}/{path.relative_to(root)}"

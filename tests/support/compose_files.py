@@ -1,0 +1,28 @@
+"""Load Compose files in tests. This needs Compose, but no container engine."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.options import convert_options
+from weaklink.harness.drivers.live.containers.compose_command import find_compose
+from weaklink.systems.external.compose.options import ComposeOptions
+from weaklink.systems.external.compose.system import ComposeSystem
+
+
+def require_compose() -> None:
+    """Skip the current test if Compose is not installed."""
+    try:
+        find_compose()
+    except InfrastructureError:
+        pytest.skip("Compose is not installed; run .ci/install")
+
+
+def build_compose_system(*files: Path, **options: Any) -> ComposeSystem:
+    """Build the system `compose` from options as a plan writes them."""
+    written = {"compose": [*map(str, files)], **options}
+    return ComposeSystem(1, convert_options(ComposeOptions, written))
