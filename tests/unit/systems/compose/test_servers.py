@@ -1,0 +1,106 @@
+"""The ports and credentials that Weaklink takes from a Compose service."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from weaklink.systems.external.compose.loader import ComposeModel
+from weaklink.systems.external.compose.servers import find_endpoint
+
+MODEL = ComposeModel("shop")
+POSTGRES_DATA = {"type": "volume", "target": "/var/lib/postgresql/data"}
+
+
+def find_url(service: dict[str, Any], model: ComposeModel = MODEL) -> str:
+    endpoint = find_endpoint(service, model)
+    return endpoint.url.format(address="h", client=endpoint.ports[0])
+
+
+@pytest.mark.parametrize(
+    ("image", "command", "variables", "url"),
+    [
+        ("postgres:17", "", "", "postgresql://postgres@h:5432/postgres"),
+        ("a.b:5000/postgres@sha256:1", "", "POSTGRES_USER=u", "postgresql://u@h:5432/u"),
+        ("postgis", "", "POSTGRES_PASSWORD=a$$/ POSTGRES_DB=d", "postgresql://postgres:a%24%2F@h:5432/d"),
+        ("postgres", "-p 1", "PGPORT=2", "postgresql://postgres@h:1/postgres"),
+        ("postgres", "postgres -c port=1", "", "postgresql://postgres@h:1/postgres"),
+        ("postgres", "", "PGPORT=2", "postgresql://postgres@h:2/postgres"),
+        ("mysql", "", "MYSQL_USER=u MYSQL_ROOT_PASSWORD=r", "mysql://root:r@h:3306"),
+        ("mariadb", "--port=1", "MARIADB_USER=u MYSQL_PASSWORD=p", "mysql://u:p@h:1"),
+        ("redis", "--requirepass p", "", "redis://:p@h:6379"),
+        ("redis", "sh -c 'exec redis-server --requirepass $$P'", "P=p", "redis://:p@h:6379"),
+        ("redis", "", "REDIS_PASSWORD=ignored", "redis://h:6379"),
+        ("bitnami/redis", "", "REDIS_PASSWORD=p REDIS_PORT_NUMBER=1", "redis://:p@h:1"),
+        ("tools", "/bin/etcd --listen-client-urls=http://a:1,http://b:2", "", "http://h:1"),
+        ("etcd", "", "ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:1", "http://h:1"),
+        ("rabbitmq", "", "RABBITMQ_DEFAULT_USER=u RABBITMQ_DEFAULT_VHOST=v", "amqp://u@h:5672/v"),
+        ("mongo", "", "MONGO_INITDB_ROOT_USERNAME=u", "mongodb://u@h:27017"),
+    ],
+)  # fmt: skip
+def test_url_has_the_port_and_the_credentials(
+    image: str, command: str, variables: str, url: str
+) -> None:
+    environment = dict(entry.split("=") for entry in variables.split())
+    service = {"image": image, "command": shlex.split(command), "environment": environment}
+    assert find_url(service) == url
+
+
+@pytest.mark.parametrize(
+    ("service", "server"),
+    [
+        ({"image": "postgres", "command": ["psql", "-h", "postgres"]}, ""),
+        ({"image": "redis", "command": ["sh", "-c", "redis-cli ping"]}, ""),
+        ({"image": "postgres-exporter"}, ""),
+        ({"image": "app", "command": ["wait-for", "postgres"]}, ""),
+        ({"image": "backup", "volumes": [POSTGRES_DATA | {"read_only": True}]}, ""),
+        ({"build": {}, "volumes": [POSTGRES_DATA]}, "postgres"),
+    ],
+)
+def test_tools_are_not_taken_for_servers(service: dict[str, Any], server: str) -> None:
+    assert find_endpoint(service, MODEL).server == server
+
+
+@pytest.mark.parametrize(
+    ("service", "ports"),
+    [
+        ({}, ()),
+        ({"ports": [{"target": 2}, {"target": 3, "protocol": "udp"}], "expose": [1, 2]}, (2, 1)),
+        ({"expose": ["7000-7005", "53/udp", "81/tcp"]}, (7000, 81)),
+        ({"expose": ["443", "9229", "80"]}, (80, 443, 9229)),
+        ({"labels": {"traefik.http.services.a.loadbalancer.server.port": "1", "b": "2"}}, (1,)),
+        ({"image": "rabbitmq", "expose": ["15672"]}, (5672, 15672)),
+    ],
+)
+def test_client_port_comes_first(service: dict[str, Any], ports: tuple[int, ...]) -> None:
+    assert find_endpoint(service, MODEL).ports == ports
+
+
+@pytest.mark.parametrize("source", ["file", "content"])
+def test_password_is_read_from_a_secret(source: str, tmp_path: Path) -> None:
+    (tmp_path / "password").write_text("p\n")
+    values = {"file": str(tmp_path / "password"), "content": "p"}
+    service = {
+        "image": "mysql",
+        "environment": {"MYSQL_ROOT_PASSWORD_FILE": "/run/secrets/root"},
+        "secrets": [{"source": "db", "target": "root"}],
+    }
+    model = ComposeModel("shop", secrets={"db": {source: values[source]}})
+    assert find_url(service, model) == "mysql://root:p@h:3306"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "url"),
+    [
+        (["/etc/redis/a.conf"], "redis://:a%20b@h:2"),
+        (["/etc/redis/a.conf", "--port", "3"], "redis://:a%20b@h:3"),
+        (["/etc/redis/missing.conf"], "redis://h:6379"),
+    ],
+)
+def test_redis_configuration_file_is_read(arguments: list[str], url: str, tmp_path: Path) -> None:
+    (tmp_path / "a.conf").write_text('port 1\nport 2\nrequirepass "a b"\n# requirepass old\n')
+    mount = {"type": "bind", "source": str(tmp_path), "target": "/etc/redis"}
+    assert find_url({"image": "redis", "command": arguments, "volumes": [mount]}) == url

@@ -1,0 +1,150 @@
+"""How a plan's options and a Compose file determine the services, nodes and start order."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from tests.support.compose_files import build_compose_system, require_compose
+from tests.support.options import option_errors
+from weaklink.harness.contracts.containers import StartCondition
+from weaklink.systems.external.compose.system import ComposeSystem
+
+FILE = Path("compose.yaml")
+SHOP = {
+    "api": {"expose": [8000], "depends_on": ["db"], "restart": "on-failure"},
+    "db": {"image": "postgres"},
+}
+
+
+@pytest.fixture(autouse=True)
+def in_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    require_compose()
+    monkeypatch.chdir(tmp_path)
+
+
+def build(file_services: dict[str, Any], /, **options: Any) -> ComposeSystem:
+    services = {name: {"image": "app", **service} for name, service in file_services.items()}
+    FILE.write_text(yaml.safe_dump({"name": "shop", "services": services}))
+    return build_compose_system(FILE, **options)
+
+
+def get_variables(system: ComposeSystem, node: str) -> dict[str, str]:
+    return system.container_project.containers[node].config["environment"]
+
+
+@pytest.mark.parametrize(
+    ("options", "path", "code"),
+    [
+        ({"compose": []}, "compose", "invalid-value"),
+        ({"compose": "missing.yaml"}, "compose", "unreadable-file"),
+        ({"env_file": "missing.env"}, "env_file", "unreadable-file"),
+        ({"exclude": ["dbb"]}, "exclude.0", "unknown-name"),
+        ({"exclude": ["api", "db"]}, "compose", "invalid-value"),
+        ({"services": {"apii": {"replicas": 2}}}, "services.apii", "unknown-name"),
+        ({"services": {"api": {"depends_on": "dbb"}}}, "services.api.depends_on", "unknown-name"),
+        ({"services": {"db": {"depends_on": "api"}}}, "services", "conflict"),
+        ({"services": {"db": {"port": "none", "etcd": {}}}}, "services.db.port", "missing-key"),
+        (
+            {"services": {"api": {"environment": {"A": "{dbb}"}}}},
+            "services.api.environment.A",
+            "unknown-name",
+        ),
+    ],
+)
+def test_invalid_option_is_reported(options: dict[str, Any], path: str, code: str) -> None:
+    assert option_errors(build, SHOP, **options) == [(path, code)]
+
+
+def test_missing_compose_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(Path.cwd()))
+    assert option_errors(build, SHOP) == [("compose", "unsupported")]
+
+
+@pytest.mark.parametrize(
+    ("services", "nodes"),
+    [
+        ({"es01": {}, "es02": {}}, {"es": ("es1", "es2")}),
+        ({"n-1": {}, "n-2": {}}, {"n": ("n-1", "n-2")}),
+        ({"db1": {}, "db2": {"image": "other"}}, {"db1": ("db1",), "db2": ("db2",)}),
+        ({"db": {}, "db1": {}, "db2": {}}, {"db": ("db-1",), "db1": ("db1",), "db2": ("db2",)}),
+        ({"s3": {"scale": 2}}, {"s3": ("s3-1", "s3-2")}),
+        ({"Web.App": {}}, {"web-app": ("web-app1",)}),
+        ({"client": {}}, {"client-service": ("client-service1",)}),
+    ],
+)
+def test_services_and_nodes_are_named(services: dict[str, Any], nodes: dict[str, Any]) -> None:
+    assert build(services).services == nodes
+
+
+def test_services_whose_names_collide_are_rejected() -> None:
+    assert option_errors(build, {"a.b": {}, "a-b": {}}) == [("compose", "conflict")]
+
+
+def test_node_waits_for_stubs_jobs_and_all_replicas() -> None:
+    api = {"depends_on": ["db", "seed", "unused"]}
+    additions = {
+        "db": {"replicas": 2},
+        "seed": {"oneshot": True},
+        "psp": {"stub": {"GET /": {"status": 200}}},
+    }
+    system = build(
+        {"api": api, "db": {}, "seed": {}, "unused": {}}, exclude="unused", services=additions
+    )
+    assert system.container_project.dependencies["api1"] == {
+        "db1": StartCondition.STARTED,
+        "db2": StartCondition.STARTED,
+        "seed": StartCondition.READY,
+        "psp1": StartCondition.READY,
+    }
+
+
+def test_stub_takes_the_port_and_the_names_of_its_service() -> None:
+    psp = {"expose": [9000], "container_name": "payments", "privileged": True}
+    project = build(
+        SHOP | {"psp": psp}, services={"psp": {"stub": {"GET /": {"status": 200}}}}
+    ).container_project
+    assert "psp1" not in project.containers
+    assert project.ports["psp1"] == {"client": 9000}
+    assert "payments" in project.identities["psp1"].aliases
+
+
+@pytest.mark.parametrize(
+    ("options", "restarted"),
+    [
+        ({}, {"api1"}),
+        ({"restart": "always"}, {"api1", "db1"}),
+        ({"services": {"api": {"restart": "no"}}}, set()),
+    ],
+)
+def test_most_specific_restart_policy_applies(options: dict[str, Any], restarted: set[str]) -> None:
+    system = build(SHOP, **options)
+    nodes = system.container_project.containers
+    assert {it for it in nodes if system.service_of(it).node_settings.restart_on_exit} == restarted
+
+
+def test_plan_replaces_an_outside_server_with_a_service() -> None:
+    services = SHOP | {"api": {"environment": {"DSN": "postgres://db.example.com/shop"}}}
+    assert option_errors(build, services) == [("compose", "external-reference")]
+    system = build(services, services={"api": {"environment": {"DSN": "{db}"}}})
+    assert get_variables(system, "api1") == {"DSN": "postgresql://postgres@db1:5432/postgres"}
+
+
+def test_shell_variables_do_not_reach_the_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in "ABC":
+        monkeypatch.setenv(name, "shell")
+    system = build({"api": {"environment": ["A=${A:-default}", "B=$B", "C"]}}, variables={"B": "$"})
+    assert get_variables(system, "api1") == {"A": "default", "B": "$$", "C": None}
+    assert system.container_project.ignored_variables == ("A",)
+
+
+def test_changed_env_file_is_read_again() -> None:
+    build({"api": {"environment": {"A": "$A"}}})
+    for version in (1, 2):
+        Path(".env").write_text(f"A={version}")
+        os.utime(".env", (version, version))
+        assert get_variables(build_compose_system(FILE), "api1") == {"A": str(version)}
