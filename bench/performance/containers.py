@@ -29,17 +29,17 @@ NATIVE_SHOP = {
     "db": "postgres",
     "queue": {"redis": {"settings": {"appendonly": "yes"}}},
     "tables": {
-        "command": "python ../shop.py tables",
+        "command": ["python", "../shop.py", "tables"],
         "environment": SHOP["environment"],
         "oneshot": True,
         "depends_on": "db",
     },
     "api": {
         **SHOP,
-        "command": "python ../shop.py serve {client}",
+        "command": ["python", "../shop.py", "serve", "{client}"],
         "healthcheck": {"get": "/health"},
     },
-    "worker": {**SHOP, "command": "python ../shop.py work {node}", "replicas": 2},
+    "worker": {**SHOP, "command": ["python", "../shop.py", "work", "{node}"], "replicas": 2},
 }
 NATIVE_SYSTEMS: dict[str, Any] = {
     "compose-shop": {"services": NATIVE_SHOP},
