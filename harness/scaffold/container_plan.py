@@ -17,6 +17,7 @@ from weaklink.systems.external.compose import isolation
 from weaklink.systems.external.compose.loader import get_environment
 from weaklink.systems.external.compose.naming import group_services
 from weaklink.systems.external.compose.servers import find_endpoint
+from weaklink.systems.external.compose.system import count_replicas
 
 
 def draft_container_plan(project: ComposeProject) -> tuple[list[str], list[str]]:
@@ -40,6 +41,7 @@ def draft_container_plan(project: ComposeProject) -> tuple[list[str], list[str]]
     notes += [f"Guessed that {name} is a job that runs once." for name in jobs]
     summaries = {group: _summarize(project, name, group) for name, group in running.items()}
     entry = choose_entry_service([*summaries.values()])
+    notes += [f"Guessed that clients send their requests to {entry.name}."]
 
     additions = {name: [*_format_external_variables(project, name)] for name in included}
     for name in jobs:
@@ -57,7 +59,8 @@ def draft_container_plan(project: ComposeProject) -> tuple[list[str], list[str]]
                 additions[name] += [f"port: {probe.port}  # from its health check"]
     system = [*_format_sources(project), *_format_exclusions(excluded)]
     system += _format_additions(additions, entry)
-    workload = format_starter_workload([*summaries.values()])
+    node_count = sum(count_replicas(project.services[name]) for name in running)
+    workload = format_starter_workload([*summaries.values()], node_count)
     return ["system:", *indent_lines(system, 2), "", *workload], notes
 
 

@@ -15,6 +15,12 @@ _PINGS: dict[str, dict[str, object]] = {
     "mysql": {"sql": "select 1"},
     "redis": {"redis": ["PING"]},
 }
+_HTTP_WRITE = 'post: /orders, json: {id: "{unique}"}'
+_WRITES = {
+    "postgres": 'sql: "insert into orders values ({id=unique})"',
+    "mysql": 'sql: "insert into orders values ({id=unique})"',
+    "redis": 'redis: [SADD, orders, "{id=unique}"]',
+}
 _QUERIES = {
     "postgres": "sql: select id from orders",
     "mysql": "sql: select id from orders",
@@ -60,8 +66,8 @@ def choose_entry_service(services: Sequence[ServiceSummary]) -> ServiceSummary:
     )
 
 
-def format_starter_workload(services: Sequence[ServiceSummary]) -> list[str]:
-    """Return the lines of a plan from `workload` to `time_limit`."""
+def format_starter_workload(services: Sequence[ServiceSummary], node_count: int) -> list[str]:
+    """Return the lines from `workload` to `time_limit`, for a system of `node_count` nodes."""
     entry = choose_entry_service(services)
     if entry.server == "etcd":
         workload = [
@@ -69,7 +75,7 @@ def format_starter_workload(services: Sequence[ServiceSummary]) -> list[str]:
         ]
     else:
         workload = [*_format_operations(entry), "", *_format_properties(services)]
-    return [*workload, "", *_format_faults(entry, services)]
+    return [*workload, "", *_format_faults(entry, services, node_count)]
 
 
 def _format_operations(entry: ServiceSummary) -> Iterator[str]:
@@ -86,16 +92,17 @@ def _format_operations(entry: ServiceSummary) -> Iterator[str]:
         yield "    # There is no HTTP health check, so even an error page counts as a success."
         yield f"    root: {format_flow({'get': '/', 'service': entry.name, 'ok_on': _ANY_ANSWER})}"
     yield f"    # {BLANK}: add a request that writes. {{unique}} differs in each request."
-    yield f'    # order: {{post: /orders, json: {{id: "{{unique}}"}}, service: {entry.name}}}'
+    yield f"    # order: {{{_WRITES.get(entry.server, _HTTP_WRITE)}, service: {entry.name}}}"
 
 
 def _format_properties(services: Sequence[ServiceSummary]) -> Iterator[str]:
     yield f"# {BLANK}: add a property. Without one, the plan detects only crashes and outages."
     yield "# properties:  # see docs/reference/properties.md"
-    yield "#   - name: every accepted order can be read"
     entry = choose_entry_service(services)
-    query = f'get: "/orders/{{order.id}}", service: {entry.name}, value_path: id'
-    yield f'#     eventually: {{{query}, expect: "{{order.id}}"}}'
+    if entry.server not in _QUERIES:
+        query = f'get: "/orders/{{order.id}}", service: {entry.name}, value_path: id'
+        yield "#   - name: every accepted order can be read"
+        yield f'#     eventually: {{{query}, expect: "{{order.id}}"}}'
     for database in (it for it in services if it.server in _QUERIES):
         query = f"{_QUERIES[database.server]}, service: {database.name}"
         yield f"#   - name: every accepted order is in {database.name}"
@@ -103,11 +110,14 @@ def _format_properties(services: Sequence[ServiceSummary]) -> Iterator[str]:
     yield "checkers: [availability]  # the system serves requests again after the last fault"
 
 
-def _format_faults(entry: ServiceSummary, services: Sequence[ServiceSummary]) -> Iterator[str]:
+def _format_faults(
+    entry: ServiceSummary, services: Sequence[ServiceSummary], node_count: int
+) -> Iterator[str]:
     """Yield faults that follow each other, and that have an effect whatever the workload is."""
     servers = [it.name for it in services if it.server and it.name != entry.name]
     target = f"{entry.name}.one"
-    faults = [f"partition, targets: {target}, clients: true", f"kill, targets: {target}"]
+    faults = [f"partition, targets: {target}, clients: true"] if node_count > 1 else []
+    faults += [f"kill, targets: {target}"]
     faults += [f"pause, targets: {servers[0] + '.one' if servers else target}"]
     faults += [f"kill, targets: {name}.one" for name in servers[:2]]
     yield "nemesis:  # see docs/reference/faults.md"
