@@ -717,6 +717,7 @@ def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
 
 @register_command(
     "weaklink init compose.yaml",
+    "weaklink init compose.yaml --native",
     "weaklink init --openapi openapi.json uvicorn app:app --port {client}",
     "weaklink init ./kvd --port {client} --data {data} --peers {peers}",
     cls=CommandWithProgram,
@@ -733,6 +734,11 @@ def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
     "--profile", "profiles", multiple=True, metavar="NAME", help="A Compose profile to enable."
 )
 @click.option(
+    "--native",
+    is_flag=True,
+    help="Translate the Compose file's Python, PostgreSQL and Redis services for the simulator.",
+)
+@click.option(
     "--openapi",
     metavar="FILE",
     help="Take operations, properties and credentials from this OpenAPI or Swagger document.",
@@ -741,7 +747,11 @@ def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
     "-o", "--output", type=Path, default="plan.yaml", metavar="FILE", help="The plan to create."
 )
 def init(
-    command: tuple[str, ...], profiles: tuple[str, ...], openapi: str | None, output: Path
+    command: tuple[str, ...],
+    profiles: tuple[str, ...],
+    native: bool,
+    openapi: str | None,
+    output: Path,
 ) -> int:
     """Write a starter plan from a Compose file, an OpenAPI document or a command.
 
@@ -757,9 +767,9 @@ def init(
     if command and command[0].endswith(YAML_SUFFIXES):
         if openapi:
             raise click.UsageError("--openapi takes a command, not a Compose file")
-        return commands.init_compose_plan(command, profiles, output)
-    if profiles:
-        raise click.UsageError("--profile needs a Compose file")
+        return commands.init_compose_plan(command, profiles, output, native=native)
+    if profiles or native:
+        raise click.UsageError(f"{'--native' if native else '--profile'} needs a Compose file")
     return commands.init_plan(command, openapi, output)
 
 

@@ -14,6 +14,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.options import OptionErrors
 from weaklink.harness.plan.secret_variables import has_secret_name
 from weaklink.harness.scaffold.schemas import BLANK
+from weaklink.harness.scaffold.starter_workload import ServiceSummary
 from weaklink.systems.external.compose.loader import (
     ComposeModel,
     ServiceConfig,
@@ -96,6 +97,23 @@ class ComposeProject(Struct, frozen=True):
             return None
         path = url[2] or "/"
         return HttpProbe(int(url[1] or 80), path if path in self.source else "")
+
+    def find_port(self, name: str) -> int | None:
+        """Return the port of a service's health check, or else the first that it declares."""
+        if probe := self.find_http_probe(name):
+            return probe.port
+        return next(iter(find_endpoint(self.model.services[name], self.model).ports), None)
+
+    def summarize(self, name: str, plan_name: str) -> ServiceSummary:
+        """Describe the service `name`, which the plan calls `plan_name`."""
+        service, probe = self.model.services[name], self.find_http_probe(name)
+        return ServiceSummary(
+            plan_name,
+            find_endpoint(service, self.model).server,
+            has_port=bool(self.find_port(name)),
+            is_built="build" in service,
+            health_path=probe.path if probe else "",
+        )
 
 
 def read_compose_project(files: Sequence[str], profiles: Sequence[str]) -> ComposeProject:

@@ -39,7 +39,7 @@ def draft_container_plan(project: ComposeProject) -> tuple[list[str], list[str]]
     if not running:
         raise UserError("\n".join([f"{project.options.compose[0]}: no service is left", *notes]))
     notes += [f"Guessed that {name} is a job that runs once." for name in jobs]
-    summaries = {group: _summarize(project, name, group) for name, group in running.items()}
+    summaries = {group: project.summarize(name, group) for name, group in running.items()}
     entry = choose_entry_service([*summaries.values()])
     notes += [f"Guessed that clients send their requests to {entry.name}."]
 
@@ -62,18 +62,6 @@ def draft_container_plan(project: ComposeProject) -> tuple[list[str], list[str]]
     node_count = sum(count_replicas(project.services[name]) for name in running)
     workload = format_starter_workload([*summaries.values()], node_count)
     return ["system:", *indent_lines(system, 2), "", *workload], notes
-
-
-def _summarize(project: ComposeProject, name: str, plan_name: str) -> ServiceSummary:
-    service, probe = project.services[name], project.find_http_probe(name)
-    endpoint = find_endpoint(service, project.model)
-    return ServiceSummary(
-        plan_name,
-        endpoint.server,
-        has_port=bool(endpoint.ports or probe),
-        is_built="build" in service,
-        health_path=probe.path if probe else "",
-    )
 
 
 def _format_sources(project: ComposeProject) -> Iterator[str]:

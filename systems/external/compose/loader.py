@@ -86,10 +86,14 @@ def load_compose_model(options: ComposeOptions) -> ComposeModel:
     )
     for definition in (*model.secrets.values(), *model.configs.values()):
         if name := definition.get("environment"):
-            listing = _read_config(options, "--environment").decode(errors="replace")
-            found = re.search(rf"(?ms)^{re.escape(name)}=(.*?)\n(?=\w+=|\Z)", listing)
-            definition["content"] = escape(found[1]) if found else ""
+            definition["content"] = escape(read_variables(options).get(name, ""))
     return model
+
+
+def read_variables(options: ComposeOptions) -> dict[str, str]:
+    """Return the variables that the files can refer to, including those of `.env`."""
+    listing = _read_config(options, "--environment").decode(errors="replace")
+    return dict(re.findall(r"(?ms)^([\w.-]+)=(.*?)\n(?=[\w.-]+=|\Z)", listing))
 
 
 def find_unset_variables(options: ComposeOptions) -> dict[str, bool]:
