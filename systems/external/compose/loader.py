@@ -114,6 +114,8 @@ def _read_config(options: ComposeOptions, flag: str) -> bytes:
         lines = result.stderr.decode(errors="replace").strip().splitlines()
         problem = truncate_middle(" ".join(it for it in lines if "level=warning" not in it), 600)
         hint = "; set it in `variables`" if "required variable" in problem else ""
+        if re.search(r"env file \S+ not found", problem):
+            hint = "; create it, even if you exclude the service that uses it"
         raise OptionError(("compose",), f"Compose rejects the file: {problem}{hint}")
     return result.stdout
 

@@ -65,7 +65,7 @@ REJECTED = {
     "engine-socket": [r"service proxy .* engine's socket.*`exclude: \[proxy\]`"],
     "fixed-address": [r"service peer .* 10\.99\.0\.5; use the service's name"],
     "host-network": [r"service api .*`network_mode: host`.* override file"],
-    "missing-env-file": [r"env file \S+/\.env\.production not found"],
+    "missing-env-file": [r"env file \S+/\.env\.production not found.*; create it"],
     "outside-database": [
         rf"service {name} points at db\.example\.com.*`allow_external: \[DATABASE_URL\]`"
         for name in ("api", "worker")
