@@ -2,9 +2,9 @@
 
     python -m bench.performance.containers [--runs 3]
 
-It needs root, and starts a private Docker engine as the tests do. The times include the controller,
-the engine and all services. The cost of a repeated run is the difference between a campaign of two
-runs and a longer one, divided by the number of further runs.
+It needs root, and starts a private Docker engine as the tests do. It reads the CPU time of the whole
+machine, which includes the engine, so run nothing else meanwhile. The cost of a repeated run is the
+difference between a campaign of two runs and a longer one, divided by the number of further runs.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import psutil
 import yaml
 
-from bench.performance.process_tree import DescendantCpuCounter
 from tests.support.container_engines import DOCKER, EngineSession, start_engine
 
 SHOP = {
@@ -47,17 +47,20 @@ NATIVE_SYSTEMS: dict[str, Any] = {
 }
 
 
-def measure_campaign(
-    engine: EngineSession, counter: DescendantCpuCounter, plan: Path, runs: int
-) -> float:
+def read_cpu_seconds() -> float:
+    times = psutil.cpu_times()
+    return times.user + times.nice + times.system + times.irq + times.softirq
+
+
+def measure_campaign(engine: EngineSession, plan: Path, runs: int) -> float:
     """Return the CPU seconds of `runs` runs of a plan in one process."""
-    started = counter.read_seconds()
+    started = read_cpu_seconds()
     command = ("weaklink", "run", plan.name, f"--test-count={runs}", "--quiet")
     process = engine.start(*command, cwd=plan.parent)
     output = process.communicate()
     if process.returncode:
         raise SystemExit("".join(output))
-    return counter.read_seconds() - started
+    return read_cpu_seconds() - started
 
 
 def main() -> None:
@@ -65,7 +68,6 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=3, help="the number of repeated runs")
     runs = parser.parse_args().runs
     with (
-        closing(DescendantCpuCounter()) as counter,
         tempfile.TemporaryDirectory() as directory,
         start_engine(DOCKER, Path(directory)) as docker,
         closing(EngineSession(docker, DOCKER, Path(directory, "session"))) as engine,
@@ -77,12 +79,13 @@ def main() -> None:
             native.write_text(yaml.safe_dump(plan, sort_keys=False))
             repeated = {}
             for path in (native, containers):
-                measure_campaign(engine, counter, path, 1)  # Fills the caches.
-                short, long = (measure_campaign(engine, counter, path, n) for n in (2, 2 + runs))
+                measure_campaign(engine, path, 1)  # Fills the caches.
+                short, long = (measure_campaign(engine, path, n) for n in (2, 2 + runs))
                 repeated[path] = (long - short) / runs
             print(
                 f"{example}: {repeated[containers]:.2f} s in containers, {repeated[native]:.2f} s "
-                f"natively, ratio {repeated[containers] / repeated[native]:.2f}"
+                f"natively, ratio {repeated[containers] / repeated[native]:.2f}",
+                flush=True,
             )
 
 

@@ -40,13 +40,11 @@ from tests.support.container_engine_main import (
     switch_user_command,
 )
 from tests.support.paths import ROOT
-from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.drivers.live.containers.compose_command import find_compose
 
 if TYPE_CHECKING:
     import docker
-
-    from weaklink.harness.store.run_result import RunResult
 
 DOCKER = "docker"  # Weaklink runs as root.
 DOCKER_GROUP = "docker-group"  # Weaklink runs as a user whose only privilege is the socket's group.
@@ -78,6 +76,20 @@ class PrivateEngine(NamedTuple):
 
     client: docker.DockerClient
     init: psutil.Process
+
+
+class PrintedRun(msgspec.Struct):
+    """The output of `weaklink run --json`."""
+
+    exit_code: int
+    directory: str
+    results: dict[str, dict[str, Any]]
+    evidence: dict[str, Any]
+    error: ErrorInfo | None = None
+
+    @property
+    def failed_checks(self) -> list[str]:
+        return [name for name, it in self.results.items() if it["verdict"] == "invalid"]
 
 
 def on_engines(*situations: str, ci: str = "") -> pytest.MarkDecorator:
@@ -175,14 +187,12 @@ class EngineSession:
         sys.stderr.write(stderr)
         return subprocess.CompletedProcess(command, process.returncode, stdout, stderr)
 
-    def run_plan(self, plan: str | Path, *options: str, **variables: str) -> RunResult:
+    def run_plan(self, plan: str | Path, *options: str, **variables: str) -> PrintedRun:
         """Run a plan once from its directory, with `weaklink run`, and return the result."""
-        from weaklink.harness.store.run_result import RunResult
-
         path = self.directory / plan
         command = ("weaklink", "run", path.name, "--json", *options)
         output = self.run(*command, cwd=path.parent, **variables).stdout
-        return msgspec.json.decode(output, type=RunResult, dec_hook=lambda kind, it: kind(it))
+        return msgspec.json.decode(output, type=PrintedRun)
 
     def run_compose(self, *arguments: str, cwd: Path | None = None) -> None:
         """Run Compose directly, as a user would, and assert that it succeeds."""

@@ -4,36 +4,31 @@ from __future__ import annotations
 
 from tests.support.container_engines import DOCKER, DOCKER_GROUP, PODMAN, EngineSession, on_engines
 from tests.support.paths import ROOT
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
-from weaklink.harness.store.run_result import RunResult
-
-
-def list_failed_checks(result: RunResult) -> list[str]:
-    return [name for name, outcome in result.results.items() if outcome.exit_code == EXIT_FAILED]
+from weaklink.harness.base.exit_codes import EXIT_OK
 
 
 @on_engines(DOCKER, PODMAN)
 def test_correct_shop_passes(engine: EngineSession) -> None:
     result = engine.run_plan(engine.copy_example("compose-shop"))
-    assert result.exit_code == EXIT_OK, result.summary
+    assert result.exit_code == EXIT_OK
 
 
 @on_engines(DOCKER, PODMAN)
 def test_lost_orders_are_found(engine: EngineSession) -> None:
     result = engine.run_plan(engine.copy_example("compose-shop"), BUG="lost")
-    assert list_failed_checks(result) == ["every accepted order is charged"]
+    assert result.failed_checks == ["every accepted order is charged"]
 
 
 @on_engines(DOCKER, PODMAN)
 def test_etcd_is_linearizable(engine: EngineSession) -> None:
     result = engine.run_plan(engine.copy_example("compose-etcd"))
-    assert result.exit_code == EXIT_OK, result.summary
+    assert result.exit_code == EXIT_OK
 
 
 @on_engines(DOCKER, PODMAN)
 def test_stale_serializable_reads_are_found(engine: EngineSession) -> None:
     result = engine.run_plan(engine.copy_example("compose-etcd"), READ_MODE="serializable")
-    assert list_failed_checks(result) == ["linearizable"]
+    assert result.failed_checks == ["linearizable"]
 
 
 @on_engines(DOCKER_GROUP)
@@ -47,5 +42,4 @@ def test_how_to_guide_reaches_its_verdicts(engine: EngineSession) -> None:
     smoke_test = engine.run("weaklink", "run", "plan.yaml", "--smoke", cwd=plan.parent)
     assert smoke_test.returncode == EXIT_OK
     assert engine.run_plan(plan).exit_code == EXIT_OK
-    failed = list_failed_checks(engine.run_plan(plan, BUG="lost"))
-    assert failed == ["every accepted order is charged"]
+    assert engine.run_plan(plan, BUG="lost").failed_checks == ["every accepted order is charged"]

@@ -7,8 +7,6 @@ import pytest
 from tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.exit_codes import EXIT_OK
-from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.store.run_result import RunResult
 
 PLAN = """\
 system:
@@ -17,6 +15,7 @@ system:
 workload:
   operations:
     ping: {redis: [PING], service: store}
+checkers: [availability]
 time_limit: 1s
 """
 BROKEN_SERVICES = {
@@ -36,28 +35,29 @@ BROKEN_SERVICES = {
 }
 
 
-def run_with_service(engine: EngineSession, definition: str, **variables: str) -> RunResult:
+def write_project(engine: EngineSession, definition: str) -> None:
     files = {
         "compose.yaml": f"services:\n  store: {{image: 'redis:7'}}\n  app: {{{definition}}}\n",
         "Dockerfile": "FROM busybox\nRUN echo no' 'compiler; exit 1\n",
         "plan.yaml": PLAN,
     }
     engine.write_files(files)
-    return engine.run_plan("plan.yaml", **variables)
 
 
 @on_engines(DOCKER, PODMAN)
 @pytest.mark.parametrize("case", BROKEN_SERVICES)
 def test_broken_service_is_named_with_the_reason(engine: EngineSession, case: str) -> None:
     definition, code, reason = BROKEN_SERVICES[case]
-    error = run_with_service(engine, definition).error
+    write_project(engine, definition)
+    error = engine.run_plan("plan.yaml").error
     assert error and error.code == code and "app" in error.message
     assert reason in error.message + error.fields.get("log_tail", "")
 
 
 @on_engines(DOCKER)
 def test_missing_engine_is_reported(engine: EngineSession) -> None:
-    error = run_with_service(engine, "image: busybox", DOCKER_HOST="unix:///run/none.sock").error
+    write_project(engine, "image: busybox")
+    error = engine.run_plan("plan.yaml", DOCKER_HOST="unix:///run/none.sock").error
     assert error and error.code == ErrorCode.ENGINE_UNAVAILABLE
 
 
@@ -67,7 +67,7 @@ def test_connection_to_outside_address_is_blocked_and_noted(engine: EngineSessio
     definition = (
         f"image: busybox, command: [sh, -c, '{script}'], healthcheck: {{test: cat /tmp/tried}}"
     )
-    result = run_with_service(engine, definition)
-    assert result.exit_code == EXIT_OK, result.summary
-    (note,) = (it for it in result.notes if it.code == NoteCode.SERVICE_UNREACHABLE)
-    assert "app1 tried to connect to 192.0.2.1:5432" in note.message
+    write_project(engine, definition)
+    result = engine.run("weaklink", "run", "plan.yaml")
+    assert result.returncode == EXIT_OK
+    assert "app1 tried to connect to 192.0.2.1:5432" in result.stdout

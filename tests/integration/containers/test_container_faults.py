@@ -73,16 +73,17 @@ def every_order_is_charged_once(run):
 def test_correct_service_passes_with_evidence_of_each_fault(engine: EngineSession) -> None:
     engine.write_files(LEDGER)
     result = engine.run_plan("plan.yaml")
-    assert result.exit_code == EXIT_OK, result.summary
-    assert len(result.evidence.faults) == 5
-    assert result.directory and (engine.directory / result.directory / "report.html").exists()
+    assert result.exit_code == EXIT_OK
+    applied = {it["fault"]: it["count"] for it in result.evidence["faults"]}
+    assert applied == {"http": 1, "fill-disk": 1, "packet": 2, "restart": 1}
+    assert (engine.directory / result.directory / "report.html").exists()
     assert "No space left" in (engine.directory / result.directory / "api1/node.log").read_text()
 
 
 @on_engines(DOCKER, DOCKER_GROUP, PODMAN, ci=DOCKER_GROUP)
 def test_pytest_fixture_injects_faults(engine: EngineSession) -> None:
     engine.write_files({**LEDGER, "test_ledger.py": FIXTURE_TESTS})
-    result = engine.run("pytest", "test_ledger.py")
+    result = engine.run("pytest", "test_ledger.py", "--basetemp=runs")
     assert result.returncode == 0 and "2 passed" in result.stdout
 
 
@@ -92,8 +93,8 @@ def test_python_workload_finds_double_charge(engine: EngineSession) -> None:
     plan = f"{SYSTEM}workload: customers:Customer\nnemesis: [{fault}]\ntime_limit: 10s\nrate: 10\n"
     engine.write_files({**LEDGER, "plan.yaml": plan, "customers.py": PYTHON_WORKLOAD})
     assert engine.run_plan("plan.yaml").exit_code == EXIT_OK
-    result = engine.run_plan("plan.yaml", BUG="twice")
-    assert result.exit_code == EXIT_FAILED and "charged" in result.summary
+    (failed,) = engine.run_plan("plan.yaml", BUG="twice").failed_checks
+    assert "charged" in failed
 
 
 @on_engines(DOCKER_GROUP)

@@ -100,7 +100,7 @@ def test_runs_leave_the_users_project_unchanged(engine: EngineSession) -> None:
             started = time.monotonic()
             result = engine.run_plan("plan.yaml")
             durations_s.append(time.monotonic() - started)
-            assert result.exit_code == EXIT_OK, result.summary
+            assert result.exit_code == EXIT_OK
             assert_unchanged()
         random = Random(0)
         for fifth in range(KILLED_RUNS):  # One random moment in each fifth of a run.

@@ -11,12 +11,14 @@ from __future__ import annotations
 
 import mmap
 import os
+import re
 import secrets
 import subprocess
 import tempfile
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import wait
+from contextlib import suppress
 from multiprocessing.util import Finalize
 from pathlib import Path
 from typing import Any
@@ -57,6 +59,7 @@ from weaklink.harness.drivers.live.hosts.namespaces import MAX_RTO_SYSCTL
 from weaklink.harness.history.node_state import NodeId
 
 OUTPUT_TAIL_LINES = 15
+BUILD_CONTAINER_PATTERN = re.compile(r"(?m)^ ---> Running in ([0-9a-f]{12})$")
 # The sockets of a killed node must not keep its ports, as they would not in a new namespace.
 HOLDER_SYSCTLS = {"net.ipv4.tcp_max_tw_buckets": "0", "net.ipv4.tcp_orphan_retries": "1"}
 
@@ -252,7 +255,11 @@ class EngineProject:
             pass_fds=() if is_build else (self._reaper.pipe,),
         )
         if result.returncode:
-            lines = result.stdout.decode(errors="replace").strip().splitlines()
+            output = result.stdout.decode(errors="replace")
+            for container in BUILD_CONTAINER_PATTERN.findall(output)[-1:]:
+                with suppress(OSError):  # The classic builder keeps the container of a failed step.
+                    self.api.remove_container(container, v=True)
+            lines = [it for it in output.strip().splitlines() if "level=warning" not in it]
             raise InfrastructureError(
                 f"cannot {action}",
                 code=ErrorCode.BUILD_FAILED if is_build else ErrorCode.ENGINE_REQUEST_FAILED,
