@@ -43,6 +43,23 @@ class NetworkIdentity(Struct, frozen=True, kw_only=True):
     sysctls: Mapping[str, str] = {}
 
 
+class RestartLimits(Struct, frozen=True, kw_only=True):
+    """The cases in which a node with a restart policy stays down.
+
+    Attributes:
+        only_on_failure: Whether it stays down after an exit with status 0.
+        max_restarts: How often it is restarted, or 0 for no limit.
+    """
+
+    only_on_failure: bool = False
+    max_restarts: int = 0
+
+    def allow(self, exit_status: int | None, restarts: int) -> bool:
+        """Return whether a node that has been restarted `restarts` times is restarted again."""
+        is_finished = self.only_on_failure and exit_status == 0
+        return not (is_finished or 0 < self.max_restarts <= restarts)
+
+
 class ContainerSpec(Struct, frozen=True, kw_only=True):
     """The container of a node or a job.
 
@@ -56,6 +73,8 @@ class ContainerSpec(Struct, frozen=True, kw_only=True):
         copies: Bind mounts in the same syntax. The container gets a copy of each source.
         health_check: The command that tests the container, or () for none. None selects the image's
             command.
+        health_timeout_s: The time after which that command counts as failed. None selects the
+            image's timeout.
     """
 
     service: str
@@ -64,6 +83,7 @@ class ContainerSpec(Struct, frozen=True, kw_only=True):
     volumes: tuple[Mapping[str, Any], ...] = ()
     copies: tuple[Mapping[str, Any], ...] = ()
     health_check: tuple[str, ...] | None = None
+    health_timeout_s: float | None = None
 
 
 class ContainerProject(Struct, frozen=True, kw_only=True):
@@ -79,6 +99,9 @@ class ContainerProject(Struct, frozen=True, kw_only=True):
             key of `files`.
         files: The text of each secret or config that is not in a file, by the source that stands
             for it in `ContainerSpec.copies`.
+        restart_limits: The limits of each node whose restart policy is that of the file.
+        memory_volumes: The driver options of each volume that is a tmpfs. Such a volume loses its
+            files whenever no running container uses it.
         volume_size: The size of each volume in bytes, in a run that can fill disks.
         has_external_network: Whether containers may connect to addresses outside the project.
         ignored_variables: The variables of the user's shell that the file uses but did not get.
@@ -91,6 +114,8 @@ class ContainerProject(Struct, frozen=True, kw_only=True):
     builds: Mapping[str, Mapping[str, Any]] = {}
     build_secrets: Mapping[str, Any] = {}
     files: Mapping[str, str] = {}
+    restart_limits: Mapping[NodeId, RestartLimits] = {}
+    memory_volumes: Mapping[str, Mapping[str, str]] = {}
     volume_size: int = 0
     has_external_network: bool = False
     ignored_variables: tuple[str, ...] = ()

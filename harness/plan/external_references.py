@@ -27,7 +27,9 @@ _HOST_NAME = re.compile(
     r"(?i)(.+?)_*(?:HOST(?:NAME|ADDR)?|SERVER|ADDR(?:ESS)?|ENDPOINT|BROKER|SOCKET)(?:E?S)?"
 )
 _PORT_NAME = re.compile(r"(?i)(.+?)_*PORT")
-_SERVER_NAME = re.compile(rf"(?i)(?:^|_)(?:(?:db|database)(?:_|$)|{_SERVERS})")
+_SERVER_NAME = re.compile(
+    rf"(?i)(?:^|_)(?:(?:db|database)(?:_|$)|e?mail_(?:host|server|port)$|{_SERVERS})"
+)
 # Addresses at which a program listens, or which it only compares with those of requests.
 _INBOUND_NAME = re.compile(r"(?i)ALLOWED|TRUSTED|CORS|ORIGINS?$|BIND|LISTEN|NO_PROXY")
 _DATABASE_NAME = re.compile(r"(?i)(?:^|_)(?:DB|DATABASE|SQLITE3?|(?:PG)?DATA(?:DIR)?)(?:_|$)")

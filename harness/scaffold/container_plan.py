@@ -35,7 +35,7 @@ def draft_container_plan(project: ComposeProject) -> tuple[list[str], list[str]]
     included = [name for name in project.services if name not in excluded]
     undeclared = [name for name in included if not project.is_declared_job(name)]
     jobs = [name for name in undeclared if project.is_probable_job(name)]
-    running = group_services({it: project.services[it] for it in undeclared if it not in jobs})
+    running = group_services([it for it in undeclared if it not in jobs], project.model)
     if not running:
         raise UserError("\n".join([f"{project.options.compose[0]}: no service is left", *notes]))
     notes += [f"Guessed that {name} is a job that runs once." for name in jobs]
@@ -88,7 +88,8 @@ def _format_exclusions(excluded: Mapping[str, str]) -> Iterator[str]:
 
 def _format_external_variables(project: ComposeProject, name: str) -> Iterator[str]:
     """Yield an `environment` that empties each variable that points at an outside server."""
-    hosts = isolation.list_host_names(project.model) | {*group_services(project.services).values()}
+    groups = group_services(project.services, project.model)
+    hosts = isolation.list_host_names(project.model) | {*groups.values()}
     external = [
         variable
         for variable, value in get_environment(project.services[name]).items()

@@ -119,7 +119,8 @@ def _format_faults(
     faults = [f"partition, targets: {target}, clients: true"] if node_count > 1 else []
     faults += [f"kill, targets: {target}"]
     faults += [f"pause, targets: {servers[0] + '.one' if servers else target}"]
-    faults += [f"kill, targets: {name}.one" for name in servers[:2]]
+    workers = [it.name for it in services if it.is_built and not it.has_port and it != entry]
+    faults += [f"kill, targets: {name}.one" for name in (*workers[:1], *servers[:2])]
     yield "nemesis:  # see docs/reference/faults.md"
     for index, fault in enumerate(faults):
         yield f"  - {{fault: {fault}, at: {2 + index * _FAULT_SPACING_S}s, duration: 3s}}"

@@ -340,7 +340,7 @@ class ExternalCluster(LiveCluster):
                         code=ErrorCode.PORT_IN_USE,
                         **error.info.fields,
                     )
-        restarts = self.system.service_of(node).node_settings.restart_on_exit
+        restarts = self._decide_restart(node, error.info.fields.get("exit_status"))
         if member.process is None and restarts is False:
             hints = filter(None, (error.info.fields.get("hint"), RESTART_HINT))
             error = error.with_context(hint="\n".join(hints))
@@ -356,6 +356,10 @@ class ExternalCluster(LiveCluster):
         else:
             context = "other nodes were down or partitioned at the time"
             self.infrastructure_errors.append(error.info.with_context(context, peers_down=True))
+
+    def _decide_restart(self, node: NodeId, exit_status: int | None) -> bool | None:
+        """Return whether to restart a node that exited. False also suggests a restart policy."""
+        return self.system.service_of(node).node_settings.restart_on_exit
 
     def _check_crash_loop(self, node: NodeId, error: InfrastructureError) -> None:
         """Count an exit of `node`, and record a failure if the node is in a crash loop.

@@ -23,6 +23,7 @@ from weaklink.systems.external.compose.loader import (
     ComposeModel,
     ServiceConfig,
     escape,
+    parse_seconds,
     unescape,
 )
 
@@ -50,6 +51,7 @@ _REJECTED_KEYS = {
     "device_cgroup_rules": "gives it access to the machine's devices",
     "external_links": "connects it to containers outside the project",
     "pid": "lets it see and signal processes that are not its own",
+    "post_start": "hooks are not supported; use `post_start` in the plan's `services`",
     "privileged": "gives it access to the whole machine",
     "use_api_socket": "lets it control all containers of the engine",
     "uts": "lets it rename the machine",
@@ -164,8 +166,9 @@ def list_aliases(name: str, model: ComposeModel) -> list[str]:
     aliases = [name, service.get("container_name"), service.get("hostname")]
     if service.get("domainname"):
         aliases.append(f"{service.get('hostname', name)}.{service['domainname']}")
-    for network in (service.get("networks") or {}).values():
+    for key, network in (service.get("networks") or {}).items():
         aliases += (network or {}).get("aliases", ())
+        aliases.append(f"{name}.{model.name}_{key}")
     for other in model.services.values():
         links = (link.partition(":") for link in other.get("links", ()))
         aliases += [alias for target, _, alias in links if target == name]
@@ -243,6 +246,12 @@ def list_inline_files(model: ComposeModel) -> dict[str, str]:
     }
 
 
+def list_memory_volumes(model: ComposeModel) -> dict[str, Mapping[str, str]]:
+    """Return `ContainerProject.memory_volumes`. Other driver options name the user's storage."""
+    options = {name: volume.get("driver_opts", {}) for name, volume in model.volumes.items()}
+    return {name: it for name, it in options.items() if it.get("type") == "tmpfs"}
+
+
 def derive_container(name: str, node: NodeId, model: ComposeModel) -> ContainerSpec:
     """Return the container of one node of a service that has passed `check_isolation`."""
     service = model.services[name]
@@ -281,6 +290,7 @@ def derive_container(name: str, node: NodeId, model: ComposeModel) -> ContainerS
         volumes=tuple(volumes),
         copies=tuple(copies),
         health_check=parse_health_check(test),
+        health_timeout_s=parse_seconds(health.get("timeout", "")) or None,
     )
 
 

@@ -25,6 +25,7 @@ from weaklink.systems.external.compose.options import ComposeOptions
 
 ServiceConfig = Mapping[str, Any]  # A service as `docker compose config` prints it.
 _TIMEOUT_S = 120
+_DURATION_UNITS_S = {"h": 3600, "m": 60, "s": 1, "ms": 0.001}
 _VARIABLE_REFERENCE = re.compile(r"(?<!\$)\$\{?([A-Za-z_]\w*)")
 
 
@@ -35,6 +36,7 @@ class ComposeModel(Struct, frozen=True):
         name: The project's name.
         directory: The directory of its first file.
         services: The services that the profiles enable.
+        volumes: The definitions of the named volumes.
         secrets: The definitions of the secrets. One from a variable has its value as `content`.
         configs: The definitions of the configs, in the same form.
         ignored_variables: The shell's variables that the files refer to, but that are not passed.
@@ -43,6 +45,7 @@ class ComposeModel(Struct, frozen=True):
     name: str
     directory: str = ""
     services: Mapping[str, ServiceConfig] = {}
+    volumes: Mapping[str, Mapping[str, Any]] = {}
     secrets: dict[str, dict[str, Any]] = {}
     configs: dict[str, dict[str, Any]] = {}
     ignored_variables: tuple[str, ...] = ()
@@ -51,6 +54,12 @@ class ComposeModel(Struct, frozen=True):
         """Return whether any service depends on the service `name` with this condition."""
         edges = (it.get("depends_on", {}).get(name, {}) for it in self.services.values())
         return any(edge.get("condition") == condition for edge in edges)
+
+
+def parse_seconds(duration: str) -> float:
+    """Return the length of a duration such as "1m30s", or 0 for ""."""
+    parts = re.findall(r"([\d.]+)(ms|h|m|s)", duration)
+    return sum(float(number) * _DURATION_UNITS_S[unit] for number, unit in parts)
 
 
 def unescape(text: str) -> str:
@@ -80,6 +89,7 @@ def load_compose_model(options: ComposeOptions) -> ComposeModel:
         document["name"],
         directory=str(_find_directory(options)),
         services=document.get("services") or {},
+        volumes=document.get("volumes") or {},
         secrets=document.get("secrets") or {},
         configs=document.get("configs") or {},
         ignored_variables=_find_ignored_variables(options),

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.external.compose.loader import ServiceConfig
+from weaklink.systems.external.compose.loader import ComposeModel
+from weaklink.systems.external.compose.servers import find_endpoint
 from weaklink.systems.external.services import RESERVED_NAMES
 
-_NUMBERED = re.compile(r"(.*?[a-z])([-_]?)(\d+)")
+_NUMBERED = re.compile(r"(?!.*[-_]v\d+$)(.*?[a-z])([-_]?)(\d+)")  # `api-v2` is a version.
 
 
 def to_service_name(name: str) -> str:
@@ -24,12 +25,14 @@ def to_service_name(name: str) -> str:
     return f"{name}-service" if name in RESERVED_NAMES else name
 
 
-def group_services(services: Mapping[str, ServiceConfig]) -> dict[str, str]:
+def group_services(services: Collection[str], model: ComposeModel) -> dict[str, str]:
     """Return the Weaklink service of each Compose service.
 
-    Services with the same image whose names differ only in a number form one service.
+    Services whose names differ only in a number form one service, if they have the same image and
+    clients connect to them in the same way.
 
-    >>> group_services({name: {"image": "etcd"} for name in ("etcd1", "etcd2", "s3")})
+    >>> services = {name: {"image": "etcd"} for name in ("etcd1", "etcd2", "s3")}
+    >>> group_services(services, ComposeModel("project", services=services))
     {'etcd1': 'etcd', 'etcd2': 'etcd', 's3': 's3'}
     """
     names = {name: to_service_name(name) for name in services}
@@ -39,8 +42,12 @@ def group_services(services: Mapping[str, ServiceConfig]) -> dict[str, str]:
             by_stem[to_service_name(numbered[1])].append(name)
     taken = set(names.values())
     for stem, members in by_stem.items():
-        images = {str(services[it].get("build") or services[it].get("image")) for it in members}
-        if len(members) > 1 and len(images) == 1 and stem not in taken:
+        configs = [model.services[it] for it in members]
+        kinds = {
+            (str(it.get("build") or it.get("image")), find_endpoint(it, model).url)
+            for it in configs
+        }
+        if len(members) > 1 and len(kinds) == 1 and stem not in taken:
             names |= dict.fromkeys(members, stem)
     return names
 

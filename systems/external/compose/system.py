@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
@@ -23,6 +22,7 @@ from weaklink.harness.contracts.containers import (
     ContainerProject,
     ContainerSpec,
     NetworkIdentity,
+    RestartLimits,
     StartCondition,
 )
 from weaklink.harness.contracts.external_system import (
@@ -55,6 +55,7 @@ from weaklink.systems.external.compose.loader import (
     escape,
     get_environment,
     load_compose_model,
+    parse_seconds,
 )
 from weaklink.systems.external.compose.naming import group_services, name_nodes, to_service_name
 from weaklink.systems.external.compose.options import ComposeOptions, ContainerService
@@ -78,7 +79,6 @@ _UNSUPPORTED_ACTIONS: Mapping[type, str] = {
     Reconfigure: "containers cannot be upgraded",
     Backup: "containers cannot be backed up",
 }
-_DURATION_UNITS_S = {"h": 3600, "m": 60, "s": 1, "ms": 0.001}
 
 
 class ContainerProgram(ProgramSystem):
@@ -210,10 +210,10 @@ class _Layout:
             if name not in (*options.exclude, *self._stubs, *requests)
             and (count_replicas(config) or name in options.services)
         }
-        self._service_of = group_services(self._configs)
+        self._service_of = group_services(self._configs, model)
         jobs = [*filter(self._is_job, self._configs), *requests]
         running = {name: config for name, config in self._configs.items() if name not in jobs}
-        self._service_of = group_services(running)
+        self._service_of = group_services(running, model)
         self._service_of |= {name: to_service_name(name) for name in (*jobs, *self._stubs)}
         self.jobs = {self._service_of[name] for name in jobs}
         replicas = {
@@ -422,6 +422,13 @@ class _Layout:
             builds=builds,
             build_secrets=isolation.derive_build_secrets(self.model, builds.values()),
             files=isolation.list_inline_files(self.model),
+            restart_limits={
+                node: _find_restart_limits(config)
+                for member, config in self._configs.items()
+                if self._get_additions(member).restart is None
+                for node in self._nodes[member]
+            },
+            memory_volumes=isolation.list_memory_volumes(self.model),
             volume_size=self._options.volume_size_mb * 1_000_000,
             has_external_network=self._options.external_network,
             ignored_variables=self.model.ignored_variables,
@@ -470,6 +477,19 @@ def find_restart_policy(config: ServiceConfig) -> bool | None:
     return None if policy is None else policy not in ("no", "none")
 
 
+def _find_restart_limits(config: ServiceConfig) -> RestartLimits:
+    """Return the limits of a service's restart policy.
+
+    >>> _find_restart_limits({"restart": "on-failure:3"})
+    RestartLimits(only_on_failure=True, max_restarts=3)
+    """
+    deployed = (config.get("deploy") or {}).get("restart_policy") or {}
+    condition, _, count = (config.get("restart") or "").partition(":")
+    if not condition:
+        condition, count = deployed.get("condition"), deployed.get("max_attempts")
+    return RestartLimits(only_on_failure=condition == "on-failure", max_restarts=int(count or 0))
+
+
 def _estimate_startup_timeout(config: ServiceConfig) -> int:
     """Return how long Compose waits for a service to become healthy, but at least a minimum.
 
@@ -478,10 +498,8 @@ def _estimate_startup_timeout(config: ServiceConfig) -> int:
     140
     """
     check = config.get("healthcheck") or {}
-
-    def read_seconds(key: str) -> float:
-        parts = re.findall(r"([\d.]+)(ms|h|m|s)", check.get(key, ""))
-        return sum(float(number) * _DURATION_UNITS_S[unit] for number, unit in parts)
-
-    budget_s = read_seconds("start_period") + check.get("retries", 3) * read_seconds("interval")
+    start_period_s, interval_s = (
+        parse_seconds(check.get(key, "")) for key in ("start_period", "interval")
+    )
+    budget_s = start_period_s + check.get("retries", 3) * interval_s
     return max(MIN_STARTUP_TIMEOUT, round(budget_s * SECOND))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
 from weaklink.harness.base.exit_codes import EXIT_OK
 
@@ -41,3 +43,67 @@ def test_seccomp_profile_with_a_relative_path_applies(engine: EngineSession) -> 
     assert_script_succeeds(
         engine, "touch /a && ! ln -s a /link", security_opt=["seccomp:no-links.json"]
     )
+
+
+# Each start adds a line to a file. The first two starts end with $STATUS once the workload runs.
+FLAKY_WORKER = (
+    "echo >>/data/starts; [ $$(wc -l </data/starts) -gt 2 ] && exec sleep 600;"
+    "until wget -q -O /dev/null web/go; do sleep 0.1; done; exit $$STATUS"
+)
+RESTART_PLAN = """
+system: {compose: compose.yaml}
+workload: {operations: {signal: {run: [touch, /etc/go], service: web}}}
+properties:
+  - name: third start
+    eventually: {run: [sh, -c, wc -l </data/starts], service: web, expect: 3, within: 20s}
+rate: 1
+time_limit: 3s
+"""
+
+
+@on_engines(DOCKER)
+@pytest.mark.parametrize(
+    ("policy", "status", "starts"),
+    [("always", 0, 3), ("on-failure", 1, 3), ("on-failure", 0, 1), ("on-failure:1", 1, 2)],
+)
+def test_restart_policy_has_the_same_effect_as_in_docker(
+    engine: EngineSession, policy: str, status: int, starts: int
+) -> None:
+    shared = {"image": "busybox", "volumes": ["data:/data"]}
+    worker = {"restart": policy, "environment": {"STATUS": status}}
+    services = {
+        "web": {**shared, "command": "httpd -f -h /etc", "expose": [80]},
+        "worker": {**shared, **worker, "command": ["sh", "-c", f"echo start; {FLAKY_WORKER}"]},
+    }
+    compose = json.dumps({"services": services, "volumes": {"data": {}}})
+    engine.write_files({"compose.yaml": compose, "plan.yaml": RESTART_PLAN})
+    result = engine.run_plan("plan.yaml")
+    log = (engine.directory / result.directory / "worker1/node.log").read_text()
+    assert log.splitlines().count("start") == starts
+    assert (result.exit_code == EXIT_OK) == (starts == 3)
+
+
+@on_engines(DOCKER, PODMAN)
+@pytest.mark.parametrize("is_tmpfs", [False, True])
+def test_only_a_tmpfs_volume_loses_its_files_at_a_kill(
+    engine: EngineSession, is_tmpfs: bool
+) -> None:
+    command = ["sh", "-c", "ls /data; touch /data/survivor; exec httpd -f -h /etc"]
+    web = {"image": "busybox", "command": command, "expose": [80], "volumes": ["data:/data"]}
+    volume = {"driver_opts": {"type": "tmpfs", "device": "tmpfs"}} if is_tmpfs else {}
+    plan = PLAN.replace(", services: {check: {oneshot: true}}", "")
+    files = {
+        "compose.yaml": json.dumps({"services": {"web": web}, "volumes": {"data": volume}}),
+        "plan.yaml": plan + "nemesis: [{fault: kill, targets: web, at: 100ms, duration: 500ms}]",
+    }
+    engine.write_files(files)
+    result = engine.run_plan("plan.yaml")
+    assert result.evidence["faults"]
+    log = (engine.directory / result.directory / "web1/node.log").read_text()
+    assert ("survivor" in log) != is_tmpfs
+
+
+@on_engines(DOCKER, PODMAN)
+def test_service_is_found_by_its_name_and_network(engine: EngineSession) -> None:
+    script = "wget -O- web.work_default/hostname"
+    assert_script_succeeds(engine, script, depends_on=["web"])

@@ -31,6 +31,11 @@ BROKEN_SERVICES = {
         ErrorCode.NODE_START_TIMEOUT,
         "warming up",
     ),
+    "slow health check": (
+        "image: busybox, command: sleep 600, healthcheck: {test: sleep 5, timeout: 1s}",
+        ErrorCode.NODE_START_TIMEOUT,
+        "its health check did not finish within 1 s",
+    ),
     "failed build": ("build: .", ErrorCode.BUILD_FAILED, "no compiler"),
 }
 

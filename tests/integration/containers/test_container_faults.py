@@ -50,6 +50,13 @@ def test_next_cluster_has_empty_volumes(weaklink):
     assert httpx.get(weaklink.start("plan.yaml").url("api")).json() == []
 """
 
+PYTHON_WORKLOAD_PLAN = """\
+workload: customers:Customer
+nemesis:
+  - {fault: http, links: [[api, payments]], effect: lose-response, probability: 0.4, at: 1s}
+rate: 10
+time_limit: 6s
+"""
 PYTHON_WORKLOAD = """\
 import weaklink
 
@@ -89,8 +96,7 @@ def test_pytest_fixture_injects_faults(engine: EngineSession) -> None:
 
 @on_engines(DOCKER_GROUP)
 def test_python_workload_finds_double_charge(engine: EngineSession) -> None:
-    fault = "{fault: http, links: [[api, payments]], effect: lose-response, probability: 0.4}"
-    plan = f"{SYSTEM}workload: customers:Customer\nnemesis: [{fault}]\ntime_limit: 10s\nrate: 10\n"
+    plan = SYSTEM + PYTHON_WORKLOAD_PLAN
     engine.write_files({**LEDGER, "plan.yaml": plan, "customers.py": PYTHON_WORKLOAD})
     assert engine.run_plan("plan.yaml").exit_code == EXIT_OK
     (failed,) = engine.run_plan("plan.yaml", BUG="twice").failed_checks

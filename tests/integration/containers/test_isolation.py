@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 import time
 from contextlib import suppress
 from random import Random
@@ -66,9 +67,8 @@ def describe_project(engine: EngineSession) -> dict[str, Any]:
     return description
 
 
-def kill_during_run(engine: EngineSession, delay_s: float) -> bool:
-    """Start a run, and kill the controller after a delay. Return whether it was still running."""
-    process = engine.start("weaklink", "run", "plan.yaml")
+def kill_during_run(process: subprocess.Popen[str], delay_s: float) -> bool:
+    """Kill a run's controller after a delay, and return whether it was still running."""
     time.sleep(delay_s)
     was_running = False
     with suppress(psutil.NoSuchProcess):
@@ -105,8 +105,22 @@ def test_runs_leave_the_users_project_unchanged(engine: EngineSession) -> None:
         random = Random(0)
         for fifth in range(KILLED_RUNS):  # One random moment in each fifth of a run.
             delay_s = min(durations_s) * (fifth + random.random()) / KILLED_RUNS
-            while not kill_during_run(engine, delay_s):
+            while not kill_during_run(engine.start("weaklink", "run", "plan.yaml"), delay_s):
                 delay_s *= 0.9
             assert_unchanged()
     finally:
         engine.run_compose("down", "--volumes", "--timeout=0")
+
+
+@on_engines(DOCKER)
+def test_killing_the_controller_cancels_a_build(engine: EngineSession) -> None:
+    compose_file = COMPOSE_FILE.replace("image: redis:7", "build: .")
+    dockerfile = "FROM redis:7\nRUN sleep 3600\n"
+    engine.write_files({"compose.yaml": compose_file, "plan.yaml": PLAN, "Dockerfile": dockerfile})
+    resources = engine.list_resources()
+    process = engine.start("weaklink", "run", "plan.yaml")
+    while not engine.client.containers.list(sparse=True):
+        assert process.poll() is None
+        time.sleep(0.1)
+    assert kill_during_run(process, 0)
+    assert engine.wait_for_leftovers(resources) == set()

@@ -107,11 +107,22 @@ def _remove_project(api: Any, project: str, directory: Path) -> bool:
     return bool(containers or networks or volumes or images)
 
 
+def _cancel_builds(project: str) -> None:
+    """Interrupt the project's Compose commands. The engine then cancels their builds."""
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+            if f"--project-name={project}".encode() in arguments:
+                os.kill(int(pid), signal.SIGTERM)
+
+
 def main(address: str, project: str, directory: str) -> None:
     """Wait for the end of the input, and then remove the project."""
     for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(signum, signal.SIG_IGN)
     is_settled = sys.stdin.buffer.read() == NO_PENDING_REQUESTS
+    if not is_settled:
+        _cancel_builds(project)
     for attempt in range(MAX_ATTEMPTS):
         with suppress(InfrastructureError):
             found = _remove_project(connect(address), project, Path(directory))

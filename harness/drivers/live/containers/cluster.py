@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import os
 import re
+from collections import Counter
 from collections.abc import Sequence
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.contracts.containers import RestartLimits
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     DISK_FULL,
+    Action,
     ActionResult,
     ClockAction,
     DiskAction,
     FillDisk,
     HealDisk,
+    StartNode,
     has_request_faults,
 )
 from weaklink.harness.drivers.live import host_files
@@ -66,6 +70,7 @@ class ContainerCluster(ExternalCluster):
             config.nemesis
         )
         self._log_sizes: dict[NodeId, int] = {}  # Of the nodes with full disks, when those filled.
+        self._restarts = Counter[NodeId]()
         await super().open()
 
     async def _select_fabric(self) -> NetworkFabric:
@@ -80,11 +85,27 @@ class ContainerCluster(ExternalCluster):
         if not self.origin:
             return
         member = self._nodes[node]
-        has_finished = error.info.fields.get("exit_status") == 0 and member.incarnation == 1
-        if has_finished and not (self._listens(node) or self.restarts_on_exit(node)):
+        status = error.info.fields.get("exit_status")
+        stays_down = not self._decide_restart(node, status)
+        has_finished = status == 0 and member.incarnation == 1 and not self._lacks_peers(member)
+        if stays_down and has_finished and not self._listens(node):
             self.infrastructure_errors.append(error.with_context(hint=ONESHOT_HINT).info)
-        else:
-            await super().record_node_failure(node, error)
+            return
+        if stays_down and self.restarts_on_exit(node):
+            error = error.with_context(hint="Its restart policy does not restart it in this case")
+        await super().record_node_failure(node, error)
+        self._restarts[node] += 1
+
+    def _decide_restart(self, node: NodeId, exit_status: int | None) -> bool | None:
+        limits = self.hosts.model.restart_limits.get(node, RestartLimits())
+        is_allowed = limits.allow(exit_status, self._restarts[node])
+        return super()._decide_restart(node, exit_status) if is_allowed else None
+
+    def record_action(self, action: Action) -> None:
+        """Record a fault action. As in Docker, a manual start resets the count of restarts."""
+        super().record_action(action)
+        if isinstance(action, StartNode):
+            self._restarts[action.node] = 0
 
     async def wipe(self, node: NodeId) -> ActionResult:
         """Replace the container of a node that is down, and empty the volumes that only it uses."""
@@ -108,13 +129,13 @@ class ContainerCluster(ExternalCluster):
             return ActionResult(
                 False, "containers support only the disk fault `fill-disk` of a plan"
             )
-        volumes = project.list_volumes([action.node], only_writable=True)
+        volumes = project.list_disks([action.node])
         if not volumes:
             return ActionResult(False, f"{action.node} has no volume that could be filled")
         helper = project.get_storage_helper()
         log_start = self._log_sizes.pop(action.node, 0)
         # A volume that nodes share stays full until the last of them is healed.
-        already_full = project.list_volumes(self._log_sizes, only_writable=True)
+        already_full = project.list_disks(self._log_sizes)
         paths = [f"/volumes/{name}" for name in volumes if name not in already_full]
         if is_heal:
             for path in paths:

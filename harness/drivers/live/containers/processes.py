@@ -29,7 +29,6 @@ from weaklink.harness.history.node_state import NodeId
 EXIT_TIMEOUT_S = 60.0  # A busy engine takes seconds to report an exit.
 SIGNAL_EXIT_BASE = 128  # Engines report a signal as this plus its number, as shells do.
 HEALTH_INTERVAL_RANGE_S = 0.2, 1.0  # Each check starts a process in the container.
-HEALTH_TIMEOUT_S = 30.0
 
 
 class ContainerProcess:
@@ -138,15 +137,15 @@ class ContainerProcess:
 
     def find_health_problem(self) -> str:
         """Return why the container's health check has not passed yet, or "" if it has."""
-        command, check = self._project.get_health_check(self._node), self._health_check
+        command, timeout_s = self._project.get_health_check(self._node)
         if not command or not self._health_problem:
             return ""
-        elapsed_s = time.monotonic() - self._health_started
+        check, elapsed_s = self._health_check, time.monotonic() - self._health_started
+        is_due = elapsed_s > self._health_interval_s
         if check and check.done():
             self._health_problem = str(check.exception() or check.result())
-        is_due = elapsed_s > (
-            self._health_interval_s if not check or check.done() else HEALTH_TIMEOUT_S
-        )
+        elif check and (is_due := elapsed_s > timeout_s):
+            self._health_problem = f"its health check did not finish within {timeout_s:g} s"
         if self._health_problem and is_due:
             self._health_check = start_thread(self._run_health_check, command)
             self._health_started = time.monotonic()

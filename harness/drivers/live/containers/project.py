@@ -26,6 +26,7 @@ from typing import Any
 from msgspec import json
 from msgspec.structs import replace
 
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import LOGGER, log_command
@@ -59,6 +60,7 @@ from weaklink.harness.drivers.live.hosts.namespaces import MAX_RTO_SYSCTL
 from weaklink.harness.history.node_state import NodeId
 
 OUTPUT_TAIL_LINES = 15
+DEFAULT_HEALTH_TIMEOUT_S = 30.0  # As in Docker.
 BUILD_CONTAINER_PATTERN = re.compile(r"(?m)^ ---> Running in ([0-9a-f]{12})$")
 # The sockets of a killed node must not keep its ports, as they would not in a new namespace.
 HOLDER_SYSCTLS = {"net.ipv4.tcp_max_tw_buckets": "0", "net.ipv4.tcp_orphan_retries": "1"}
@@ -245,7 +247,7 @@ class EngineProject:
         (self._directory / "compose.json").write_bytes(json.encode(document))
         command = [*self._compose_prefix, *arguments]
         log_command("local", command)
-        is_build = arguments == ["build"]  # It creates nothing that must be removed.
+        is_build = arguments == ["build"]  # The reaper cancels a build instead of waiting for it.
         result = subprocess.run(
             command,
             stdin=subprocess.DEVNULL,
@@ -303,10 +305,9 @@ class EngineProject:
         # Podman would interpret the option `size` as a disk quota.
         blocks = self._model.volume_size // mmap.PAGESIZE
         options = {"type": "tmpfs", "device": "tmpfs", "o": f"nr_blocks={blocks},mode=755"}
+        chosen = self._memory_volumes.get(name, options if is_limited else None)
         with engine_errors("create a volume"):
-            self.api.create_volume(
-                name, driver_opts=options if is_limited else None, labels=self._labels
-            )
+            self.api.create_volume(name, driver_opts=chosen, labels=self._labels)
 
     def _complete(self, node: NodeId) -> ContainerSpec:
         """Return a container with the volumes and the health check that its image declares."""
@@ -324,26 +325,37 @@ class EngineProject:
             {**mount, "source": f"{self.name}_{mount['source']}"}
             for mount in (*spec.volumes, *declared)
         )
-        check = spec.health_check
+        check, health = spec.health_check, image.get("Healthcheck") or {}
         if check is None:
-            check = parse_health_check((image.get("Healthcheck") or {}).get("Test"))
-        return replace(spec, volumes=tuple(volumes), health_check=check)
+            check = parse_health_check(health.get("Test"))
+        timeout_s = spec.health_timeout_s or health.get("Timeout", 0) / SECOND
+        return replace(spec, volumes=tuple(volumes), health_check=check, health_timeout_s=timeout_s)
 
-    def get_health_check(self, node: NodeId) -> Sequence[str]:
-        """Return the command that tests a node's container, or () if there is none."""
-        return self._specs[node].health_check or ()
+    def get_health_check(self, node: NodeId) -> tuple[Sequence[str], float]:
+        """Return the command that tests a node's container, or (), and its timeout in seconds."""
+        spec = self._specs[node]
+        return spec.health_check or (), spec.health_timeout_s or DEFAULT_HEALTH_TIMEOUT_S
 
-    def list_volumes(self, nodes: Iterable[NodeId], *, only_writable: bool = False) -> list[str]:
+    def list_volumes(self, nodes: Iterable[NodeId]) -> list[str]:
         """Return the names of the volumes that these nodes mount."""
-        mounts = (it for node in nodes if node in self._specs for it in self._specs[node].volumes)
-        return sorted(
-            {it["source"] for it in mounts if not (only_writable and it.get("read_only"))}
-        )
+        return sorted({mount["source"] for mount in self._list_mounts(nodes)})
+
+    def list_disks(self, nodes: Iterable[NodeId]) -> list[str]:
+        """Return the names of the volumes in which these nodes can store files durably."""
+        writable = {it["source"] for it in self._list_mounts(nodes) if not it.get("read_only")}
+        return sorted(writable - self._memory_volumes.keys())
+
+    def _list_mounts(self, nodes: Iterable[NodeId]) -> Iterator[Mapping[str, Any]]:
+        return (it for node in nodes if node in self._specs for it in self._specs[node].volumes)
+
+    @property
+    def _memory_volumes(self) -> dict[str, Mapping[str, str]]:
+        return {f"{self.name}_{name}": it for name, it in self._model.memory_volumes.items()}
 
     def get_storage_helper(self) -> HelperContainer:
-        """Return a helper that has all volumes of the run. It starts at the first call."""
+        """Return a helper that has all disks of the run. It starts at the first call."""
         if self._storage_helper is None:
-            self._storage_helper = self.start_volume_helper(self.list_volumes(self._specs))
+            self._storage_helper = self.start_volume_helper(self.list_disks(self._specs))
         return self._storage_helper
 
     def start_volume_helper(self, volumes: Iterable[str]) -> HelperContainer:
@@ -420,7 +432,7 @@ class EngineProject:
         remove_containers(self.api, [self.containers.pop(node)])
         shared = self.list_volumes(self._model.identities.keys() - {node})
         count = 0
-        for name in self.list_volumes([node], only_writable=True):
+        for name in self.list_disks([node]):
             if name not in shared:
                 count += self.get_storage_helper().call(helper_main.clear, f"/volumes/{name}")
         self._create(node)

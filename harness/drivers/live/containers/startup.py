@@ -7,10 +7,11 @@ import time
 from collections import defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
+from itertools import count
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.containers import StartCondition, SupportsContainers
+from weaklink.harness.contracts.containers import RestartLimits, StartCondition, SupportsContainers
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_startup import StartupSequence
 from weaklink.harness.drivers.live.hosts.host import Host
@@ -69,7 +70,8 @@ class ContainerStartup(StartupSequence):
         """Start a node until it is ready. Like Compose, restart it if its policy says so."""
         settings = self._system.service_of(member.name).node_settings
         deadline, unexplained_exits = time.monotonic() + settings.startup_timeout_s, 0
-        while True:
+        limits = self._project.restart_limits.get(member.name, RestartLimits())
+        for restarts in count():
             await self._supervisor.spawn(member, self._launcher)
             self._started[member.name].set()
             try:
@@ -83,7 +85,7 @@ class ContainerStartup(StartupSequence):
                 self._first_attempts.discard(member.name)
                 unexplained_exits += not self._first_attempts  # It may wait for any of those.
                 gives_up = unexplained_exits >= MAX_UNEXPLAINED_EXITS or time.monotonic() > deadline
-                if gives_up or not settings.restart_on_exit:
+                if gives_up or not (settings.restart_on_exit and limits.allow(status, restarts)):
                     hints = (error.info.fields.get("hint"), ONESHOT_HINT if status == 0 else "")
                     hint = "\n".join(filter(None, hints))
                     raise error.with_context(hint=hint, exit_status=status) from None

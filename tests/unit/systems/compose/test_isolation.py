@@ -121,7 +121,7 @@ def test_node_keeps_the_names_that_compose_gives_it() -> None:
     db = {"container_name": "box", "hostname": "host", "networks": {"a": {"aliases": ["sql"]}}}
     model = make_model(db=db, api={"links": ["db:store", "other:cache"]})
     aliases = isolation.derive_identity("db", "db2", 2, model).aliases
-    assert {*aliases} == {"db", "box", "host", "sql", "store", "db2", "shop-db-2"}
+    assert {*aliases} == {"db", "box", "host", "sql", "store", "db2", "shop-db-2", "db.shop_a"}
 
 
 @pytest.mark.parametrize(

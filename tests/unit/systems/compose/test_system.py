@@ -148,3 +148,26 @@ def test_changed_env_file_is_read_again() -> None:
         Path(".env").write_text(f"A={version}")
         os.utime(".env", (version, version))
         assert get_variables(build_compose_system(FILE), "api1") == {"A": str(version)}
+
+
+@pytest.mark.parametrize(
+    ("services", "expected"),
+    [
+        ({"api-1": {}, "api-2": {}}, {"api"}),
+        ({"api-v1": {}, "api-v2": {}}, {"api-v1", "api-v2"}),
+        (
+            {f"db{i}": {"image": "postgres", "environment": {"POSTGRES_USER": i}} for i in "12"},
+            {"db1", "db2"},
+        ),
+    ],
+)
+def test_only_interchangeable_services_are_grouped(
+    services: dict[str, Any], expected: set[str]
+) -> None:
+    assert set(build(services).services) == expected
+
+
+@pytest.mark.parametrize("variable", ["EMAIL_HOST", "MAIL_HOST", "MAIL_SERVER", "SMTP_HOST"])
+def test_outside_mail_server_is_rejected(variable: str) -> None:
+    services = {"api": {"environment": {variable: "smtp.example.com", "EMAIL_HOST_USER": "me"}}}
+    assert option_errors(build, services) == [("compose", "external-reference")]
