@@ -351,7 +351,8 @@ def check_node_exits_on_full_disk() -> ScenarioCoroutine:
     yield from inject(FillDisk("n1"))
     yield from expect_ok("echo", node="n1")
     yield from expect_info("put", 2, node="n1")
-    assert "n1" not in (yield GetView()).up
+    # A container engine reports an exit some time after the client has noticed it.
+    yield from poll_until(lambda snapshot: "n1" not in snapshot.up, get_view)
     evidence = yield from inject(HealDisk("n1", "full"))
     assert evidence == {"refused": 1, "ended": 1}, evidence
     yield from inject(StartNode("n1"))

@@ -9,8 +9,8 @@ system:
       etcd: {read_mode: "${READ_MODE:-strong}"}
 workload: {name: register, keys: 3, readers: {node: etcd3, threads: 3}}
 nemesis:
-  - {fault: kill, targets: leader, at: 2s, duration: 3s}
-  - {fault: partition, targets: [etcd3], at: 9s, duration: 6s}
-time_limit: 16s
+  - {fault: kill, targets: leader, at: 2s, duration: 8s}
+  - {fault: partition, targets: [etcd3], at: 13s, duration: 6s}
+time_limit: 20s
 concurrency: 9
 rate: 100

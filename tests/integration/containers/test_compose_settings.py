@@ -107,3 +107,20 @@ def test_only_a_tmpfs_volume_loses_its_files_at_a_kill(
 def test_service_is_found_by_its_name_and_network(engine: EngineSession) -> None:
     script = "wget -O- web.work_default/hostname"
     assert_script_succeeds(engine, script, depends_on=["web"])
+
+
+@on_engines(DOCKER)
+def test_volume_is_filled_while_the_node_keeps_writing(engine: EngineSession) -> None:
+    script = "httpd -h /etc; while :; do head -c 5000 /dev/zero >>/data/log; sleep 0.01; done"
+    web = {
+        "image": "busybox",
+        "command": ["sh", "-c", script],
+        "expose": [80],
+        "volumes": ["/data"],
+    }
+    plan = PLAN.replace(", services: {check: {oneshot: true}}", "").replace("1s", "10s")
+    fault = "nemesis: [{fault: fill-disk, targets: web, at: 100ms, duration: 9s}]"
+    engine.write_files(
+        {"compose.yaml": json.dumps({"services": {"web": web}}), "plan.yaml": plan + fault}
+    )
+    assert engine.run_plan("plan.yaml").evidence["faults"]

@@ -11,7 +11,6 @@ from typing import Any
 import psutil
 
 from tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
-from weaklink.harness.base.exit_codes import EXIT_OK
 
 RUNS, KILLED_RUNS = 20, 5
 COMPOSE_FILE = """\
@@ -100,7 +99,8 @@ def test_runs_leave_the_users_project_unchanged(engine: EngineSession) -> None:
             started = time.monotonic()
             result = engine.run_plan("plan.yaml")
             durations_s.append(time.monotonic() - started)
-            assert result.exit_code == EXIT_OK
+            assert not result.failed_checks and not result.error
+            assert result.results["the bind mount is a copy"]["verdict"] == "valid"
             assert_unchanged()
         random = Random(0)
         for fifth in range(KILLED_RUNS):  # One random moment in each fifth of a run.

@@ -151,13 +151,14 @@ def fill(directory: str) -> int:
     released = _ballast[directory] = threading.Event()
 
     def take_free_space() -> int:
-        status = os.fstatvfs(descriptor)
-        while free := status.f_bavail * status.f_frsize:
-            with suppress(OSError):  # The node has taken some of it meanwhile.
-                os.posix_fallocate(descriptor, os.fstat(descriptor).st_size, free)
-            status, previous = os.fstatvfs(descriptor), status
-            if status.f_bavail == previous.f_bavail:
-                raise OSError(f"cannot fill {directory}")
+        # A failed allocation is undone, so take half at a time while the node is still writing.
+        while free_blocks := (status := os.fstatvfs(descriptor)).f_bavail:
+            size = (free_blocks + 1) // 2 * status.f_frsize
+            try:
+                os.posix_fallocate(descriptor, os.fstat(descriptor).st_size, size)
+            except OSError:
+                if os.fstatvfs(descriptor).f_bavail == free_blocks:
+                    raise
         return os.fstat(descriptor).st_size
 
     def keep_full() -> None:

@@ -253,7 +253,12 @@ class NftablesFabric(NetworkFabric):
         node = source if target == CLIENTS else target
         port = self._ports[node][is_client_link] if self._match_ports else 0
         return host, tc_nft_commands.PacketMatch(
-            direction, address, port, host.protected_port if is_client_link else 0
+            direction,
+            address,
+            port,
+            host.protected_port if is_client_link else 0,
+            # A holder's relay passes data on with the peer's address, so it would match twice.
+            skips_loopback=self._hosts.kind == "containers" and not is_client_link,
         )
 
     async def _add_rules(

@@ -190,6 +190,7 @@ class PacketMatch(Struct, frozen=True):
         port: If nonzero, only TCP packets with this local port match.
         exempt_port: If nonzero and `port` is 0, packets with this local TCP port do not match.
         probability: The probability that a matching packet is affected.
+        skips_loopback: Whether inbound packets from the host itself do not match.
     """
 
     direction: str
@@ -197,6 +198,7 @@ class PacketMatch(Struct, frozen=True):
     port: int = 0
     exempt_port: int = 0
     probability: float = 1.0
+    skips_loopback: bool = False
 
     def format_nft(self, fault_id: int) -> str:
         """Return the nft rule that counts matching packets and marks them to be dropped.
@@ -208,6 +210,8 @@ class PacketMatch(Struct, frozen=True):
         """
         ip, tcp = ("saddr", "dport") if self.direction == INBOUND else ("daddr", "sport")
         clauses = [f"ip {ip} {self.address}"]
+        if self.skips_loopback and self.probability < 1:  # A cut also stalls new connections.
+            clauses.append("iifname != lo")
         if self.port:
             clauses.append(f"tcp {tcp} {self.port}")
         elif self.exempt_port:
@@ -231,6 +235,8 @@ class PacketMatch(Struct, frozen=True):
             ("INPUT", "-s", "--dport") if self.direction == INBOUND else ("OUTPUT", "-d", "--sport")
         )
         rule = [chain, remote, self.address]
+        if self.skips_loopback:
+            rule += ["!", "-i", "lo"]
         if self.port:
             rule += ["-p", "tcp", local, str(self.port)]
         elif self.exempt_port:
