@@ -357,7 +357,7 @@ class KillOptions(TargetedOptions):
     Attributes:
         wipe: Restart with an empty disk. The node is removed from the cluster before the wipe,
             and added again afterwards.
-        silent_wipe: With `wipe`, do not remove the node from the cluster or add it again.
+        silent_wipe: Restart with an empty disk, without any change of membership.
     """
 
     wipe: bool = False
@@ -368,7 +368,7 @@ def kill_fault(options: KillOptions) -> FaultDefinition:
     """Define the `kill` fault, which kills nodes and restarts them, optionally wiped."""
     nemesis = (
         KillAndWipeNemesis(reconfigure=not options.silent_wipe)
-        if options.wipe
+        if options.wipe or options.silent_wipe
         else make_kill_nemesis()
     )
     return FaultDefinition(nemesis, "kill", "start")

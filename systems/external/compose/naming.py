@@ -28,8 +28,7 @@ def to_service_name(name: str) -> str:
 def group_services(services: Collection[str], model: ComposeModel) -> dict[str, str]:
     """Return the Weaklink service of each Compose service.
 
-    Services whose names differ only in a number form one service, if they have the same image and
-    clients connect to them in the same way.
+    Services whose names differ only in a number form one service, if they are replicas.
 
     >>> services = {name: {"image": "etcd"} for name in ("etcd1", "etcd2", "s3")}
     >>> group_services(services, ComposeModel("project", services=services))
@@ -42,14 +41,25 @@ def group_services(services: Collection[str], model: ComposeModel) -> dict[str, 
             by_stem[to_service_name(numbered[1])].append(name)
     taken = set(names.values())
     for stem, members in by_stem.items():
-        configs = [model.services[it] for it in members]
-        kinds = {
-            (str(it.get("build") or it.get("image")), find_endpoint(it, model).url)
-            for it in configs
-        }
-        if len(members) > 1 and len(kinds) == 1 and stem not in taken:
+        if len(members) > 1 and stem not in taken and _are_replicas(members, model):
             names |= dict.fromkeys(members, stem)
     return names
+
+
+def _are_replicas(names: Collection[str], model: ComposeModel) -> bool:
+    """Return whether a client could use any of these services in place of another."""
+
+    def describe(name: str) -> tuple[object, ...]:
+        service = model.services[name]
+        endpoint = find_endpoint(service, model)
+        common = (str(service.get("build") or service.get("image")), endpoint.url)
+        if endpoint.server:  # The members of a cluster may start in different ways.
+            return common
+        settings = str([service.get(key) for key in ("entrypoint", "command", "environment")])
+        needs_sibling = not service.get("depends_on", {}).keys().isdisjoint(names)
+        return (*common, endpoint.ports, re.sub(r"\d+", "0", settings), needs_sibling)
+
+    return len(set(map(describe, names))) == 1
 
 
 def name_nodes(replicas: Mapping[str, int]) -> dict[str, tuple[NodeId, ...]]:

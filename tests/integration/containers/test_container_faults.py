@@ -53,7 +53,12 @@ def test_next_cluster_has_empty_volumes(weaklink):
 PYTHON_WORKLOAD_PLAN = """\
 workload: customers:Customer
 nemesis:
-  - {fault: http, links: [[api, payments]], effect: lose-response, probability: 0.4, at: 1s}
+  - fault: http
+    links: [[api, payments]]
+    effect: lose-response
+    probability: 0.4
+    at: 1s
+    duration: 4s
 rate: 10
 time_limit: 6s
 """
@@ -122,3 +127,11 @@ def test_doctor_finds_all_container_faults(engine: EngineSession) -> None:
     report = json.loads(engine.run("weaklink", "doctor", "--json").stdout)
     found = [it["available"] for it in report["able"] if it["group"] == "Containers"]
     assert found == [True] * 5
+
+
+@on_engines(DOCKER_GROUP)
+def test_silent_wipe_empties_the_volume(engine: EngineSession) -> None:
+    fault = "{fault: kill, targets: api, silent_wipe: true, at: 3s, duration: 1s}"
+    plan = f"{PLAN_WITHOUT_FAULTS}nemesis: [{fault}]\nrate: 10\ntime_limit: 6s\n"
+    engine.write_files({**LEDGER, "plan.yaml": plan})
+    assert "every order is listed" in engine.run_plan("plan.yaml").failed_checks

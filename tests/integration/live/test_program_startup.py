@@ -33,7 +33,7 @@ def read_log(node: str = "api1") -> list[str]:
     [
         ({"fault": "lose-unsynced"}, ["found by init"]),
         pytest.param(
-            {"fault": "kill", "wipe": True, "silent_wipe": True},
+            {"fault": "kill", "silent_wipe": True},
             ["init ran", "found by init"],
             marks=pytest.mark.real,
         ),

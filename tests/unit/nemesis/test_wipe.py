@@ -90,6 +90,7 @@ def test_silent_wipe_does_not_change_membership() -> None:
 
 def test_wipe_is_an_option_of_kill() -> None:
     assert isinstance(make_fault_package("kill", wipe=True).nemesis, KillAndWipeNemesis)
+    assert isinstance(make_fault_package("kill", silent_wipe=True).nemesis, KillAndWipeNemesis)
     assert not isinstance(make_fault_package("kill", wipe=False).nemesis, KillAndWipeNemesis)
     with pytest.raises(ValueError, match="wipe: expected true or false"):
         make_fault_package("kill", wipe="yes")

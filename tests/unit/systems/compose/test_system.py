@@ -154,6 +154,10 @@ def test_changed_env_file_is_read_again() -> None:
     ("services", "expected"),
     [
         ({"api-1": {}, "api-2": {}}, {"api"}),
+        ({"app1": {"command": "a --id 1"}, "app2": {"command": "a --id 2"}}, {"app"}),
+        ({"app1": {"command": "serve"}, "app2": {"command": "work"}}, {"app1", "app2"}),
+        ({"app1": {"expose": [80]}, "app2": {"expose": [81]}}, {"app1", "app2"}),
+        ({"app1": {}, "app2": {"depends_on": ["app1"]}}, {"app1", "app2"}),
         ({"api-v1": {}, "api-v2": {}}, {"api-v1", "api-v2"}),
         (
             {f"db{i}": {"image": "postgres", "environment": {"POSTGRES_USER": i}} for i in "12"},
