@@ -208,7 +208,8 @@ class EngineSession:
             *(f"network {it['Name']}" for it in api.networks()),
             *(f"volume {it['Name']}" for it in api.volumes()["Volumes"] or ()),
             *(f"image {tag}" for tag in tags if "weaklink-" in tag and "-build:" not in tag),
-            *(f"file {path}" for path in self._temporary.iterdir()),
+            # After SIGKILL, Python's multiprocessing leaves the socket of its fork server.
+            *(f"file {it}" for it in self._temporary.iterdir() if not it.match("pymp-*")),
             *self._describe_processes(),
         }
 
