@@ -12,6 +12,7 @@ import re
 import stat
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -317,10 +318,28 @@ def _list_file_mounts(service: ServiceConfig, model: ComposeModel) -> Iterator[d
 
 
 def _needs_copy(mount: Mapping[str, Any]) -> bool:
-    """Return whether a bind mount could change its source, by writing, creating or relabeling."""
+    """Return whether a bind mount could change its source, or reach a server through a socket."""
     source = unescape(mount["source"])
     exists = os.path.isabs(source) and os.path.exists(source)
-    return not (mount.get("read_only") and exists) or "selinux" in (mount.get("bind") or {})
+    is_relabeled = "selinux" in (mount.get("bind") or {})
+    return not (mount.get("read_only") and exists) or is_relabeled or _contains_socket(source)
+
+
+@lru_cache(maxsize=256)  # A system is built several times for each run.
+def _contains_socket(root: str) -> bool:
+    """Return whether there is a socket below a directory. A copy has no sockets."""
+    is_virtual = any(map(PurePosixPath(root).is_relative_to, ("/proc", "/sys")))
+    directories = [] if is_virtual else [root]
+    while directories:
+        with suppress(OSError), os.scandir(directories.pop()) as entries:
+            for entry in entries:
+                if entry.is_dir(follow_symlinks=False):
+                    directories.append(entry.path)
+                elif not (entry.is_file() or entry.is_symlink()) and stat.S_ISSOCK(
+                    _file_mode(entry.path)
+                ):
+                    return True
+    return False
 
 
 def _overlap(first: str, second: str) -> bool:

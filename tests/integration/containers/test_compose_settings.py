@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import stat
 
 import pytest
 
@@ -124,3 +126,20 @@ def test_volume_is_filled_while_the_node_keeps_writing(engine: EngineSession) ->
         {"compose.yaml": json.dumps({"services": {"web": web}}), "plan.yaml": plan + fault}
     )
     assert engine.run_plan("plan.yaml").evidence["faults"]
+
+
+@on_engines(DOCKER, PODMAN)
+def test_socket_in_a_read_only_directory_is_out_of_reach(engine: EngineSession) -> None:
+    engine.write_files({"shared/run/notes": ""})
+    os.mknod(engine.directory / "shared/run/db", stat.S_IFSOCK | 0o666)
+    script = "test -f /shared/run/notes && ! test -e /shared/run/db"
+    assert_script_succeeds(engine, script, volumes=["./shared:/shared:ro"])
+
+
+@on_engines(DOCKER, PODMAN)
+def test_server_can_listen_at_its_host_name(engine: EngineSession) -> None:
+    script = "[ $$(hostname) = shop ] && exec python -m http.server -d /etc --bind shop 80"
+    web = {"image": "local/python", "command": ["sh", "-c", script], "hostname": "shop"}
+    plan = PLAN.replace("check: {oneshot: true}", "web: {port: 80}")
+    engine.write_files({"compose.yaml": json.dumps({"services": {"web": web}}), "plan.yaml": plan})
+    assert engine.run_plan("plan.yaml").exit_code == EXIT_OK

@@ -61,7 +61,7 @@ async def _probe_engine(hosts: ContainerHosts) -> str:
     await run_nft(host, loopback_nat.UPDATE_COMMAND, NFT_PARTITION_RULES)
     with engine_errors("read the engine's version"):
         version = await run_in_thread(hosts.project.api.version)
-    return f"{'Podman' if 'Podman' in str(version) else 'Docker'} {version['Version']}"
+    return f"{'Podman' if hosts.project.is_podman else 'Docker'} {version['Version']}"
 
 
 async def _probe_loss(hosts: ContainerHosts) -> str:

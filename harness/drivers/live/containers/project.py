@@ -19,6 +19,7 @@ import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import wait
 from contextlib import suppress
+from functools import cached_property
 from multiprocessing.util import Finalize
 from pathlib import Path
 from typing import Any
@@ -64,6 +65,7 @@ DEFAULT_HEALTH_TIMEOUT_S = 30.0  # As in Docker.
 BUILD_CONTAINER_PATTERN = re.compile(r"(?m)^ ---> Running in ([0-9a-f]{12})$")
 # The sockets of a killed node must not keep its ports, as they would not in a new namespace.
 HOLDER_SYSCTLS = {"net.ipv4.tcp_max_tw_buckets": "0", "net.ipv4.tcp_orphan_retries": "1"}
+JOB_IDENTITY = NetworkIdentity(hostname=CLIENTS)
 
 _idle_projects: list[EngineProject] = []
 _idle_lock = threading.Lock()
@@ -139,6 +141,12 @@ class EngineProject:
         self._specs: dict[NodeId, ContainerSpec] = {}
         self._storage_helper: HelperContainer | None = None
 
+    @cached_property
+    def is_podman(self) -> bool:
+        """Whether the engine is Podman instead of Docker."""
+        with engine_errors("read the engine's version"):
+            return "Podman" in str(self.api.version())
+
     def adopt(self, address: str, model: ContainerProject) -> bool:
         """Use this idle project for `model` if possible, and return whether it is."""
         if _describe_shared_parts(address, model) != self._shared_parts:
@@ -174,7 +182,7 @@ class EngineProject:
         self.helpers.import_image()
         with engine_errors("create the network"):
             self.api.create_network(self.name, driver="bridge", labels=self._labels)
-        identities = {**self._model.identities, CLIENTS: NetworkIdentity(hostname=CLIENTS)}
+        identities = {**self._model.identities, CLIENTS: JOB_IDENTITY}
         starts = {
             node: start_thread(self._start_holder, node, it) for node, it in identities.items()
         }
@@ -395,6 +403,9 @@ class EngineProject:
 
     def _list_services(self) -> Iterator[tuple[NodeId, dict[str, Any]]]:
         for node, spec in self._specs.items():
+            identity = self._model.identities.get(node, JOB_IDENTITY)
+            # Docker takes the host name from the holder, and rejects another. Podman needs it.
+            hostname = {"hostname": identity.hostname} if self.is_podman else {}
             copies = (
                 {**mount, "source": self._locate_copy(mount["source"]).replace("$", "$$")}
                 for mount in spec.copies
@@ -403,6 +414,7 @@ class EngineProject:
                 node,
                 {
                     **spec.config,
+                    **hostname,
                     "image": spec.image,
                     "pull_policy": "never",
                     "network_mode": f"container:{self.holders.get(node, self.holders[CLIENTS]).id}",
