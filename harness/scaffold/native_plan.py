@@ -172,7 +172,10 @@ def _translate_program(
         else:
             environment["PORT"] = "{client}"
             notes += ["guessed that it reads its port from PORT. It must listen on {client}"]
-    mounts = project.services[name].get("volumes", ())
+    service = project.services[name]
+    if "on-failure" in str([service.get("restart"), service.get("deploy")]):
+        notes += ["left out the limits of `on-failure`, so it is restarted after every exit"]
+    mounts = service.get("volumes", ())
     if volumes := [it["target"] for it in mounts if not _is_inside(it, program.directory)]:
         notes += [f"left out the mounts {', '.join(volumes)}. Keep durable files in {{data}}"]
 
