@@ -140,10 +140,10 @@ def _component_schema(
         options[name] = builder.define(f"{kind}.{cls.__name__}", schema)
     unnamed = {option: name for option, name in implied.items() if name in structs}
     cases = [{"if": _has_key(key, {"const": name}), "then": item} for name, item in options.items()]
-    cases += [
-        {"if": {"required": [option], "not": {"required": [key]}}, "then": options[name]}
-        for option, name in unnamed.items()
-    ]
+    for index, (option, name) in enumerate(unnamed.items()):
+        stronger = [{"required": [other]} for other in (key, *[*unnamed][:index])]
+        condition = {"required": [option], "not": {"anyOf": stronger}}
+        cases.append({"if": condition, "then": options[name]})
     return {
         "if": {"type": "object"},
         "then": {

@@ -16,7 +16,7 @@ from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.runner import build, components, plan_info
 from weaklink.systems import EXTERNAL_SYSTEMS
 
-BUILT_IN_DATABASES = sorted(EXTERNAL_SYSTEMS.keys() - {"program", "services"})
+BUILT_IN_DATABASES = sorted(EXTERNAL_SYSTEMS.keys() - {"program", "services", "compose"})
 
 
 def build_database(name: str, **options: Any) -> ExternalSystem:

@@ -182,7 +182,7 @@ def test_routing_errors_belong_to_the_workload() -> None:
 
 
 def test_every_database_can_be_a_service() -> None:
-    databases = EXTERNAL_SYSTEMS.keys() - {"program", "services"}
+    databases = EXTERNAL_SYSTEMS.keys() - {"program", "services", "compose"}
     declared = {
         cls.__struct_encode_fields__[-1]: get_args(get_type_hints(cls)[cls.__struct_fields__[-1]])[
             0

@@ -19,7 +19,7 @@ from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.runner.components import build_system
 from weaklink.systems import EXTERNAL_SYSTEMS
 
-DATABASES = sorted(EXTERNAL_SYSTEMS.keys() - {"program", "services"})
+DATABASES = sorted(EXTERNAL_SYSTEMS.keys() - {"program", "services", "compose"})
 
 
 def build_service(database: str, replicas: int = 1, **options: Any) -> Any:

@@ -274,7 +274,11 @@ BUG_AND_FAULT_LOG_LINES = {
 def test_each_database_has_patterns_for_its_bugs_and_none_for_faults(
     name: str, tmp_path: Path
 ) -> None:
-    assert BUG_AND_FAULT_LOG_LINES.keys() == EXTERNAL_SYSTEMS.keys() - {"program", "services"}
+    assert BUG_AND_FAULT_LOG_LINES.keys() == EXTERNAL_SYSTEMS.keys() - {
+        "program",
+        "services",
+        "compose",
+    }
     rule = LogRules(import_object(EXTERNAL_SYSTEMS[name]).node_settings.fatal_log_patterns)
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1" / "node.log").write_text("\n".join(BUG_AND_FAULT_LOG_LINES[name]))

@@ -28,7 +28,10 @@ def command_names(commands: CommandSet) -> set[str]:
 
 
 @pytest.mark.parametrize(
-    "name", sorted({*REGISTRY, *EXTERNAL_SYSTEMS} - {*SHELL_COMMAND_SETS, "program", "services"})
+    "name",
+    sorted(
+        {*REGISTRY, *EXTERNAL_SYSTEMS} - {*SHELL_COMMAND_SETS, "program", "services", "compose"}
+    ),
 )
 def test_system_offers_only_what_it_supports(name: str) -> None:
     options = {"bin": "./node"} if name == "maelstrom" else {}
