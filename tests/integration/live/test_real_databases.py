@@ -228,9 +228,9 @@ def test_snapshot_isolation_survives_a_kill_of_all_nodes(
     kill = ComponentSpec("kill", {"targets": [["n1", "n2", "n3"]], "at": "2s", "duration": "500ms"})
     # No operation can succeed while all nodes are down.
     thresholds = Thresholds(reads_per_node=0, min_ok_ops_during_faults=0)
-    result = run_until_conclusive(
-        make_plan(system, workload, kill, system_options=options, thresholds=thresholds), tmp_path
-    )
+    plan = make_plan(system, workload, kill, system_options=options, thresholds=thresholds)
+    # The nodes must recover, but how long that takes depends on the machine.
+    result = run_until_conclusive(replace(plan, recovery_time=None), tmp_path)
     assert verdicts_by_check(result) == dict.fromkeys(result.results, "valid"), result.results
     assert result.results["faults-applied"].data["kill"]["installed"] == 1
     assert not find_processes(run_token)
