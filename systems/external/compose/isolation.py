@@ -267,7 +267,7 @@ def derive_container(name: str, node: NodeId, model: ComposeModel) -> ContainerS
         mount["source"]
         for other in model.services.values()
         for mount in other.get("volumes", ())
-        if mount["type"] == "bind" and _needs_copy(mount)
+        if mount["type"] == "bind" and _can_change_source(mount)
     ]
     for index, mount in enumerate(
         [*service.get("volumes", ()), *_list_file_mounts(service, model)]
@@ -317,12 +317,16 @@ def _list_file_mounts(service: ServiceConfig, model: ComposeModel) -> Iterator[d
             }
 
 
-def _needs_copy(mount: Mapping[str, Any]) -> bool:
-    """Return whether a bind mount could change its source, or reach a server through a socket."""
+def _can_change_source(mount: Mapping[str, Any]) -> bool:
+    """Return whether a bind mount could change its source, by writing, creating or relabeling."""
     source = unescape(mount["source"])
     exists = os.path.isabs(source) and os.path.exists(source)
-    is_relabeled = "selinux" in (mount.get("bind") or {})
-    return not (mount.get("read_only") and exists) or is_relabeled or _contains_socket(source)
+    return not (mount.get("read_only") and exists) or "selinux" in (mount.get("bind") or {})
+
+
+def _needs_copy(mount: Mapping[str, Any]) -> bool:
+    """Return whether a bind mount could change its source, or reach a server through a socket."""
+    return _can_change_source(mount) or _contains_socket(unescape(mount["source"]))
 
 
 @lru_cache(maxsize=256)  # A system is built several times for each run.
@@ -333,11 +337,10 @@ def _contains_socket(root: str) -> bool:
     while directories:
         with suppress(OSError), os.scandir(directories.pop()) as entries:
             for entry in entries:
+                is_special = not (entry.is_file() or entry.is_symlink())  # This needs no stat().
                 if entry.is_dir(follow_symlinks=False):
                     directories.append(entry.path)
-                elif not (entry.is_file() or entry.is_symlink()) and stat.S_ISSOCK(
-                    _file_mode(entry.path)
-                ):
+                elif is_special and stat.S_ISSOCK(_file_mode(entry.path)):
                     return True
     return False
 
