@@ -140,10 +140,11 @@ def _component_schema(
         options[name] = builder.define(f"{kind}.{cls.__name__}", schema)
     unnamed = {option: name for option, name in implied.items() if name in structs}
     cases = [{"if": _has_key(key, {"const": name}), "then": item} for name, item in options.items()]
-    for index, (option, name) in enumerate(unnamed.items()):
-        stronger = [{"required": [other]} for other in (key, *[*unnamed][:index])]
-        condition = {"required": [option], "not": {"anyOf": stronger}}
-        cases.append({"if": condition, "then": options[name]})
+    earlier_keys = [key]  # The first key that is present selects the component.
+    for option, name in unnamed.items():
+        has_earlier_key = {"anyOf": [{"required": [other]} for other in earlier_keys]}
+        cases.append({"if": {"required": [option], "not": has_earlier_key}, "then": options[name]})
+        earlier_keys.append(option)
     return {
         "if": {"type": "object"},
         "then": {

@@ -431,7 +431,7 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
 
 
 def _check_containers(plan: Plan) -> Iterator[OptionError]:
-    """Yield an error if a plan for containers selects the simulator, hosts or duplication."""
+    """Yield an error for each fault, driver or `hosts` setting that containers cannot use."""
     for path, fault, _ in _known_faults(plan):
         if fault.name == "packet" and fault.options.get("duplicate"):
             message = "the packets of containers cannot be duplicated"

@@ -358,7 +358,10 @@ class ExternalCluster(LiveCluster):
             self.infrastructure_errors.append(error.info.with_context(context, peers_down=True))
 
     def _decide_restart(self, node: NodeId, exit_status: int | None) -> bool | None:
-        """Return whether to restart a node that exited. False also suggests a restart policy."""
+        """Return whether to restart a node that exited.
+
+        False and None both mean no. With False, the error advises the user to set `restart`.
+        """
         return self.system.service_of(node).node_settings.restart_on_exit
 
     def _check_crash_loop(self, node: NodeId, error: InfrastructureError) -> None:

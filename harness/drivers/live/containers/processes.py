@@ -141,10 +141,11 @@ class ContainerProcess:
         if not command or not self._health_problem:
             return ""
         check, elapsed_s = self._health_check, time.monotonic() - self._health_started
-        is_due = elapsed_s > self._health_interval_s
-        if check and check.done():
+        is_running = check is not None and not check.done()
+        is_due = elapsed_s > (timeout_s if is_running else self._health_interval_s)
+        if check and not is_running:
             self._health_problem = str(check.exception() or check.result())
-        elif check and (is_due := elapsed_s > timeout_s):
+        elif is_running and is_due:
             self._health_problem = f"its health check did not finish within {timeout_s:g} s"
         if self._health_problem and is_due:
             self._health_check = start_thread(self._run_health_check, command)

@@ -190,7 +190,7 @@ class PacketMatch(Struct, frozen=True):
         port: If nonzero, only TCP packets with this local port match.
         exempt_port: If nonzero and `port` is 0, packets with this local TCP port do not match.
         probability: The probability that a matching packet is affected.
-        skips_loopback: Whether inbound packets from the host itself do not match.
+        skips_loopback: Whether delay and random loss skip inbound packets from the host itself.
     """
 
     direction: str
@@ -210,7 +210,8 @@ class PacketMatch(Struct, frozen=True):
         """
         ip, tcp = ("saddr", "dport") if self.direction == INBOUND else ("daddr", "sport")
         clauses = [f"ip {ip} {self.address}"]
-        if self.skips_loopback and self.probability < 1:  # A cut also stalls new connections.
+        # A partition must match on loopback too, or a local relay would accept new connections.
+        if self.skips_loopback and self.probability < 1:
             clauses.append("iifname != lo")
         if self.port:
             clauses.append(f"tcp {tcp} {self.port}")
