@@ -39,8 +39,8 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
     StrobeClock,
 )
-from weaklink.harness.faults.triggers import SCHEDULE_KEYS, ScheduleOptions
 from weaklink.harness.history.op import Op
+from weaklink.harness.injection.triggers import SCHEDULE_KEYS, ScheduleOptions
 from weaklink.nemesis import fault_report
 from weaklink.nemesis.options import FaultDefinition
 from weaklink.nemesis.package import NemesisPackage, schedule_fault

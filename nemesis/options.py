@@ -9,7 +9,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from weaklink.harness.base.options import OptionError
 from weaklink.harness.contracts.nemesis import TRIGGER_NODE, Nemesis
-from weaklink.harness.faults.triggers import ScheduleOptions
+from weaklink.harness.injection.triggers import ScheduleOptions
 from weaklink.nemesis import target
 
 NodeTargets = str | list[str | list[str]]

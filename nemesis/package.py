@@ -28,10 +28,10 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
 )
 from weaklink.harness.contracts.steps import STEP_TRIGGER_PREFIX
-from weaklink.harness.faults.triggers import PROGRAM_VERBS, ScheduleOptions, trigger_verb
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op
+from weaklink.harness.injection.triggers import PROGRAM_VERBS, ScheduleOptions, trigger_verb
 from weaklink.nemesis import target
 from weaklink.nemesis.options import FaultDefinition, FaultOptions
 

@@ -17,9 +17,9 @@ from weaklink.harness.contracts.nemesis import (
     TerminateNode,
     WipeNode,
 )
-from weaklink.harness.faults.injection import choose_admin_node
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS, Op, invoke
+from weaklink.harness.injection.actions import choose_admin_node
 from weaklink.nemesis import fault_report
 from weaklink.nemesis.membership import ActionGenerator, retry_action
 from weaklink.nemesis.options import FaultDefinition

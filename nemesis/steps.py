@@ -22,9 +22,9 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
 )
 from weaklink.harness.contracts.steps import DISK, DISK_DESCRIPTIONS, Step, StepEffect, StepFault
-from weaklink.harness.faults.triggers import SCHEDULE_KEYS, ScheduleOptions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.injection.triggers import SCHEDULE_KEYS, ScheduleOptions
 from weaklink.nemesis import fault_report
 from weaklink.nemesis.options import FaultDefinition, FaultOptions
 

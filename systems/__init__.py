@@ -21,18 +21,18 @@ REGISTRY: dict[str, str] = {
 
 # Third-party systems (docs/reference/databases.md). They run as programs, and few can be simulated.
 EXTERNAL_SYSTEMS: dict[str, str] = {
-    "zookeeper-server": "weaklink.systems.external.zookeeper:ApacheZooKeeperSystem",
-    "etcd": "weaklink.systems.external.etcd:EtcdSystem",
-    "redis": "weaklink.systems.external.redis:RedisSystem",
-    "valkey": "weaklink.systems.external.redis:ValkeySystem",
-    "nats": "weaklink.systems.external.nats:NatsSystem",
-    "rabbitmq": "weaklink.systems.external.rabbitmq:RabbitMQSystem",
-    "postgres": "weaklink.systems.external.postgres:PostgresSystem",
-    "patroni": "weaklink.systems.external.patroni:PatroniSystem",
-    "galera": "weaklink.systems.external.galera:GaleraSystem",
-    "program": "weaklink.systems.external.program:ProgramSystem",
-    "services": "weaklink.systems.external.services:ServicesSystem",
-    "compose": "weaklink.systems.external.compose.system:ComposeSystem",
+    "zookeeper-server": "weaklink.systems.databases.zookeeper:ApacheZooKeeperSystem",
+    "etcd": "weaklink.systems.databases.etcd:EtcdSystem",
+    "redis": "weaklink.systems.databases.redis:RedisSystem",
+    "valkey": "weaklink.systems.databases.redis:ValkeySystem",
+    "nats": "weaklink.systems.databases.nats:NatsSystem",
+    "rabbitmq": "weaklink.systems.databases.rabbitmq:RabbitMQSystem",
+    "postgres": "weaklink.systems.databases.postgres:PostgresSystem",
+    "patroni": "weaklink.systems.databases.patroni:PatroniSystem",
+    "galera": "weaklink.systems.databases.galera:GaleraSystem",
+    "program": "weaklink.systems.services.program:ProgramSystem",
+    "services": "weaklink.systems.services.system:ServicesSystem",
+    "compose": "weaklink.systems.compose.system:ComposeSystem",
 }
 
 # The modules that define each system's seeded bugs, which the plan key `bug` selects.

@@ -39,7 +39,9 @@ IO_BOUNDARY = (
     "weaklink.harness.history.recorder",
     "weaklink.harness.runner.process_pool",
     "weaklink.harness.runner.run",
-    "weaklink.systems.external",
+    "weaklink.systems.compose",
+    "weaklink.systems.databases",
+    "weaklink.systems.services",
 )
 
 
@@ -95,15 +97,20 @@ def test_every_module_that_uses_cython_is_compiled() -> None:
 
 def test_systems_import_only_the_systems_they_are_built_on() -> None:
     # ZooKeeper replicates its tree with Raft, and CRAQ elects its managers through ZooKeeper.
-    allowed = {
-        "weaklink.systems.zookeeper": "weaklink.systems.raft",
-        "weaklink.systems.craq.system": "weaklink.systems.zookeeper",
-        "weaklink.systems.craq.zookeeper_coordination": "weaklink.systems.zookeeper",
-    }
+    allowed = [
+        ("weaklink.systems.zookeeper", "weaklink.systems.raft"),
+        ("weaklink.systems.craq.system", "weaklink.systems.zookeeper"),
+        ("weaklink.systems.craq.zookeeper_coordination", "weaklink.systems.zookeeper"),
+        ("weaklink.systems.compose", "weaklink.systems.services"),
+        ("weaklink.systems.compose", "weaklink.systems.databases"),
+        ("weaklink.systems.services", "weaklink.systems.databases"),
+        ("weaklink.systems.databases", "weaklink.systems.services.bootstrap"),
+        ("weaklink.systems.databases", "weaklink.systems.services.clients"),
+    ]
     systems = import_graph().find_descendants("weaklink.systems")
     for module in systems:
         own_package = ".".join(module.split(".")[:3])
-        dependencies = [base for user, base in allowed.items() if is_within(module, user)]
+        dependencies = [base for user, base in allowed if is_within(module, user)]
         for imported in import_graph().find_modules_directly_imported_by(module) & systems:
             assert is_within(imported, own_package, *dependencies), f"{module} imports {imported}"
 
@@ -233,7 +240,7 @@ def test_constraints_pin_every_development_requirement() -> None:
 
 # Phrases from text that Weaklink does not write at run time, but that also occur in its source.
 EXTERNAL_PHRASES = {
-    ("systems/external/compose/loader.py", "not found"),  # Compose, about an env file.
+    ("systems/compose/loader.py", "not found"),  # Compose, about an env file.
     ("harness/drivers/process_sim/host.py", "most recent"),  # A stack dump from Python.
     ("harness/report/attribution.py", "is in use"),  # A node's log.
     ("harness/report/attribution.py", "no space left"),

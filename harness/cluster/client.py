@@ -39,9 +39,9 @@ from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, He
 from weaklink.harness.contracts.stub_calls import StubCall, StubCalls, SupportsStubCalls
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
-from weaklink.harness.faults.manual import FaultInjector, InjectedFault, Side, describe_call
 from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.manual import FaultInjector, InjectedFault, Side, describe_call
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, Plan
 from weaklink.harness.store.node_logs import NODE_LOG_FILE

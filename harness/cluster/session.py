@@ -49,8 +49,8 @@ from weaklink.harness.drivers.live.backend_selection import replicas_share_addre
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.options import NetworkBackend
-from weaklink.harness.faults.manual import DEGRADED_READY_TIMEOUT_S
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.manual import DEGRADED_READY_TIMEOUT_S
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
 from weaklink.harness.runner import components
 

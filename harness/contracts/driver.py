@@ -164,7 +164,7 @@ class DriverConfig(Struct, frozen=True):
             of the node's service.
         upgrades: For each upgrade fault, one of its target nodes and the options that it changes.
         fault_programs: The programs that faults run on the controller's machine.
-        triggers: The triggers that faults wait for; see harness/faults/triggers.py.
+        triggers: The triggers that faults wait for; see harness/injection/triggers.py.
         wrap_client: Wraps each client of the system; see `Workload.wrap_client`.
         hook: The hook that has been applied; see `with_hook`.
         is_smoke: Whether to record all requests, and evaluate each property once at the end.

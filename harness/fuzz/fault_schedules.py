@@ -21,10 +21,10 @@ from weaklink.harness.contracts.request_faults import RequestEffect
 from weaklink.harness.contracts.steps import DISK, StepEvent
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.sim.options import SimOptions
-from weaklink.harness.faults.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.harness.fuzz import boundary_values, sweep
 from weaklink.harness.fuzz.boundary_values import format_ms, log_uniform
 from weaklink.harness.fuzz.follow_up_faults import FollowUpSampler
+from weaklink.harness.injection.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner import plan_info
 from weaklink.harness.runner.validation import fault_kind

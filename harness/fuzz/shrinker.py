@@ -38,17 +38,17 @@ from weaklink.harness.base.durations import (
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import TRIGGER_NODE
-from weaklink.harness.faults.triggers import (
-    PROGRAM_VERBS,
-    SCHEDULE_KEYS,
-    parse_triggers,
-    trigger_verb,
-)
 from weaklink.harness.fuzz import RESEED_OPTIONS
 from weaklink.harness.fuzz.boundary_values import sample_low_thresholds
 from weaklink.harness.fuzz.cluster_config import FUZZABLE_WORKLOAD_OPTIONS, can_resize_cluster
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, Op
+from weaklink.harness.injection.triggers import (
+    PROGRAM_VERBS,
+    SCHEDULE_KEYS,
+    parse_triggers,
+    trigger_verb,
+)
 from weaklink.harness.plan.schema import (
     NO_THRESHOLDS,
     ComponentSpec,

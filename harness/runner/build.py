@@ -27,9 +27,9 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.python_workload import PythonDeclarations, find_declarations
 from weaklink.harness.contracts.steps import StepTracking
 from weaklink.harness.contracts.system import System, all_node_ids, is_import_path
-from weaklink.harness.faults.triggers import parse_triggers
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.triggers import parse_triggers
 from weaklink.harness.plan.env_files import check_program_files
 from weaklink.harness.plan.parser import ParsedPlan, PlanSource, parse_plan
 from weaklink.harness.plan.schema import LogRules, Plan

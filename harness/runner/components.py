@@ -59,8 +59,8 @@ if TYPE_CHECKING:
 # The simulated controller preloads these for a plan with Python code.
 PYTHON_WORKLOAD_MODULES = (
     "weaklink.workloads.custom_operations",
-    "weaklink.systems.external.users.loader",
-    "weaklink.systems.external.users.runtime",
+    "weaklink.systems.services.users.loader",
+    "weaklink.systems.services.users.runtime",
     "httpcore",
 )
 

@@ -47,8 +47,8 @@ from weaklink.nemesis.package import NemesisPackage
 from weaklink.nemesis.target import expand_services, find_first_node
 
 if TYPE_CHECKING:
-    from weaklink.systems.external.services import ServicesSystem
-    from weaklink.systems.external.users.runtime import UserCode
+    from weaklink.systems.services.system import ServicesSystem
+    from weaklink.systems.services.users.runtime import UserCode
 
 T = TypeVar("T")
 _SystemBuilder = Callable[[SystemSpec], System]

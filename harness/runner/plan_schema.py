@@ -13,7 +13,7 @@ from typing import Any
 from weaklink import checker, nemesis, systems, workloads
 from weaklink.harness.base.options import Options, compile_shape, options_type
 from weaklink.harness.contracts.properties import PropertyOptions
-from weaklink.harness.faults.triggers import ScheduleOptions
+from weaklink.harness.injection.triggers import ScheduleOptions
 from weaklink.harness.plan.json_schema import VARIABLE, JsonSchema, SchemaBuilder, annotate
 from weaklink.harness.plan.schema import (
     IMPLIED_SYSTEMS,

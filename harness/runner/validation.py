@@ -52,7 +52,7 @@ from weaklink.harness.contracts.system import (
     short_name,
 )
 from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.faults.triggers import check_triggers
+from weaklink.harness.injection.triggers import check_triggers
 from weaklink.harness.plan.schema import OPERATIONS, ComponentSpec, Plan, ScheduledOp
 from weaklink.harness.properties.functions import SupportsPropertyFunctions
 from weaklink.harness.runner.system_config import (

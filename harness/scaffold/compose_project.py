@@ -15,16 +15,16 @@ from weaklink.harness.base.options import OptionErrors
 from weaklink.harness.plan.secret_variables import has_secret_name
 from weaklink.harness.scaffold.schemas import BLANK
 from weaklink.harness.scaffold.starter_workload import ServiceSummary
-from weaklink.systems.external.compose.loader import (
+from weaklink.systems.compose.loader import (
     ComposeModel,
     ServiceConfig,
     find_unset_variables,
     get_environment,
     load_compose_model,
 )
-from weaklink.systems.external.compose.options import ComposeOptions
-from weaklink.systems.external.compose.servers import find_endpoint, split_command
-from weaklink.systems.external.compose.system import count_replicas, find_restart_policy
+from weaklink.systems.compose.options import ComposeOptions
+from weaklink.systems.compose.servers import find_endpoint, split_command
+from weaklink.systems.compose.system import count_replicas, find_restart_policy
 
 _DEFAULT_FILE = re.compile(r"(docker-)?compose\.ya?ml")
 _OVERRIDE_FILES = tuple(

@@ -13,11 +13,11 @@ from weaklink.harness.scaffold.starter_workload import (
     choose_entry_service,
     format_starter_workload,
 )
-from weaklink.systems.external.compose import isolation
-from weaklink.systems.external.compose.loader import get_environment
-from weaklink.systems.external.compose.naming import group_services
-from weaklink.systems.external.compose.servers import find_endpoint
-from weaklink.systems.external.compose.system import count_replicas
+from weaklink.systems.compose import isolation
+from weaklink.systems.compose.loader import get_environment
+from weaklink.systems.compose.naming import group_services
+from weaklink.systems.compose.servers import find_endpoint
+from weaklink.systems.compose.system import count_replicas
 
 
 def draft_container_plan(project: ComposeProject) -> tuple[list[str], list[str]]:

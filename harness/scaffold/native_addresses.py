@@ -6,8 +6,8 @@ import re
 from collections.abc import Mapping, Sequence
 
 from weaklink.harness.scaffold.compose_project import ComposeProject
-from weaklink.systems.external.compose.isolation import list_aliases
-from weaklink.systems.external.compose.naming import to_service_name
+from weaklink.systems.compose.isolation import list_aliases
+from weaklink.systems.compose.naming import to_service_name
 
 _ADDRESS = re.compile(
     r"(?:(?P<scheme>[a-z][\w+]*)://(?:[^/\s]*@)?|(?<![\w./@-])(?=[\w.-]+:\d+\b))"

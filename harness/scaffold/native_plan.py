@@ -20,10 +20,10 @@ from weaklink.harness.scaffold.starter_workload import (
     choose_entry_service,
     format_starter_workload,
 )
-from weaklink.systems.external.compose.loader import escape, get_environment, read_variables
-from weaklink.systems.external.compose.naming import to_service_name
-from weaklink.systems.external.compose.servers import find_endpoint, split_command
-from weaklink.systems.external.compose.system import count_replicas, find_restart_policy
+from weaklink.systems.compose.loader import escape, get_environment, read_variables
+from weaklink.systems.compose.naming import to_service_name
+from weaklink.systems.compose.servers import find_endpoint, split_command
+from weaklink.systems.compose.system import count_replicas, find_restart_policy
 
 # Weaklink assigns a server's addresses, directories and credentials.
 _ASSIGNED_SETTINGS = re.compile(

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from weaklink.systems.external.compose.loader import (
+from weaklink.systems.compose.loader import (
     ComposeModel,
     ServiceConfig,
     get_environment,

@@ -10,8 +10,8 @@ import pytest
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.drivers.live.containers.compose_command import find_compose
-from weaklink.systems.external.compose.options import ComposeOptions
-from weaklink.systems.external.compose.system import ComposeSystem
+from weaklink.systems.compose.options import ComposeOptions
+from weaklink.systems.compose.system import ComposeSystem
 
 
 def require_compose() -> None:

@@ -45,9 +45,9 @@ from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.supervisor import HandshakeLauncher, NodeSupervisor
 from weaklink.harness.drivers.live.trigger_poller import poll_triggers
-from weaklink.harness.faults.injection import MembershipTracker, NodeFaults, RoleTracker
-from weaklink.harness.faults.triggers import PROGRAM_VERBS, TriggerSet
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.injection.actions import MembershipTracker, NodeFaults, RoleTracker
+from weaklink.harness.injection.triggers import PROGRAM_VERBS, TriggerSet
 
 RESPONSE_TIMEOUT_S = 10.0  # For a running node to report its state or its clock.
 DUMP_RETRIES = 3

@@ -38,13 +38,13 @@ from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.property_queries import PropertyPoller
 from weaklink.harness.drivers.live.state_machine_cluster import StateMachineCluster
 from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
-from weaklink.harness.faults.injection import (
+from weaklink.harness.history.op import Op
+from weaklink.harness.injection.actions import (
     admin_op_result,
     apply_action,
     choose_admin_node,
     skip_reason,
 )
-from weaklink.harness.history.op import Op
 
 
 def _create_cluster(config: DriverConfig, directory: Path, options: LiveOptions) -> LiveCluster:

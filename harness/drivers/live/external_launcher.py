@@ -33,8 +33,8 @@ from weaklink.harness.drivers.live.hosts.child_env import locate_working_directo
 from weaklink.harness.drivers.live.hosts.host import ProcessHandle, ProcessSpec
 from weaklink.harness.drivers.live.port_reservation import find_free_ports
 from weaklink.harness.drivers.live.stub_server import StubServers
-from weaklink.harness.faults.injection import NodeFaults
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.actions import NodeFaults
 
 # A command prefix. In a user namespace, root appears as `nobody`, while root still owns the files.
 UNSHARE_AS_NOBODY = "unshare --user --map-user=65534 --map-group=65534"

@@ -24,7 +24,7 @@ from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_r
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.hosts.host import SupportsHealthCheck
-from weaklink.harness.faults.injection import RoleTracker
+from weaklink.harness.injection.actions import RoleTracker
 
 READY_INTERVAL_S = 0.05
 CONFIRM_LEADER_AFTER_S = 0.25

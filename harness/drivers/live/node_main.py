@@ -47,8 +47,8 @@ from weaklink.harness.drivers.live.network.connections import (
     ReconnectingStream,
     SocketAddress,
 )
-from weaklink.harness.faults.triggers import RECEIVES, STATE_MACHINE_VERBS, TriggerSet
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.triggers import RECEIVES, STATE_MACHINE_VERBS, TriggerSet
 from weaklink.harness.runner import components
 
 # How long a node waits to connect to its peers, which may be busy, before it starts.

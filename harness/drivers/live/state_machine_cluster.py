@@ -27,8 +27,8 @@ from weaklink.harness.drivers.live.hosts.host import ControlPipe, ProcessHandle
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.supervisor import READY_TIMEOUT_S
-from weaklink.harness.faults.injection import NodeFaults
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.injection.actions import NodeFaults
 
 NODE_MAIN = "weaklink.harness.drivers.live.node_main"
 

@@ -40,10 +40,10 @@ from weaklink.harness.drivers.live.hosts.host import ProcessHandle
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.supervisor import READY_TIMEOUT_S
-from weaklink.harness.faults.link_rules import LinkFaults, apply_link_faults
-from weaklink.harness.faults.triggers import RECEIVES, SENDS
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
+from weaklink.harness.injection.link_rules import LinkFaults, apply_link_faults
+from weaklink.harness.injection.triggers import RECEIVES, SENDS
 from weaklink.harness.store.message_log import MessageLogWriter
 
 # The client ID of handshake messages. No real client has so high a number.

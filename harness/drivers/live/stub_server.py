@@ -33,10 +33,10 @@ from weaklink.harness.drivers.live.control_channel import ControlChannel
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.hosts.host import KILLED, STOPPED
 from weaklink.harness.drivers.live.network.connections import SocketAddress
-from weaklink.harness.faults.triggers import TriggerSet
 from weaklink.harness.history.formatting import join_truncated, pluralize
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.injection.triggers import TriggerSet
 
 if TYPE_CHECKING:
     import h11

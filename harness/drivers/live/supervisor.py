@@ -17,9 +17,9 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import KILLED, RUNNING, STOPPED, ProcessHandle
-from weaklink.harness.faults.injection import RoleTracker
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.actions import RoleTracker
 
 READY_TIMEOUT_S = 30.0  # On a busy machine, Python's imports alone can take ten seconds.
 RESTART_DELAY_S = 1.0

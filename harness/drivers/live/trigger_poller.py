@@ -18,8 +18,8 @@ from weaklink.harness.base.log_patterns import PatternTimeoutError
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
 from weaklink.harness.drivers.live.hosts.simulated import call_simulator
-from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, TriggerSet
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.triggers import CREATES, LOGS, WRITES, TriggerSet
 
 MIN_POLL_INTERVAL_S = 0.002
 MAX_DUTY_CYCLE = 0.05  # The fraction of the controller's time that polling one node may take.

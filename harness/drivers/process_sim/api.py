@@ -34,7 +34,7 @@ from weaklink.harness.drivers.process_sim.host import GuestProcess, guest_enviro
 from weaklink.harness.drivers.process_sim.network import EPHEMERAL_PORTS, STREAM
 from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
-from weaklink.harness.faults.manual import DEGRADED_READY_TIMEOUT_S, FaultInjector
+from weaklink.harness.injection.manual import DEGRADED_READY_TIMEOUT_S, FaultInjector
 
 POLL_INTERVAL = 10 * MS  # How often `Simulation.run` evaluates an `until` condition.
 READY_TIMEOUT_S = 60.0  # For killed programs to listen again.

@@ -59,9 +59,9 @@ from weaklink.harness.drivers.process_sim.host import GuestProcess, guest_enviro
 from weaklink.harness.drivers.process_sim.native_server import NativeServer, check_namespaces
 from weaklink.harness.drivers.process_sim.options import ProcessSimOptions
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
-from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, TriggerSet
 from weaklink.harness.history import antithesis_assertions
 from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.injection.triggers import CREATES, LOGS, WRITES, TriggerSet
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.node_logs import NODE_LOG_FILE
 from weaklink.harness.store.run_directory import CHOICES_FILE
@@ -85,7 +85,7 @@ CONTROLLER_MODULE = "weaklink.harness.drivers.process_sim.controller"
 PRELOADED_PACKAGES = (
     "weaklink.nemesis.custom",
     "weaklink.checker.run.node_reports",
-    "weaklink.systems.external.services",
+    "weaklink.systems.services.system",
     "weaklink.harness.runner.driver_options",
 )
 
@@ -660,7 +660,7 @@ class _ControllerSession:
 
     def _track_steps(self, tracking: bytes) -> None:
         """Track steps as a pickled `StepTracking` says, and serve the requests that follow."""
-        from weaklink.harness.faults.step_interceptor import StepTracker
+        from weaklink.harness.injection.step_interceptor import StepTracker
 
         simulator = self._simulator
         tracker = simulator.network.steps = StepTracker(pickle.loads(tracking), self._report_step)

@@ -24,11 +24,20 @@ from weaklink.harness.drivers.process_sim.host import (
     VirtualHost,
 )
 from weaklink.harness.drivers.process_sim.scheduler import SeededScheduler
-from weaklink.harness.faults.link_rules import LinkFault, LinkFaults, LinkRules, apply_link_faults
+from weaklink.harness.injection.link_rules import (
+    LinkFault,
+    LinkFaults,
+    LinkRules,
+    apply_link_faults,
+)
 
 if TYPE_CHECKING:
-    from weaklink.harness.faults.http_interceptor import Forwarding, HttpInterceptor, RequestFaults
-    from weaklink.harness.faults.step_interceptor import StepInterceptor, StepTracker
+    from weaklink.harness.injection.http_interceptor import (
+        Forwarding,
+        HttpInterceptor,
+        RequestFaults,
+    )
+    from weaklink.harness.injection.step_interceptor import StepInterceptor, StepTracker
 
 LOOPBACK = "127.0.0.1"
 # The minimum latency and the maximum jitter between processes on one host.
@@ -181,7 +190,7 @@ class SocketNetwork(LinkFaults):
 
         A connection from the clients' host is parsed only if it uses a port from `alias_port`.
         """
-        from weaklink.harness.faults.http_interceptor import RequestFaults
+        from weaklink.harness.injection.http_interceptor import RequestFaults
 
         self.request_faults = RequestFaults(on_affected)
 

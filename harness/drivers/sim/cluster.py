@@ -23,9 +23,9 @@ from weaklink.harness.contracts.state_machine import (
     PersistSnapshot,
     WalRecord,
 )
-from weaklink.harness.faults.link_rules import LinkFaults, LinkRules, apply_link_faults
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ProcessId
+from weaklink.harness.injection.link_rules import LinkFaults, LinkRules, apply_link_faults
 
 DiskWrite = Persist | PersistSnapshot | CompactWal
 

@@ -47,15 +47,15 @@ from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.drivers.sim.random_streams import RandomStreams
 from weaklink.harness.drivers.sim.serialization import make_effect_round_trip
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
-from weaklink.harness.faults.injection import (
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.history.op import Op
+from weaklink.harness.injection.actions import (
     admin_op_result,
     apply_action,
     choose_admin_node,
     run_nemesis_op,
     skip_reason,
 )
-from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.history.op import Op
 
 _STATUS_INTERVAL = 8_192  # Events between two calls of `on_status`.
 _LIVELOCK_EVENTS = 100_000  # More events than this at a single instant count as a livelock.
@@ -63,7 +63,7 @@ _FAULT_DURATION = 1 * MS  # From the invocation of a nemesis operation to its co
 _DUMP_RETRIES = 3
 _DUMP_RETRY_DELAY = 50 * MS
 # The modules whose frames lie between the driver and a node's state machine in a traceback.
-_DRIVER_MODULES = ("weaklink.harness.drivers.sim.", "weaklink.harness.faults.injection")
+_DRIVER_MODULES = ("weaklink.harness.drivers.sim.", "weaklink.harness.injection.actions")
 
 
 class SimDriver:

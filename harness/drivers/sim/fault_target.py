@@ -36,9 +36,9 @@ from weaklink.harness.drivers.sim.node_logs import SimNodeLogs
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.drivers.sim.random_streams import RandomStreams
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
-from weaklink.harness.faults.injection import MembershipTracker, NodeFaults, RoleTracker
-from weaklink.harness.faults.triggers import STATE_MACHINE_VERBS, TriggerSet
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.injection.actions import MembershipTracker, NodeFaults, RoleTracker
+from weaklink.harness.injection.triggers import STATE_MACHINE_VERBS, TriggerSet
 
 
 class SimCluster:

@@ -43,9 +43,9 @@ from weaklink.harness.drivers.sim.cluster import (
     SimTimer,
 )
 from weaklink.harness.drivers.sim.serialization import EffectRoundTrip
-from weaklink.harness.faults.triggers import RECEIVES, TriggerSet
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.injection.triggers import RECEIVES, TriggerSet
 
 SimEvent = tuple[Nanos, int, Callable[[Any, Any], None], Any, Any]
 

@@ -51,9 +51,9 @@ from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.systems.external.database_options import NatsOptions
-from weaklink.systems.external.etcd import EtcdSystem
-from weaklink.systems.external.nats import NatsSystem
+from weaklink.systems.databases.database_options import NatsOptions
+from weaklink.systems.databases.etcd import EtcdSystem
+from weaklink.systems.databases.nats import NatsSystem
 
 EXAMPLES = ROOT / "docs" / "examples"
 ADAPTER_GUIDE = EXAMPLES.parent / "how-to/adapter.md"

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.options import OptionErrors, convert_options, format_path
-from weaklink.systems.external.client_config import ClientOptions
-from weaklink.systems.external.program import ProgramSystem
-from weaklink.systems.external.program_options import ProgramOptions
+from weaklink.systems.services.client_config import ClientOptions
+from weaklink.systems.services.program import ProgramSystem
+from weaklink.systems.services.program_options import ProgramOptions
 
 
 def make_program(nodes: int = 3, **options: Any) -> ProgramSystem:

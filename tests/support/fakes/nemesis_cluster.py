@@ -43,13 +43,13 @@ from weaklink.harness.contracts.nemesis import (
     WipeNode,
     fault_history_name,
 )
-from weaklink.harness.faults.injection import (
+from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, info, ok
+from weaklink.harness.injection.actions import (
     NodeFaults,
     admin_op_result,
     run_nemesis_op,
     skip_reason,
 )
-from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, info, ok
 from weaklink.nemesis import REGISTRY
 from weaklink.nemesis.package import NemesisPackage, build_package, compose_packages
 

@@ -13,9 +13,9 @@ import pytest
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import invoke
 from weaklink.systems import EXTERNAL_SYSTEMS
-from weaklink.systems.external.nats import NatsClient
-from weaklink.systems.external.rabbitmq import classify_error
-from weaklink.systems.external.redis import definite_error_code
+from weaklink.systems.databases.nats import NatsClient
+from weaklink.systems.databases.rabbitmq import classify_error
+from weaklink.systems.databases.redis import definite_error_code
 
 
 # "program" and "services" cannot be built without options.
@@ -59,7 +59,7 @@ def test_unacknowledged_nats_publish_is_indeterminate(
 ) -> None:
     module, _, name = error.rpartition(".")
     error_class = getattr(pytest.importorskip(f"nats.{module}"), name)
-    monkeypatch.setattr("weaklink.systems.external.nats.STREAM_RETRY_DELAYS_S", ())
+    monkeypatch.setattr("weaklink.systems.databases.nats.STREAM_RETRY_DELAYS_S", ())
 
     async def raise_error(*_: Any, **__: Any) -> Any:
         raise error_class

@@ -13,7 +13,7 @@ import pytest
 from tests.support.builders.programs import make_program
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.external.clients.http_transport import NodeHttpConnection
+from weaklink.systems.services.clients.http_transport import NodeHttpConnection
 
 CannedResponse = tuple[int, str, Any]  # status, Location, JSON
 

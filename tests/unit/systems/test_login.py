@@ -23,11 +23,11 @@ from weaklink.harness.contracts.op_templates import (
 from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.external.clients.http_session import HttpSession
-from weaklink.systems.external.clients.http_transport import NodeHttpConnection
-from weaklink.systems.external.clients.outcome import ClassifyingClient, DefiniteFailureError
-from weaklink.systems.external.login import SessionKeeper
-from weaklink.systems.external.service_request import (
+from weaklink.systems.services.clients.http_session import HttpSession
+from weaklink.systems.services.clients.http_transport import NodeHttpConnection
+from weaklink.systems.services.clients.outcome import ClassifyingClient, DefiniteFailureError
+from weaklink.systems.services.login import SessionKeeper
+from weaklink.systems.services.service_request import (
     RequestSender,
     RequestTarget,
     ServiceClient,

@@ -15,12 +15,12 @@ from weaklink.harness.fuzz import generate_plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_info import build_plan_system
 from weaklink.systems import EXTERNAL_SYSTEMS
-from weaklink.systems.external.service_options import (
+from weaklink.systems.services.service_options import (
     AnyDatabaseService,
     DatabaseName,
     ServicesOptions,
 )
-from weaklink.systems.external.services import ServicesSystem
+from weaklink.systems.services.system import ServicesSystem
 
 API_SERVICE = {"command": ["api", "{client}"], "environment": {"DB": "{db}", "Q": "{queue_port}"}}
 SHOP_SERVICES = {

@@ -23,10 +23,10 @@ from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
 from weaklink.harness.history.op import invoke
-from weaklink.systems.external.client_config import ClientOptions, make_client_factory
-from weaklink.systems.external.clients.http_transport import NodeHttpConnection
-from weaklink.systems.external.program import ProgramSystem
-from weaklink.systems.external.program_options import ProgramOptions
+from weaklink.systems.services.client_config import ClientOptions, make_client_factory
+from weaklink.systems.services.clients.http_transport import NodeHttpConnection
+from weaklink.systems.services.program import ProgramSystem
+from weaklink.systems.services.program_options import ProgramOptions
 
 READ_CLIENT = {"http": {"read": {"get": "/{key}"}}}
 

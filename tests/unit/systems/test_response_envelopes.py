@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from weaklink.harness.contracts.requests import HttpRequest
-from weaklink.systems.external.clients.envelope import find_error_envelope, find_list_pages
-from weaklink.systems.external.clients.response import ServiceResponse
+from weaklink.systems.services.clients.envelope import find_error_envelope, find_list_pages
+from weaklink.systems.services.clients.response import ServiceResponse
 
 TEN = [{"n": 5}] * 10
 

@@ -21,17 +21,17 @@ from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.op_templates import OperationSampler, parse_custom_operations
 from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.external.clients.outcome import ClassifyingClient
-from weaklink.systems.external.clients.sql import DRIVERS_BY_SCHEME, IdleSqlSessions
-from weaklink.systems.external.login import SessionKeeper
-from weaklink.systems.external.service_request import (
+from weaklink.systems.databases.sql import SqlColumn, SqlStatementError
+from weaklink.systems.services.clients.outcome import ClassifyingClient
+from weaklink.systems.services.clients.sql import DRIVERS_BY_SCHEME, IdleSqlSessions
+from weaklink.systems.services.login import SessionKeeper
+from weaklink.systems.services.service_request import (
     RequestSender,
     RequestTarget,
     ServiceClient,
     check_request,
     send_query,
 )
-from weaklink.systems.external.sql import SqlColumn, SqlStatementError
 
 Responses = bytes | Mapping[str, bytes]  # One response, or one for each HTTP path.
 

@@ -13,13 +13,13 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.external.clients.sql import (
+from weaklink.systems.databases.sql import SqlClient, SqlStatementError
+from weaklink.systems.services.clients.sql import (
     DRIVERS_BY_SCHEME,
     POSTGRES_DRIVER,
     SqlClientFactory,
     SqlClientOptions,
 )
-from weaklink.systems.external.sql import SqlClient, SqlStatementError
 
 URL_OPTION = {"url": "postgresql://me@{address}:{client}/postgres"}
 SQL_OPERATIONS = SqlClientFactory(

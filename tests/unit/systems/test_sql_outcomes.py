@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from weaklink.harness.history.op import FAIL, INFO, Op, invoke
-from weaklink.systems.external import galera, postgres
-from weaklink.systems.external.database_options import GaleraOptions
-from weaklink.systems.external.sql import SqlClient, SqlStatementError
+from weaklink.systems.databases import galera, postgres
+from weaklink.systems.databases.database_options import GaleraOptions
+from weaklink.systems.databases.sql import SqlClient, SqlStatementError
 
 
 class FailingSqlConnection:

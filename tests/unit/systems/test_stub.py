@@ -17,8 +17,8 @@ from weaklink.harness.contracts.requests import StubQuery
 from weaklink.harness.contracts.stub_calls import StubCall, StubRequest
 from weaklink.harness.drivers.live.stub_server import StubServer
 from weaklink.harness.runner.build import load_plan
-from weaklink.systems.external.service_options import StubService
-from weaklink.systems.external.stub import StubSystem
+from weaklink.systems.services.service_options import StubService
+from weaklink.systems.services.stub import StubSystem
 
 FORM = {"content-type": "application/x-www-form-urlencoded"}
 

@@ -41,8 +41,8 @@ from weaklink.harness.drivers.live.hosts.host import (
 )
 from weaklink.harness.drivers.live.hosts.process_tree import MARK_VARIABLE
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
-from weaklink.harness.faults.injection import RoleTracker
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.actions import RoleTracker
 
 # How long a node may run to reach a kill point (a send or a file change) before it is killed.
 KILL_POINT_TIMEOUT_S = 0.5

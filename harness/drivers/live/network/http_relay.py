@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from weaklink.harness.base.durations import SECOND
 
 if TYPE_CHECKING:
-    from weaklink.harness.faults.http_interceptor import Forwarding, HttpInterceptor
-    from weaklink.harness.faults.step_interceptor import StepInterceptor
+    from weaklink.harness.injection.http_interceptor import Forwarding, HttpInterceptor
+    from weaklink.harness.injection.step_interceptor import StepInterceptor
 
 CHUNK_BYTES = 1 << 16
 

@@ -26,7 +26,7 @@ from msgspec import Struct
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.nemesis import DirectedLink, HealLinks, ShapeLinks
 from weaklink.harness.drivers.live.network.packet_schedule import PacketSchedule
-from weaklink.harness.faults.link_rules import LinkFaults
+from weaklink.harness.injection.link_rules import LinkFaults
 
 NETLINK_NETFILTER, SOL_NETLINK, NETLINK_NO_ENOBUFS, SO_RCVBUFFORCE = 12, 270, 5, 33
 NLMSG_ERROR, NLM_F_REQUEST, NLM_F_ACK = 2, 1, 4

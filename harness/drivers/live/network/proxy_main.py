@@ -34,8 +34,8 @@ from weaklink.harness.drivers.live.network.connections import (
     split_frames,
 )
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
-from weaklink.harness.faults.link_rules import LinkFaults, LinkRules, apply_link_faults
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.link_rules import LinkFaults, LinkRules, apply_link_faults
 
 BASE_OPEN_FILES, OPEN_FILES_PER_LINK = 16, 3  # A link has a listener and two connections.
 

@@ -53,8 +53,8 @@ from weaklink.harness.drivers.live.network.http_relay import (
 from weaklink.harness.history.node_state import NodeId
 
 if TYPE_CHECKING:
-    from weaklink.harness.faults.http_interceptor import RequestFaults
-    from weaklink.harness.faults.step_interceptor import StepTracker
+    from weaklink.harness.injection.http_interceptor import RequestFaults
+    from weaklink.harness.injection.step_interceptor import StepTracker
 
 RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # The value of SO_LINGER.
 LISTEN_BACKLOG = 128
@@ -421,7 +421,7 @@ class TcpRelayFabric(NetworkFabric):
 
     def intercept_http(self, on_affected: Callable[[AffectedRequest], object]) -> None:
         """Parse the connections that are opened from now on, so that faults can affect requests."""
-        from weaklink.harness.faults.http_interceptor import RequestFaults
+        from weaklink.harness.injection.http_interceptor import RequestFaults
 
         self._request_faults = RequestFaults(on_affected)
 
@@ -434,7 +434,7 @@ class TcpRelayFabric(NetworkFabric):
         self, tracking: StepTracking, on_report: Callable[[StepEvent | StepReached], object]
     ) -> None:
         """Pass the connections that are opened from now on through a `StepTracker`."""
-        from weaklink.harness.faults.step_interceptor import StepTracker
+        from weaklink.harness.injection.step_interceptor import StepTracker
 
         self._steps = StepTracker(tracking, on_report)
 

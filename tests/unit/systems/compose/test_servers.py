@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from weaklink.systems.external.compose.loader import ComposeModel
-from weaklink.systems.external.compose.servers import find_endpoint
+from weaklink.systems.compose.loader import ComposeModel
+from weaklink.systems.compose.servers import find_endpoint
 
 MODEL = ComposeModel("shop")
 POSTGRES_DATA = {"type": "volume", "target": "/var/lib/postgresql/data"}

@@ -12,7 +12,7 @@ import yaml
 from tests.support.compose_files import build_compose_system, require_compose
 from tests.support.options import option_errors
 from weaklink.harness.contracts.containers import StartCondition
-from weaklink.systems.external.compose.system import ComposeSystem
+from weaklink.systems.compose.system import ComposeSystem
 
 FILE = Path("compose.yaml")
 SHOP = {

@@ -23,14 +23,14 @@ from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
 from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase
 from weaklink.harness.properties.functions import EvaluationContext, assess_function
 from weaklink.harness.properties.operations import OperationLog
-from weaklink.systems.external.users.api import User
-from weaklink.systems.external.users.client import UserClientFactory
-from weaklink.systems.external.users.property_run import (
+from weaklink.systems.services.users.api import User
+from weaklink.systems.services.users.client import UserClientFactory
+from weaklink.systems.services.users.property_run import (
     PropertyEvaluator,
     PropertyRun,
     PropertyTarget,
 )
-from weaklink.systems.external.users.session import ServiceUrls
+from weaklink.systems.services.users.session import ServiceUrls
 
 PROPERTY = PythonProperty("stored", "shop:stored")
 URLS = ServiceUrls("api1", "http://api", {"api1": "http://api"}, {"api": ["api1"]})

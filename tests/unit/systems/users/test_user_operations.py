@@ -23,8 +23,8 @@ from weaklink.harness.base.errors import InfrastructureError, WorkloadCodeError
 from weaklink.harness.base.options import OptionError
 from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.external.users import client, loader, session
-from weaklink.systems.external.users.session import ServiceUrls
+from weaklink.systems.services.users import client, loader, session
+from weaklink.systems.services.users.session import ServiceUrls
 
 URLS = ServiceUrls("api1", "http://api", {"api1": "http://api"}, {"api": ["api1"]})
 MODULE = """\

@@ -7,7 +7,7 @@ from random import Random
 from weaklink.harness.base.durations import MS, SECOND, US
 from weaklink.harness.contracts.nemesis import ShapeLinks
 from weaklink.harness.drivers.live.network.packet_schedule import PacketSchedule
-from weaklink.harness.faults.link_rules import LinkFaults
+from weaklink.harness.injection.link_rules import LinkFaults
 
 LINKS = (("n1", "n2"),)
 

@@ -1,0 +1,409 @@
+"""Turn a nemesis op into actions, and their results into the op's completion.
+
+All drivers share this module, so they agree on which actions are applicable (`skip_reason`), how an
+action is dispatched (`apply_action`), and which node has which role. It performs no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Generator, Mapping, Sequence
+from random import Random
+from typing import Any, Protocol, TypeVar
+
+from msgspec import UNSET
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    CLOCK_SKEWED,
+    DISK_CORRUPTED,
+    DISK_FULL,
+    DISK_SLOW,
+    Action,
+    ActionResult,
+    AwaitCommand,
+    Backup,
+    BumpClock,
+    ClockAction,
+    ClusterView,
+    CorruptRecord,
+    DiskAction,
+    DisruptRequests,
+    DropLinks,
+    ExternalSystemAction,
+    FillDisk,
+    HealDisk,
+    HealLinks,
+    KillNode,
+    MarkStepFault,
+    Nemesis,
+    PauseNode,
+    PowerFailure,
+    Reconfigure,
+    ResetClock,
+    RestoreBackup,
+    ResumeNode,
+    Role,
+    RunAdminOp,
+    ShapeLinks,
+    SlowDisk,
+    StartCommand,
+    StartNode,
+    StrobeClock,
+    TerminateNode,
+    WipeNode,
+)
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import NO_TERM, OK, Op, observation
+from weaklink.harness.injection.triggers import MEMBER_ADDED, MEMBER_REMOVED, TriggerSet
+
+T_co = TypeVar("T_co", covariant=True)
+
+FAULT_KIND_BY_ACTION: dict[type, str] = {
+    BumpClock: CLOCK_SKEWED,
+    StrobeClock: CLOCK_SKEWED,
+    SlowDisk: DISK_SLOW,
+    FillDisk: DISK_FULL,
+    CorruptRecord: DISK_CORRUPTED,
+}
+FAULT_STATES = {  # The affected part of a node, and its state while the fault is active.
+    CLOCK_SKEWED: ("clock", "off"),
+    DISK_SLOW: ("disk", "slow"),
+    DISK_FULL: ("disk", "full"),
+    DISK_CORRUPTED: ("disk", "damaged"),
+}
+
+
+class RoleTracker:
+    """Tracks the role that each node last reported.
+
+    For each node, the report with the highest epoch wins. Killing a node clears its role.
+
+    Attributes:
+        on_observation: Called with an op for the history when a node reports a new role or epoch.
+    """
+
+    def __init__(self) -> None:
+        self._roles: dict[NodeId, Role] = {}
+        self._reported: dict[NodeId, Op] = {}
+        self.on_observation: Callable[[Op], object] = id
+
+    def on_role_report(self, node: NodeId, data: Mapping[str, Any]) -> None:
+        """Record the role, epoch and optional group that a node has reported in `data`."""
+        self.set_role(node, Role(str(data["role"]), int(data["epoch"]), int(data.get("group", 0))))
+
+    def set_role(
+        self, node: NodeId, role: Role, *, is_confirmed: bool = True, is_term: bool = True
+    ) -> None:
+        """Record a node's role, so that faults can target it immediately.
+
+        Args:
+            node: The node.
+            role: Its role and epoch.
+            is_confirmed: Whether to record the role in the history as well.
+            is_term: Whether a leader's epoch is an election term. If not, the op is marked NO_TERM.
+        """
+        old = self._roles.get(node)
+        if old is None or role.epoch >= old.epoch:
+            self._roles[node] = role
+        if is_confirmed and (op := _make_role_op(node, role, is_term)) != self._reported.get(node):
+            self._reported[node] = op
+            self.on_observation(op)
+
+    def report_trigger(self, node: NodeId, trigger: str, description: str = "") -> None:
+        """Tell the generator that `node` did something that a fault may be waiting for.
+
+        `trigger` names the event, such as "sends installsnapshot". `description` adds details.
+        """
+        self.on_observation(observation("state", trigger, node=node, observed=description or UNSET))
+
+    def start_reporting(self, on_observation: Callable[[Op], object]) -> None:
+        """Start reporting the nodes' roles, such as leader, to a callback.
+
+        `on_observation` is called at once with a history event for each role that is already known.
+        It is then called for each later role change.
+        """
+        self.on_observation = on_observation
+        for op in self._reported.values():
+            on_observation(op)
+
+    def clear(self, node: NodeId) -> None:
+        """Forget the role of a node that was killed."""
+        self._roles.pop(node, None)
+
+    def snapshot(self) -> dict[NodeId, Role]:
+        """Return a copy of the current role of each node."""
+        return dict(self._roles)
+
+
+def _make_role_op(node: NodeId, role: Role, is_term: bool) -> Op:
+    """Build the history entry that records a node's new role, such as leader.
+
+    A role has an epoch number. `is_term` says whether that number is an election term, as in Raft.
+    If a leader's epoch is not a term, the entry includes the marker NO_TERM.
+    """
+    if role.name == "leader" and role.epoch and not is_term:
+        return observation("role", [role.name, role.epoch, role.group, NO_TERM], node=node)
+    return observation(
+        "role", [role.name, role.epoch, *([role.group] if role.group else [])], node=node
+    )
+
+
+class NodeFaults:
+    """The active clock and disk faults, as a set of `(node, fault kind)` pairs."""
+
+    def __init__(self) -> None:
+        self.active: frozenset[tuple[NodeId, str]] = frozenset()
+
+    def record(self, action: Action) -> None:
+        """Update the active faults after `action` was applied."""
+        if type(action) in FAULT_KIND_BY_ACTION:
+            self.active |= {(action.node, FAULT_KIND_BY_ACTION[type(action)])}  # type: ignore[union-attr]
+        elif isinstance(action, ResetClock):
+            self.active -= {(action.node, CLOCK_SKEWED)}
+        elif isinstance(action, HealDisk):
+            self.active -= {(action.node, action.fault)}
+        elif isinstance(action, WipeNode):
+            self.active -= {(action.node, DISK_CORRUPTED)}
+
+
+class MembershipTracker:
+    """Tracks the voting members of the cluster, as the nodes report them.
+
+    The configuration with the highest epoch wins, even if the node that reported it is killed.
+    Reports that name servers outside `nodes` are ignored. Each change is passed to `triggers`.
+    """
+
+    def __init__(self, nodes: Collection[NodeId], triggers: TriggerSet | None = None) -> None:
+        """Start tracking which of `nodes` are voting members. None are known at first.
+
+        Each membership change is reported to `triggers`, for faults that wait for one.
+        """
+        self.current: tuple[NodeId, ...] = ()
+        self._nodes = frozenset(nodes)
+        self._epoch = -1
+        self._triggers = triggers
+
+    def on_membership_report(self, data: Mapping[str, Any]) -> None:
+        """Adopt the "members" list that a node has reported, unless its "epoch" is outdated."""
+        if int(data["epoch"]) >= self._epoch and self._nodes.issuperset(data["members"]):
+            self._epoch = int(data["epoch"])
+            before = {*self.current} or self._nodes
+            self.current = tuple(str(node) for node in data["members"])
+            if self._triggers:
+                for node in sorted(before ^ {*self.current}):
+                    self._triggers.on_membership_change(
+                        node, MEMBER_REMOVED if node in before else MEMBER_ADDED
+                    )
+
+
+def skip_reason(
+    action: Action, view: ClusterView, active_tags: Collection[str], supports: Collection[str] = ()
+) -> str:
+    """Return why `action` cannot be applied now, or "" if it can.
+
+    `active_tags` are the tags of the active link faults. `supports` names the operations that the
+    system supports.
+    """
+    if isinstance(action, RunAdminOp):
+        return "" if action.op.f in supports else f"the system does not support {action.op.f}"
+    if isinstance(action, HealLinks):
+        return (
+            ""
+            if action.tag in active_tags
+            else f"no link fault with the tag {action.tag!r} is active"
+        )
+    if isinstance(action, StartCommand | AwaitCommand | MarkStepFault):
+        return ""
+    all_nodes = {*view.nodes, *view.managers}
+    if isinstance(action, DropLinks | ShapeLinks | DisruptRequests):
+        return _link_fault_skip_reason(action, all_nodes, active_tags)
+    node = action.node
+    if node not in all_nodes:
+        return f"there is no node {node}"
+    up, paused = node in view.up, node in view.paused
+    if type(action) in FAULT_KIND_BY_ACTION or isinstance(action, ResetClock | HealDisk):
+        if reason := _node_fault_skip_reason(action, view):
+            return reason
+    if isinstance(action, ResetClock | HealDisk | SlowDisk | FillDisk | Reconfigure):
+        return ""
+    if isinstance(action, StartNode | WipeNode | RestoreBackup | CorruptRecord):
+        return f"{node} is up" if up else ""
+    if not up:
+        return f"{node} is down"
+    if isinstance(action, BumpClock | StrobeClock | PauseNode | TerminateNode | Backup):
+        return f"{node} is paused" if paused else ""
+    if isinstance(action, ResumeNode):
+        return "" if paused else f"{node} is not paused"
+    assert isinstance(action, KillNode | PowerFailure), f"unknown action {action!r}"
+    return ""
+
+
+def _node_fault_skip_reason(action: Any, view: ClusterView) -> str:
+    """Return why a clock or disk action cannot be applied now, or "" if it can.
+
+    A fault cannot start on a node that already has a fault of the same kind. A fault cannot be
+    healed on a node that does not have it. Overlapping faults in a plan therefore do not heal each
+    other.
+    """
+    node = action.node
+    is_healing = isinstance(action, ResetClock | HealDisk)
+    kind = FAULT_KIND_BY_ACTION.get(type(action)) or (
+        action.fault if isinstance(action, HealDisk) else CLOCK_SKEWED
+    )
+    if ((node, kind) in view.node_faults) is is_healing:
+        return ""
+    part, state = FAULT_STATES[kind]
+    return f"{node}'s {part} is {'not' if is_healing else 'already'} {state}"
+
+
+def _link_fault_skip_reason(
+    action: DropLinks | ShapeLinks | DisruptRequests,
+    all_nodes: set[NodeId],
+    active_tags: Collection[str],
+) -> str:
+    """Return why a network fault cannot be applied now, or "" if it can."""
+    if action.tag in active_tags:
+        return f"a link fault with the tag {action.tag!r} is already active"
+    if not action.links:
+        return "the fault affects no network links"
+    unknown = {end for link in action.links for end in link} - all_nodes - {CLIENTS}
+    return f"there is no node {min(unknown)}" if unknown else ""
+
+
+class FaultTarget(Protocol[T_co]):
+    """The interface through which actions are applied to a driver's cluster.
+
+    Each method returns an ActionResult, or an awaitable of one.
+    """
+
+    def start(self, node: NodeId, /, *, wait_until_ready: bool) -> T_co:
+        """Start a node that is down, and optionally wait until it serves requests."""
+        ...
+
+    def kill(self, node: NodeId, /) -> T_co:
+        """Kill a node immediately, as SIGKILL does."""
+        ...
+
+    def terminate(self, node: NodeId, grace: Nanos, /) -> T_co:
+        """Ask a node to shut down, and kill it if it still runs after `grace`."""
+        ...
+
+    def crash(self, node: NodeId, /, *, torn: bool) -> T_co:
+        """Simulate a power failure: kill a node and lose its unsynced writes (some, if `torn`)."""
+        ...
+
+    def pause(self, node: NodeId, /) -> T_co:
+        """Suspend a node, which keeps its state."""
+        ...
+
+    def resume(self, node: NodeId, /) -> T_co:
+        """Resume a paused node."""
+        ...
+
+    def wipe(self, node: NodeId, /) -> T_co:
+        """Erase the stored data of a node that is down."""
+        ...
+
+    def apply_link_fault(self, action: DropLinks | ShapeLinks, /) -> T_co:
+        """Start dropping or degrading the traffic on the network links that `action` names."""
+        ...
+
+    def heal_link_fault(self, tag: str, /) -> T_co:
+        """Remove the network fault that was applied with this tag."""
+        ...
+
+    def set_clock(self, action: ClockAction, /) -> T_co:
+        """Shift, strobe or reset a node's clock."""
+        ...
+
+    def apply_disk_fault(self, action: DiskAction, /) -> T_co:
+        """Slow down, fill, corrupt or heal a node's disk."""
+        ...
+
+    def run_admin_action(self, action: ExternalSystemAction, /) -> T_co:
+        """Run an action that only external systems support, such as a backup or a command."""
+        ...
+
+
+def apply_action(action: Action, cluster: FaultTarget[T_co]) -> T_co:
+    """Apply `action` by calling the matching method of `cluster`.
+
+    The caller must have checked `skip_reason`. RunAdminOp is not accepted, because a client
+    executes it.
+    """
+    match action:
+        case StartNode(node, serves):
+            return cluster.start(node, wait_until_ready=serves)
+        case KillNode(node):
+            return cluster.kill(node)
+        case TerminateNode(node, grace):
+            return cluster.terminate(node, grace)
+        case PowerFailure(node, torn):
+            return cluster.crash(node, torn=torn)
+        case PauseNode(node):
+            return cluster.pause(node)
+        case ResumeNode(node):
+            return cluster.resume(node)
+        case WipeNode(node):
+            return cluster.wipe(node)
+        case DropLinks() | ShapeLinks():
+            return cluster.apply_link_fault(action)
+        case HealLinks(tag):
+            return cluster.heal_link_fault(tag)
+    if isinstance(action, ClockAction):
+        return cluster.set_clock(action)
+    if isinstance(action, DiskAction):
+        return cluster.apply_disk_fault(action)
+    assert isinstance(action, ExternalSystemAction), f"{action!r} is not a cluster action"
+    return cluster.run_admin_action(action)
+
+
+def admin_op_result(op: Op) -> ActionResult:
+    """Convert the completion of an administrative operation to an ActionResult."""
+    evidence = {"type": op.type, "value": op.value}
+    if op.type == OK:
+        return ActionResult(True, "", evidence)
+    error = op.error if isinstance(op.error, list | tuple) else [op.error]
+    reason = f"{op.f} {op.value}: {', '.join(map(str, error))}"
+    return ActionResult(False, reason, {**evidence, "error": op.error})
+
+
+def choose_admin_node(view: ClusterView) -> NodeId:
+    """Return the node that an administrative client contacts first.
+
+    Prefer a running leader, then any running member, and finally the first node.
+    """
+    running = [node for node in view.members or view.nodes if view.is_running(node)]
+    return next(
+        (n for n in view.nodes_with_role("leader") if n in running), (*running, *view.nodes)[0]
+    )
+
+
+def run_nemesis_op(
+    op: Op, nemesis: Nemesis, view: ClusterView, rng: Random
+) -> Generator[Sequence[Action], Sequence[ActionResult], Op]:
+    """Execute one nemesis op as a coroutine, and return the op's completion.
+
+    Yields batches of actions. The driver applies the actions of a batch concurrently, and sends
+    back their results. Only node starts are batched, because starting nodes may wait for each
+    other. `view` is the current state of the cluster, from which `nemesis` chooses its targets.
+    """
+    planned = nemesis.plan_actions(op, view, rng)
+    actions: list[Action] = []
+    results: list[ActionResult] = []
+    if isinstance(planned, Generator):
+        try:
+            action = next(planned)
+            while True:
+                actions.append(action)
+                results += yield (action,)
+                action = planned.send(results[-1])
+        except StopIteration:
+            pass
+    else:
+        all_starts = all(isinstance(action, StartNode) for action in planned)
+        for batch in [planned] if all_starts else [(action,) for action in planned]:
+            actions += batch
+            results += yield batch
+    return nemesis.complete_op(op, actions, results)

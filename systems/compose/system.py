@@ -1,0 +1,505 @@
+"""The adapter of the system `compose`. Requests and properties work as for `services`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from graphlib import CycleError, TopologicalSorter
+from typing import Any
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.errors import suggest_spelling
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    OptionPath,
+    collect_errors,
+    raise_errors,
+)
+from weaklink.harness.contracts.containers import (
+    ContainerProject,
+    ContainerSpec,
+    NetworkIdentity,
+    RestartLimits,
+    StartCondition,
+)
+from weaklink.harness.contracts.external_system import (
+    ExternalClient,
+    ExternalSystem,
+    NodeAddress,
+    NodeAddresses,
+    ObservationCallback,
+    SimulationSupport,
+    SupportsRoles,
+    SupportsStateDump,
+)
+from weaklink.harness.contracts.nemesis import (
+    REPLACE_NODE,
+    Backup,
+    BumpClock,
+    PowerFailure,
+    Reconfigure,
+    Role,
+    SlowDisk,
+    StrobeClock,
+)
+from weaklink.harness.contracts.requests import ServiceRequest
+from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.compose import isolation
+from weaklink.systems.compose.loader import (
+    ComposeModel,
+    ServiceConfig,
+    escape,
+    get_environment,
+    load_compose_model,
+    parse_seconds,
+)
+from weaklink.systems.compose.naming import group_services, name_nodes, to_service_name
+from weaklink.systems.compose.options import ComposeOptions, ContainerService
+from weaklink.systems.compose.servers import Endpoint, find_endpoint
+from weaklink.systems.databases.database_options import EtcdOptions
+from weaklink.systems.services.clients.request_rendering import check_placeholders, render_text
+from weaklink.systems.services.program import ProgramSystem
+from weaklink.systems.services.program_options import CLIENT_PORT, ProgramOptions
+from weaklink.systems.services.service_options import OneshotRequest, StubService
+from weaklink.systems.services.service_request import RequestTarget
+from weaklink.systems.services.stub import StubSystem
+from weaklink.systems.services.system import ServicesSystem, empty_placeholders
+
+DEFAULT_STUB_PORT = 80
+MIN_STARTUP_TIMEOUT = 60 * SECOND
+_NO_CLOCK = "the clock of a container cannot be changed"
+_UNSUPPORTED_ACTIONS: Mapping[type, str] = {
+    BumpClock: _NO_CLOCK,
+    StrobeClock: _NO_CLOCK,
+    PowerFailure: "a container's unsynced writes cannot be discarded",
+    SlowDisk: "a container's disk cannot be slowed down",
+    Reconfigure: "containers cannot be upgraded",
+    Backup: "containers cannot be backed up",
+}
+
+
+class ContainerProgram(ProgramSystem):
+    """A service whose nodes are containers. Its command is only the name that results show.
+
+    Attributes:
+        is_database: Whether requests go to the first node, instead of to all replicas.
+    """
+
+    def __init__(
+        self,
+        nodes: Sequence[NodeId],
+        options: ProgramOptions,
+        endpoint: Endpoint,
+        service_placeholders: Mapping[str, str],
+    ) -> None:
+        """Validate `options` for nodes that listen at `endpoint`. Raises OptionErrors."""
+        super().__init__(nodes, options, service_placeholders, _name_ports(endpoint.ports))
+        self.name = str(options.command[0])
+        self.is_database = bool(endpoint.server)
+        self.capabilities = replace(self.capabilities, simulation=SimulationSupport.NONE)
+        self.node_settings = replace(self.node_settings, requirements=())
+
+
+class EtcdContainers(ContainerProgram):
+    """An etcd cluster in containers, with the clients and probes of the built-in adapter."""
+
+    def use_client(self, options: EtcdOptions) -> None:
+        """Configure the clients. The options that configure a server are ignored."""
+        from weaklink.systems.databases.etcd import EtcdSystem
+
+        self._etcd = etcd = EtcdSystem(self.nodes, options)
+        self.supports, self.roles = etcd.supports - {REPLACE_NODE}, etcd.roles
+        self.client_settings = etcd.client_settings
+        patterns = etcd.node_settings.fatal_log_patterns
+        self.node_settings = replace(self.node_settings, fatal_log_patterns=patterns)
+
+    def implements(self, protocol: type) -> bool:
+        """Return whether the service has an optional feature. It always has roles and dumps."""
+        return protocol in (SupportsRoles, SupportsStateDump) or super().implements(protocol)
+
+    async def ready(self, node: NodeAddress) -> bool:
+        """Return whether the node serves linearizable reads, and passes the plan's checks."""
+        return await self._etcd.ready(node) and await super().ready(node)
+
+    async def role(self, node: NodeAddress) -> Role | None:
+        """Return the node's role in Raft."""
+        return await self._etcd.role(node)
+
+    async def dump(self, node: NodeAddress) -> Any:
+        """Return the node's keys and values."""
+        return await self._etcd.dump(node)
+
+    async def open_client(
+        self,
+        client_id: str,
+        node: NodeId,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
+        """Open a client of etcd's JSON gateway."""
+        return await self._etcd.open_client(
+            client_id, node, addresses, on_observation, pinned=pinned
+        )
+
+
+class ComposeSystem(ServicesSystem):
+    """The services of a Compose file.
+
+    Args:
+        nodes: Ignored, because each service has its own number of replicas.
+        options: The file, and the plan's changes to it.
+
+    Raises:
+        OptionErrors: If the file is invalid, or cannot be isolated from the user's containers.
+    """
+
+    def __init__(self, nodes: int, options: ComposeOptions) -> None:
+        """Resolve the Compose file, and derive the containers. This needs no engine."""
+        layout = _Layout(options, load_compose_model(options))
+        self._project_name = layout.model.name
+        self._set_up(
+            layout.build_adapters(),
+            layout.list_start_groups(),
+            layout.jobs,
+            layout.requests,
+            options.timeout,
+        )
+        self.node_settings = replace(self.node_settings, share_localhost=False)
+        self.container_project = layout.derive_project(self)
+
+    def _assign_clients(self, name: str) -> None:
+        super()._assign_clients(name)
+        self.name = self._project_name
+        self.capabilities = replace(self.capabilities, unsupported_actions=_UNSUPPORTED_ACTIONS)
+
+    def resolve_target(
+        self, request: ServiceRequest, addresses: NodeAddresses, node_index: int = 0
+    ) -> RequestTarget:
+        """Return the node that should receive `request`. For a database, it is the first."""
+        adapter = self._adapters.get(request.service)
+        is_database = isinstance(adapter, ContainerProgram) and adapter.is_database
+        return super().resolve_target(request, addresses, 0 if is_database else node_index)
+
+
+class _Layout:
+    """The services and nodes that result from a Compose model and a plan's options.
+
+    A member is a service of the Compose file, or a stub or request that the plan adds. Several
+    members may form one of Weaklink's services.
+
+    Attributes:
+        jobs: The names of the one-shot containers and requests.
+        requests: The one-shot requests.
+    """
+
+    def __init__(self, options: ComposeOptions, model: ComposeModel) -> None:
+        """Select the services, and name their nodes. Raises OptionErrors."""
+        self._options, self.model = options, model
+        raise_errors(self._check_names())
+        self._stubs = {k: v for k, v in options.services.items() if isinstance(v, StubService)}
+        requests = {k: v for k, v in options.services.items() if isinstance(v, OneshotRequest)}
+        self.requests = {to_service_name(name): request for name, request in requests.items()}
+        self._configs = {
+            name: config
+            for name, config in model.services.items()
+            if name not in (*options.exclude, *self._stubs, *requests)
+            and (count_replicas(config) or name in options.services)
+        }
+        self._service_of = group_services(self._configs, model)
+        jobs = [*filter(self._is_job, self._configs), *requests]
+        running = {name: config for name, config in self._configs.items() if name not in jobs}
+        self._service_of = group_services(running, model)
+        self._service_of |= {name: to_service_name(name) for name in (*jobs, *self._stubs)}
+        self.jobs = {self._service_of[name] for name in jobs}
+        replicas = {
+            name: self._get_additions(name).replicas or count_replicas(config) or 1
+            for name, config in running.items()
+        }
+        self._nodes = name_nodes(replicas | dict.fromkeys(self._stubs, 1))
+        self._nodes |= {name: (self._service_of[name],) for name in jobs}
+        if not running:
+            message = "no service is left to run; check `profiles` and `exclude`"
+            raise OptionError(("compose",), message)
+        raise_errors(self._check_services())
+
+    def _check_names(self) -> Iterator[OptionError]:
+        """Yield an error for each unknown service that the plan names."""
+        known = {*self.model.services}
+        for index, name in enumerate(self._options.exclude):
+            if name not in known:
+                yield _unknown_service_error(("exclude", index), name, known)
+
+    def _check_services(self) -> Iterator[OptionError]:
+        """Yield the errors of the services that are selected."""
+        options, known = self._options, {*self._service_of, *self._service_of.values()}
+        for name, service in options.services.items():
+            if name not in known and name not in options.exclude:
+                yield _unknown_service_error(("services", name), name, known)
+            for other in self._list_plan_dependencies(service):
+                if other not in known:
+                    yield _unknown_service_error(("services", name, "depends_on"), other, known)
+        counts = Counter(node for nodes in self._nodes.values() for node in nodes)
+        for node in (node for node, count in counts.items() if count > 1):
+            members = " and ".join(name for name, nodes in self._nodes.items() if node in nodes)
+            message = f"the services {members} would both have a node named {node}; rename one"
+            yield OptionError(("compose",), message, OptionCode.CONFLICT)
+        hosts = isolation.list_host_names(self.model)
+        for name, config in self._configs.items():
+            yield from isolation.check_isolation(name, config, self.model)
+            allowed = [*options.allow_external, *self._get_additions(name).environment]
+            yield from isolation.check_variables(
+                name, get_environment(config), {*hosts, *known, *counts}, allowed
+            )
+
+    def _find_plan_key(self, member: str) -> str:
+        """Return the key in the plan's `services` that applies to a member, if any does."""
+        return member if member in self._options.services else self._service_of[member]
+
+    def _get_additions(self, member: str) -> ContainerService:
+        additions = self._options.services.get(self._find_plan_key(member))
+        return additions if isinstance(additions, ContainerService) else ContainerService()
+
+    def _is_job(self, member: str) -> bool:
+        if (oneshot := self._get_additions(member).oneshot) is not None:
+            return oneshot
+        return self.model.is_awaited(member, "service_completed_successfully")
+
+    def _list_members(self, service: str) -> list[str]:
+        """Return the members that a name of the plan stands for."""
+        return [name for name, it in self._service_of.items() if service in (name, it)]
+
+    def _find_endpoint(self, member: str) -> Endpoint:
+        config, additions = self.model.services.get(member, {}), self._get_additions(member)
+        found = find_endpoint(_add_environment(config, additions.environment), self.model)
+        if member in self._stubs:
+            return Endpoint(found.ports[:1] or (DEFAULT_STUB_PORT,))
+        if additions.port == "none" or self._service_of[member] in self.jobs:
+            return Endpoint()
+        chosen = [additions.port] if additions.port else []
+        ports = tuple(dict.fromkeys((*chosen, *found.ports, *additions.other_ports)))
+        return Endpoint(ports, additions.url or found.url, found.server)
+
+    def build_adapters(self) -> dict[str, ExternalSystem]:
+        """Create the adapter of each service and job. Raises OptionErrors."""
+        nodes: dict[str, list[NodeId]] = {}
+        for member, service in self._service_of.items():
+            nodes.setdefault(service, []).extend(self._nodes[member])
+        placeholders = empty_placeholders({k: v for k, v in nodes.items() if k not in self.jobs})
+        adapters: dict[str, ExternalSystem] = {}
+        errors: list[OptionError] = []
+        for service in (name for name in nodes if name not in self.requests):
+            member = self._list_members(service)[0]
+            with collect_errors(errors, "services", self._find_plan_key(member)):
+                adapters[service] = (
+                    self._build_stub(member)
+                    if member in self._stubs
+                    else self._build_program(member, nodes[service], placeholders)
+                )
+        raise_errors(errors)
+        return adapters
+
+    def _build_stub(self, member: str) -> StubSystem:
+        errors: list[OptionError] = []
+        with collect_errors(errors, "stub"):
+            stub = StubSystem(self._service_of[member], self._stubs[member].stub)
+        raise_errors(errors)
+        stub.nodes = self._nodes[member]
+        ports = _name_ports(self._find_endpoint(member).ports)
+        stub.node_settings = replace(stub.node_settings, ports=ports)
+        return stub
+
+    def _build_program(
+        self, member: str, nodes: Sequence[NodeId], placeholders: Mapping[str, str]
+    ) -> ContainerProgram:
+        """Create the adapter of a service from its first member."""
+        config, additions = self._configs[member], self._get_additions(member)
+        endpoint = self._find_endpoint(member)
+        raise_errors(check_placeholders(("environment",), additions.environment, placeholders))
+        if not endpoint.ports and (additions.client or additions.etcd):
+            message = "required, because the Compose file does not say where the service listens"
+            raise OptionError(("port",), message, OptionCode.MISSING_KEY)
+        policies = (additions.restart, find_restart_policy(config), self._options.restart)
+        options = ProgramOptions(
+            command=[self._service_of[member]],
+            url=endpoint.url,
+            restart=next(policy for policy in policies if policy is not None),
+            startup_timeout=additions.startup_timeout or _estimate_startup_timeout(config),
+            timeout=self._options.timeout,
+            healthcheck=additions.healthcheck,
+            post_start=additions.post_start,
+            client=additions.client,
+            role=additions.role,
+            dump=additions.dump,
+        )
+        if additions.etcd is None:
+            program = ContainerProgram(nodes, options, endpoint, placeholders)
+        else:
+            program = etcd = EtcdContainers(nodes, options, endpoint, placeholders)
+            client = additions.etcd
+            etcd.use_client(
+                EtcdOptions(read_mode=client.read_mode, lock_timeout=client.lock_timeout)
+            )
+        is_worker = not endpoint.ports and bool(config.get("depends_on"))
+        program.node_settings = replace(program.node_settings, connects_at_startup=is_worker)
+        return program
+
+    @staticmethod
+    def _list_plan_dependencies(service: object) -> list[str]:
+        names = getattr(service, "depends_on", None) or ()
+        return [names] if isinstance(names, str) else [*names]
+
+    def _list_dependencies(self, member: str) -> dict[str, StartCondition]:
+        """Return the members that must be started or ready before a member starts."""
+        if member in self._stubs:
+            return {}
+        dependencies = dict.fromkeys(self._stubs, StartCondition.READY)
+        for other, edge in self._configs.get(member, {}).get("depends_on", {}).items():
+            if other in self._service_of:
+                is_started = edge.get("condition") == "service_started"
+                is_running = self._service_of[other] not in self.jobs
+                dependencies[other] = (
+                    StartCondition.STARTED if is_started and is_running else StartCondition.READY
+                )
+        additions = self._options.services.get(self._find_plan_key(member))
+        for name in self._list_plan_dependencies(additions):
+            dependencies |= dict.fromkeys(self._list_members(name), StartCondition.READY)
+        return dependencies
+
+    def list_start_groups(self) -> list[list[str]]:
+        """Return the services in groups that start after each other. Raises OptionError."""
+        sorter = TopologicalSorter({it: self._list_dependencies(it) for it in self._service_of})
+        try:
+            sorter.prepare()
+        except CycleError as error:
+            message = f"the dependencies form a cycle: {' -> '.join(error.args[1][::-1])}"
+            raise OptionError(("services",), message, OptionCode.CONFLICT) from None
+        depths: dict[str, int] = {}
+        depth = 0
+        while sorter.is_active():
+            ready = sorter.get_ready()
+            depths |= {self._service_of[member]: depth for member in ready}
+            sorter.done(*ready)
+            depth += 1
+        return [[name for name in depths if depths[name] == index] for index in range(depth)]
+
+    def derive_project(self, system: ServicesSystem) -> ContainerProject:
+        """Return the containers of `system`, whose adapters came from this layout."""
+        addresses = {
+            node: NodeAddress(node, node, system.service_of(node).node_settings.ports)
+            for nodes in system.services.values()
+            for node in nodes
+        }
+        urls = system.url_placeholders(addresses)
+        containers: dict[NodeId, ContainerSpec] = {}
+        identities: dict[NodeId, NetworkIdentity] = {}
+        ports: dict[NodeId, Mapping[str, int]] = {}
+        for member, nodes in self._nodes.items():
+            for replica, node in enumerate(nodes, 1):
+                if member in self._configs:
+                    containers[node] = self._derive_container(member, node, urls)
+                if node in addresses:
+                    identities[node] = self._derive_identity(member, node, replica)
+                    ports[node] = _name_ports(self._find_endpoint(member).ports)
+        builds = isolation.derive_builds(self.model, self._configs)
+        return ContainerProject(
+            containers=containers,
+            identities=identities,
+            ports=ports,
+            dependencies={
+                node: {
+                    other: condition
+                    for name, condition in self._list_dependencies(member).items()
+                    for other in self._nodes[name]
+                }
+                for member, nodes in self._nodes.items()
+                for node in nodes
+            },
+            builds=builds,
+            build_secrets=isolation.derive_build_secrets(self.model, builds.values()),
+            files=isolation.list_inline_files(self.model),
+            restart_limits={
+                node: _find_restart_limits(config)
+                for member, config in self._configs.items()
+                if self._get_additions(member).restart is None
+                for node in self._nodes[member]
+            },
+            memory_volumes=isolation.list_memory_volumes(self.model),
+            volume_size=self._options.volume_size_mb * 1_000_000,
+            has_external_network=self._options.external_network,
+            ignored_variables=self.model.ignored_variables,
+        )
+
+    def _derive_container(
+        self, member: str, node: NodeId, urls: Mapping[str, str]
+    ) -> ContainerSpec:
+        container = isolation.derive_container(member, node, self.model)
+        templates = self._get_additions(member).environment
+        variables = {name: render_text(template, urls) for name, template in templates.items()}
+        return replace(container, config=_add_environment(container.config, variables))
+
+    def _derive_identity(self, member: str, node: NodeId, replica: int) -> NetworkIdentity:
+        if member in self.model.services:
+            return isolation.derive_identity(member, node, replica, self.model)
+        return NetworkIdentity(hostname=node.replace("_", "-"), aliases=(member, node))
+
+
+def _unknown_service_error(path: OptionPath, name: str, known: set[str]) -> OptionError:
+    message = (
+        f"there is no service {name!r} in the enabled profiles: {suggest_spelling(name, known)}"
+    )
+    return OptionError(path, message, OptionCode.UNKNOWN_NAME)
+
+
+def _name_ports(ports: Sequence[int]) -> dict[str, int]:
+    return {f"port{port}" if index else CLIENT_PORT: port for index, port in enumerate(ports)}
+
+
+def _add_environment(config: ServiceConfig, variables: Mapping[str, str]) -> ServiceConfig:
+    added = {name: escape(value) for name, value in variables.items()}
+    return {**config, "environment": {**(config.get("environment") or {}), **added}}
+
+
+def count_replicas(config: ServiceConfig) -> int:
+    """Return the number of containers that Compose starts for a service."""
+    deploy: dict[str, int] = config.get("deploy") or {}
+    return deploy.get("replicas", int(config.get("scale", 1)))
+
+
+def find_restart_policy(config: ServiceConfig) -> bool | None:
+    """Return whether Compose restarts a service that fails, or None if the file does not say."""
+    deployed = ((config.get("deploy") or {}).get("restart_policy") or {}).get("condition")
+    policy = config.get("restart") or deployed
+    return None if policy is None else policy not in ("no", "none")
+
+
+def _find_restart_limits(config: ServiceConfig) -> RestartLimits:
+    """Return the limits of a service's restart policy.
+
+    >>> _find_restart_limits({"restart": "on-failure:3"})
+    RestartLimits(only_on_failure=True, max_restarts=3)
+    """
+    deployed = (config.get("deploy") or {}).get("restart_policy") or {}
+    condition, _, count = (config.get("restart") or "").partition(":")
+    if not condition:
+        condition, count = deployed.get("condition"), deployed.get("max_attempts")
+    return RestartLimits(only_on_failure=condition == "on-failure", max_restarts=int(count or 0))
+
+
+def _estimate_startup_timeout(config: ServiceConfig) -> int:
+    """Return how long Compose waits for a service to become healthy, but at least a minimum.
+
+    >>> check = {"start_period": "1m30s", "interval": "10s", "retries": 5}
+    >>> _estimate_startup_timeout({"healthcheck": check}) // SECOND
+    140
+    """
+    check = config.get("healthcheck") or {}
+    start_period_s, interval_s = (
+        parse_seconds(check.get(key, "")) for key in ("start_period", "interval")
+    )
+    budget_s = start_period_s + check.get("retries", 3) * interval_s
+    return max(MIN_STARTUP_TIMEOUT, round(budget_s * SECOND))

@@ -1,0 +1,1 @@
+"""Adapters for third-party databases. See docs/reference/databases.md."""

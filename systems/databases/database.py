@@ -1,0 +1,206 @@
+"""The base class of the built-in databases, which derives their configuration from one list.
+
+An adapter yields every setting that it gives a server, with the reason. `launch` renders that list,
+and the results of a run report it, so the two cannot disagree.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, Generic, TypeVar
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.log import redact
+from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
+from weaklink.harness.contracts.external_system import (
+    ExternalSystem,
+    NodeAddress,
+    NodeAddresses,
+    database_password,
+)
+from weaklink.harness.contracts.server_settings import (
+    DatabaseSettings,
+    ServerSetting,
+    SettingReason,
+)
+from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.databases.database_options import DatabaseOptions
+
+OptionsT = TypeVar("OptionsT", bound=DatabaseOptions)
+# The section of the tables, queues and streams that Weaklink creates.
+OBJECTS = "objects"
+
+
+class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
+    """A database that accepts `settings`, and reports how it differs from a stock server.
+
+    Attributes:
+        options: The plan's options.
+        is_under_test: Whether the settings with the reason `TEST` apply. False for a service.
+        serves_workload: Whether a built-in workload uses the database, and needs its tables.
+    """
+
+    is_under_test = True
+    serves_workload = True
+    plan_section = ""  # The section of the plan's `settings`.
+
+    def __init__(self, nodes: int | Sequence[NodeId], options: OptionsT) -> None:
+        """Configure a database cluster. `nodes` is the number of servers, or their names.
+
+        Raises:
+            OptionErrors: If `options.settings` includes a setting that Weaklink must assign itself,
+                such as the port.
+        """
+        super().__init__(nodes)
+        self.options = options
+        self.client_settings = replace(self.client_settings, timeout=options.timeout)
+        self._password = database_password()
+        if options.settings:
+            raise_errors(self._find_assigned_settings())
+
+    @abstractmethod
+    def adapter_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> Iterable[ServerSetting]:
+        """Yield the server settings that Weaklink itself chooses for `node`.
+
+        The settings from the plan's `settings` option are not included. `addresses` has the
+        addresses of all nodes, and `directory` is the node's working directory.
+        """
+
+    def plan_settings(self, node: NodeId) -> Iterable[ServerSetting]:
+        """Return the server settings for `node` that the plan's `settings` option specifies."""
+        return make_settings(SettingReason.PLAN, self.options.settings, self.plan_section)
+
+    def option_setting(
+        self, option: str, name: str, value: Any, *, stock: Any, section: str = ""
+    ) -> Iterator[ServerSetting]:
+        """Yield the server setting `name`, unless `value` is the server's own default.
+
+        Args:
+            option: The Weaklink option from which `value` is derived. The setting is attributed to
+                the plan if the plan changed this option.
+            name: The name of the setting in the server's configuration.
+            value: The value to give to the server.
+            stock: The default value in an unconfigured server.
+            section: The section of the configuration that the setting belongs to.
+        """
+        if value != stock:
+            is_default = getattr(self.options, option) == getattr(type(self.options)(), option)
+            reason = SettingReason.TEST if is_default else SettingReason.PLAN
+            yield ServerSetting(name, value, reason, section)
+
+    def resolve_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> list[ServerSetting]:
+        """Return all server settings for `node`: Weaklink's own, merged with the plan's.
+
+        If both have a setting with the same name and section, the plan's value applies.
+        """
+        settings = (
+            *self.adapter_settings(node, addresses, directory),
+            *self.plan_settings(node.name),
+        )
+        omitted = {
+            SettingReason.TEST: not self.is_under_test,
+            SettingReason.WORKLOAD: not self.serves_workload,
+        }
+        by_name = {(s.section, s.name): s for s in settings if not omitted.get(s.reason)}
+        return [*by_name.values()]
+
+    def changed_settings(self) -> Sequence[DatabaseSettings]:
+        """Return the server settings that Weaklink or the plan configures, for the report.
+
+        The settings of all nodes are merged. Addresses, paths and passwords are listed without
+        their values.
+        """
+        addresses = self._example_addresses()
+        settings = {
+            (setting.section, setting.name): replace(setting, value=_reported_value(setting))
+            for node in addresses.values()
+            for setting in self.resolve_settings(node, addresses, "")
+        }
+        return [DatabaseSettings(self.name, tuple(settings.values()))]
+
+    def _example_addresses(self) -> NodeAddresses:
+        """Return dummy addresses for all nodes, to compute settings without a real cluster."""
+        ports = self.node_settings.ports
+        return {name: NodeAddress(name, "127.0.0.1", ports) for name in all_node_ids(self)}
+
+    def _find_assigned_settings(self) -> Iterator[OptionError]:
+        """Yield an error for each server setting in the plan that Weaklink must control.
+
+        Weaklink assigns some settings to each node itself, such as the address and the data
+        directory. The plan's `settings` option must not override them.
+        """
+        addresses = self._example_addresses()
+        for setting in self.adapter_settings(addresses[self.nodes[0]], addresses, ""):
+            is_in_plan = (
+                setting.section == self.plan_section and setting.name in self.options.settings
+            )
+            if is_in_plan and setting.reason.is_assigned:
+                message = f"Weaklink assigns the {setting.reason} of each node; remove this setting"
+                yield OptionError(("settings", setting.name), message, OptionCode.CONFLICT)
+
+
+def _reported_value(setting: ServerSetting) -> Any:
+    """Return a server setting's value for display in a report, with secrets redacted.
+
+    Return None for a value that Weaklink assigns to each node, such as an address or a path.
+    """
+    if setting.reason.is_assigned:
+        return None
+    return redact(setting.value) if isinstance(setting.value, str) else setting.value
+
+
+def make_settings(
+    reason: SettingReason, values: Mapping[str, Any], section: str = ""
+) -> list[ServerSetting]:
+    """Convert each name and value in `values` to a ServerSetting.
+
+    `reason` says why the settings differ from the server's defaults. `section` is the part of the
+    server's configuration that they belong to.
+    """
+    return [ServerSetting(name, value, reason, section) for name, value in values.items()]
+
+
+def format_section(
+    settings: Iterable[ServerSetting],
+    section: str = "",
+    *,
+    true: str = "true",
+    false: str = "false",
+) -> dict[str, str]:
+    """Return the settings in one configuration `section`, as a map from name to text.
+
+    `true` and `false` are the server's spellings of boolean values. They are needed because YAML
+    parses words such as `on` and `yes` into booleans.
+
+    >>> format_section(make_settings(SettingReason.PLAN, {"fsync": False, "n": 1}), false="off")
+    {'fsync': 'off', 'n': '1'}
+    """
+    return {
+        s.name: (true if s.value else false) if isinstance(s.value, bool) else str(s.value)
+        for s in settings
+        if s.section == section
+    }
+
+
+def nest_settings(values: Iterable[tuple[Sequence[str], Any]]) -> dict[str, Any]:
+    """Build nested mappings from `(path, value)` pairs.
+
+    >>> nest_settings([(["a", "b"], 1), (["a", "c"], 2)])
+    {'a': {'b': 1, 'c': 2}}
+    """
+    root: dict[str, Any] = {}
+    for (*parents, name), value in values:
+        mapping = root
+        for parent in parents:
+            if not isinstance(mapping.get(parent), dict):
+                mapping[parent] = {}
+            mapping = mapping[parent]
+        mapping[name] = value
+    return root

@@ -1,0 +1,195 @@
+"""An adapter for PostgreSQL with automatic failover by Patroni.
+
+Patroni keeps the cluster state in its built-in Raft store, so etcd is not needed. A client looks
+for the primary, starting with its assigned node, and stays there until the connection is lost.
+Everything else is as in postgres.py.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, suppress
+from typing import Any
+
+from msgspec import json
+from msgspec.structs import replace
+
+from weaklink.harness.contracts.external_system import (
+    ExternalCapabilities,
+    ExternalClient,
+    HostRequirement,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    ObservationCallback,
+)
+from weaklink.harness.contracts.nemesis import Role
+from weaklink.harness.contracts.server_settings import (
+    ServerSetting,
+    SettingReason,
+)
+from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.databases import sql
+from weaklink.systems.databases.database import (
+    OBJECTS,
+    format_section,
+    make_settings,
+    nest_settings,
+)
+from weaklink.systems.databases.database_options import PatroniOptions
+from weaklink.systems.databases.postgres import (
+    HBA_CONF,
+    INITDB,
+    INITDB_SETTINGS,
+    POSTGRES_DIALECT,
+    SET_PATH_SCRIPT,
+    TIME_ZONES,
+    PostgresSession,
+    PostgresSystem,
+    is_standby,
+)
+
+DYNAMIC = "bootstrap.dcs"  # The section of the dynamic configuration.
+
+
+class PatroniSystem(PostgresSystem):
+    """A PostgreSQL primary with standbys, managed by Patroni."""
+
+    name = "patroni"
+    plan_section = f"{DYNAMIC}.postgresql.parameters"
+    capabilities = ExternalCapabilities(
+        excluded_faults={
+            "packet": "after heavy packet loss, a standby's connection hangs until TCP times out"
+        }
+    )
+    node_settings = replace(
+        PostgresSystem.node_settings,
+        requirements=(
+            *PostgresSystem.node_settings.requirements,
+            HostRequirement("patroni", pypi="patroni[raft,psycopg2-binary]"),
+        ),
+        ports={"client": 5432, "rest": 8008, "raft": 2222},
+        startup_timeout_s=120.0,  # By default, Patroni takes one step every 10 s.
+        stop_signal="SIGTERM",
+    )
+
+    def __init__(
+        self, nodes: int | Sequence[NodeId] = 3, options: PatroniOptions = PatroniOptions()
+    ) -> None:
+        """Configure a Patroni cluster. `nodes` is the number of servers, or their names."""
+        self._dynamic_config = options.dynamic
+        super().__init__(nodes, options)
+
+    def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
+        """Return the command and configuration that start Patroni, which starts PostgreSQL."""
+        settings = self.resolve_settings(node, addresses, directory)
+        parameters = format_section(settings, self.plan_section, true="on", false="off")
+        configuration = nest_settings(
+            (
+                [*filter(None, s.section.split(".")), s.name],
+                parameters[s.name] if s.section == self.plan_section else s.value,
+            )
+            for s in settings
+            if s.section not in (INITDB, OBJECTS)
+        )
+        configuration["bootstrap"]["initdb"] = [
+            {name: value} for name, value in format_section(settings, INITDB).items()
+        ]
+        return LaunchSpec(
+            ("sh", "-c", f"{SET_PATH_SCRIPT}exec patroni patroni.yaml"),
+            {"patroni.yaml": json.encode(configuration).decode()},
+        )
+
+    def adapter_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> Iterator[ServerSetting]:
+        """Yield the settings of patroni.yaml. The section of each is its path in that file."""
+        user = {"username": "postgres", "password": self._password}
+        partners = [peer.endpoint("raft") for peer in addresses.values() if peer.name != node.name]
+        by_reason: dict[SettingReason, dict[str, dict[str, Any]]] = {
+            SettingReason.ADDRESS: {
+                "": {"scope": "weaklink", "name": node.name},
+                "restapi": _listen_settings(node, "rest"),
+                "raft": {"self_addr": node.endpoint("raft"), "partner_addrs": partners},
+                "postgresql": _listen_settings(node, "client"),
+            },
+            SettingReason.DIRECTORY: {
+                "raft": {"data_dir": f"{directory}/data/raft"},
+                "postgresql": {"data_dir": f"{directory}/data/pg", "pgpass": f"{directory}/pgpass"},
+            },
+            SettingReason.CREDENTIALS: {
+                "restapi": {"authentication": user},
+                "raft": {"password": self._password},
+                "postgresql": {
+                    "authentication": {"superuser": user, "replication": user},
+                    "pg_hba": HBA_CONF.splitlines(),
+                },
+            },
+            SettingReason.REQUIRED: {
+                self.plan_section: {"unix_socket_directories": "", **TIME_ZONES}
+            },
+            SettingReason.TEST: {
+                DYNAMIC: {"ttl": 20, "loop_wait": 1, "retry_timeout": 3},  # 20 is the minimum.
+                f"{DYNAMIC}.postgresql": {"use_pg_rewind": True},
+                self.plan_section: {"wal_log_hints": "on"},
+            },
+        }
+        for reason, sections in by_reason.items():
+            for section, values in sections.items():
+                yield from make_settings(reason, values, section)
+        yield from INITDB_SETTINGS
+        yield from self.isolation_settings()
+        yield from _flatten_dynamic(DYNAMIC, self._dynamic_config)
+        yield from self.table_settings()
+
+    async def role(self, node: NodeAddress) -> Role | None:
+        """Return whether `node` is leader or follower, with its PostgreSQL timeline as epoch."""
+        with closing(await self.connect(node)) as session:
+            rows = await session.execute("select timeline_id from pg_control_checkpoint()")
+            return Role("follower" if await is_standby(session) else "leader", rows[0][0])
+
+    async def open_client(
+        self,
+        client_id: str,
+        node: NodeId,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
+        """Create a client that connects to `node` if `pinned`, and otherwise to the primary."""
+        if pinned:
+            return await super().open_client(
+                client_id, node, addresses, on_observation, pinned=True
+            )
+        candidates = [addresses[node], *(peer for peer in addresses.values() if peer.name != node)]
+        return sql.SqlClient(node, POSTGRES_DIALECT, lambda: self._connect_to_primary(candidates))
+
+    async def _connect_to_primary(self, candidates: Sequence[NodeAddress]) -> PostgresSession:
+        """Connect to the first candidate that reports being the primary.
+
+        Raises:
+            SqlStatementError: If no candidate does.
+        """
+        for node in candidates:
+            with suppress(sql.SqlStatementError), ExitStack() as cleanup:
+                session = await self.connect(node, self._isolation)
+                cleanup.callback(session.close)
+                if not await is_standby(session):
+                    cleanup.pop_all()
+                    return session
+        raise sql.SqlStatementError(OSError("no reachable node is the primary"), None)
+
+
+def _flatten_dynamic(section: str, values: Mapping[str, Any]) -> Iterator[ServerSetting]:
+    """Yield a setting for each leaf of the plan's `dynamic` configuration."""
+    for name, value in values.items():
+        if isinstance(value, Mapping) and "." not in name:
+            yield from _flatten_dynamic(f"{section}.{name}", value)
+        else:
+            yield ServerSetting(name, value, SettingReason.PLAN, section)
+
+
+def _listen_settings(node: NodeAddress, port_name: str) -> dict[str, str]:
+    """Return Patroni's `listen` and `connect_address` settings for one of a node's ports."""
+    return {"listen": node.endpoint(port_name), "connect_address": node.endpoint(port_name)}

@@ -1,0 +1,381 @@
+"""An adapter for a RabbitMQ cluster with quorum, classic or mirrored queues.
+
+Operations use the durable queue "q<key>":
+
+- enqueue: publishes a persistent message, and waits for the publisher confirm.
+- dequeue: gets and acknowledges one message. The result is None if the queue is empty.
+- drain: gets messages until the queue is empty, and then acknowledges them all.
+
+Requests are never retried. docs/reference/databases.md lists the outcome of each error.
+
+Brokers look up each other's ports in epmd, the Erlang port mapper, which normally runs once per
+host. Here each broker has a separate epmd, which exits with it. If all brokers share one address, a
+broker queries only its own epmd, so the peers are registered there, with the ports of the relays
+that can cut links.
+
+The Erlang cookie and the clients' password are new for each run, so that other users of the machine
+cannot write to the cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import struct
+import warnings
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from msgspec import UNSET, json
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.contracts.external_system import (
+    ClientLibrary,
+    ClientSettings,
+    ExternalCapabilities,
+    ExternalClient,
+    HostRequirement,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    NodeSettings,
+    ObservationCallback,
+    format_client_error,
+)
+from weaklink.harness.contracts.server_settings import (
+    ServerSetting,
+    SettingReason,
+)
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.systems.databases.database import (
+    OBJECTS,
+    BuiltInDatabase,
+    format_section,
+    make_settings,
+)
+from weaklink.systems.databases.database_options import RabbitMQOptions
+
+SERVER_PATH = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # The wrapper on PATH needs a dedicated user.
+USER = "weaklink"
+SILENCED_LOGGERS = ("aio_pika", "aiormq")  # Their errors are already in the history.
+ERLANG, ENVIRONMENT = "erlang", "environment"  # Sections of the settings.
+CLOSE_TIMEOUT_S = 0.5  # Short, because the broker may be unreachable.
+
+# Peers stay registered with epmd for as long as the connections are open.
+START_SCRIPT = """umask 077
+cp -f cookie data/.erlang.cookie && chmod 400 data/.erlang.cookie
+epmd &
+until epmd -names >/dev/null 2>&1; do sleep 0.1; done
+for peer in "$@"; do
+  exec {epmd}<>"/dev/tcp/$ERL_EPMD_ADDRESS/$ERL_EPMD_PORT" && printf "$peer" >&"$epmd"
+done
+exec "$0"
+"""
+
+
+class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
+    """A cluster of RabbitMQ brokers whose queues all have the same type."""
+
+    name = "rabbitmq"
+    supports = frozenset({"enqueue", "dequeue", "drain"})
+    capabilities = ExternalCapabilities(reads_anywhere=True, supports_relays=True)
+    node_settings = NodeSettings(
+        requirements=(
+            HostRequirement(SERVER_PATH, "rabbitmq-server"),
+            HostRequirement("bash", "bash"),
+        ),
+        ports={"client": 5672, "peer": 25672, "epmd": 4369},
+        startup_timeout_s=180.0,  # Brokers start slowly on a busy machine.
+        # Not Erlang's crash reports: a partition is enough to cause them.
+        fatal_log_patterns=(r"leader_saw_\w+_in_same_term", "Segmentation fault"),
+    )
+    client_settings = ClientSettings(
+        library=ClientLibrary("aio_pika", "aio-pika"), operation_timeouts={"drain": 60 * SECOND}
+    )
+
+    def __init__(
+        self, nodes: int | Sequence[NodeId] = 3, options: RabbitMQOptions = RabbitMQOptions()
+    ) -> None:
+        """Configure a RabbitMQ cluster. `nodes` is the number of brokers, or their names.
+
+        This also silences the client libraries' loggers.
+        """
+        super().__init__(nodes, options)
+        self._started_nodes: set[NodeId] = set()  # The brokers that responded during startup.
+        for library in SILENCED_LOGGERS:
+            logging.getLogger(library).setLevel(logging.CRITICAL + 1)
+        # The connections that the library tries to close after the run are already closed.
+        warnings.filterwarnings("ignore", "coroutine 'Connection.close' was never awaited")
+
+    def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
+        """Return the command and files that start RabbitMQ and its Erlang port mapper."""
+        settings = self.resolve_settings(node, addresses, directory)
+        peers = [peer for peer in addresses.values() if peer.name != node.name]
+        local_peers = [] if _has_distinct_hosts(addresses) else peers
+        lines = [f"{name} = {value}\n" for name, value in format_section(settings).items()]
+        flags = [f"{name} {value}" for name, value in format_section(settings, ERLANG).items()]
+        return LaunchSpec(
+            ("bash", "-c", START_SCRIPT, SERVER_PATH, *map(_encode_epmd_registration, local_peers)),
+            {
+                "rabbitmq.conf": "".join(lines),
+                "definitions.json": self._render_definitions(),
+                "plugins": "[].",
+                "cookie": self._password,
+            },
+            {**format_section(settings, ENVIRONMENT), "ERL_FLAGS": " ".join(flags)},
+        )
+
+    def adapter_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> Iterator[ServerSetting]:
+        """Yield the settings of rabbitmq.conf, of the Erlang runtime and of the environment."""
+        members = {
+            f"cluster_formation.classic_config.nodes.{number}": f"{name}@{addresses[name].address}"
+            for number, name in enumerate(self.nodes, 1)
+        }
+        yield from make_settings(
+            SettingReason.ADDRESS,
+            {
+                "listeners.tcp.1": node.endpoint("client"),
+                "cluster_formation.peer_discovery_backend": "classic_config",
+                **members,
+            },
+        )
+        definitions = f"{directory}/definitions.json"
+        yield ServerSetting("load_definitions", definitions, SettingReason.CREDENTIALS)
+        yield from make_settings(
+            SettingReason.REQUIRED,
+            {"log.console": True, "log.console.use_colors": "off", "log.file": False},
+        )
+        yield from self.option_setting(
+            "partitions", "cluster_partition_handling", self.options.partitions, stock="ignore"
+        )
+        # The heartbeat requeues a lost client's unacknowledged messages quickly.
+        yield from make_settings(
+            SettingReason.TEST, {"heartbeat": 5, "vm_memory_high_watermark.absolute": "512MB"}
+        )
+        if self.options.queue == "mirrored":
+            yield ServerSetting("policy", "mirrors", SettingReason.PLAN, OBJECTS)
+        if len(self.nodes) > 1:
+            markers = ", ".join(f"at-{name}" for name in self.nodes)
+            yield ServerSetting("marker queues", markers, SettingReason.REQUIRED, OBJECTS)
+        yield from self._runtime_settings(node, addresses, directory)
+
+    def _runtime_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> Iterator[ServerSetting]:
+        """Yield the flags of the Erlang runtime, and the environment variables."""
+        # A second epmd would share the first one's port.
+        yield ServerSetting("-start_epmd", False, SettingReason.REQUIRED, ERLANG)
+        interface = f"{{{node.address.replace('.', ',')}}}"
+        yield ServerSetting(
+            "-kernel inet_dist_use_interface", interface, SettingReason.ADDRESS, ERLANG
+        )
+        yield from self.option_setting(
+            "tick", "-kernel net_ticktime", self.options.tick, stock=60, section=ERLANG
+        )
+        # Two schedulers, without busy waiting.
+        yield from make_settings(SettingReason.TEST, {"+S": "2:2", "+sbwt": "none"}, ERLANG)
+        # With distinct hosts, epmd must use the same port on all of them.
+        epmd_node = addresses[self.nodes[0]] if _has_distinct_hosts(addresses) else node
+        identity = {
+            "ERL_EPMD_PORT": epmd_node.ports["epmd"],
+            "ERL_EPMD_ADDRESS": node.address,
+            "RABBITMQ_NODENAME": f"{node.name}@{node.address}",
+            "RABBITMQ_USE_LONGNAME": True,
+            "RABBITMQ_DIST_PORT": node.ports["peer"],
+        }
+        yield from make_settings(SettingReason.ADDRESS, identity, ENVIRONMENT)
+        paths = {
+            "HOME": f"{directory}/data",
+            "RABBITMQ_MNESIA_BASE": f"{directory}/data",
+            "RABBITMQ_LOG_BASE": f"{directory}/data",
+            "RABBITMQ_CONFIG_FILE": f"{directory}/rabbitmq.conf",
+            "RABBITMQ_ENABLED_PLUGINS_FILE": f"{directory}/plugins",
+            "RABBITMQ_CONF_ENV_FILE": "/dev/null",
+        }
+        yield from make_settings(SettingReason.DIRECTORY, paths, ENVIRONMENT)
+
+    def url(self, node: NodeAddress) -> str:
+        """Return the AMQP URL by which clients connect to `node`, with credentials."""
+        return f"amqp://{USER}:{self._password}@{node.endpoint('client')}/"
+
+    def _render_definitions(self) -> str:
+        """Return the JSON file that defines RabbitMQ's user and queue mirroring policy."""
+        permissions = dict.fromkeys(("configure", "write", "read"), ".*")
+        mirror_policy = {
+            "vhost": "/",
+            "name": "mirrors",
+            "pattern": "^q",
+            "apply-to": "queues",
+            "definition": {"ha-mode": "all", "ha-sync-mode": "automatic"},
+        }
+        definitions = {
+            "vhosts": [{"name": "/"}],
+            "users": [{"name": USER, "password": self._password, "tags": ""}],
+            "permissions": [{"user": USER, "vhost": "/", **permissions}],
+            "policies": [mirror_policy] if self.options.queue == "mirrored" else [],
+        }
+        return json.encode(definitions).decode()
+
+    async def ready(self, node: NodeAddress) -> bool:
+        """Return whether the broker `node` has formed a cluster with all other brokers.
+
+        If there are several, each declares a marker queue, which the others must be able to see.
+        """
+        if node.name in self._started_nodes and len(self._started_nodes) < len(self.nodes):
+            return False
+        connection = await self.connect(node)
+        try:
+            channel = await connection.channel()
+            if len(self.nodes) == 1:
+                return True
+            await channel.declare_queue(f"at-{node.name}", durable=True)
+            self._started_nodes.add(node.name)
+            for name in self._started_nodes:
+                await channel.declare_queue(f"at-{name}", passive=True)
+        finally:
+            await connection.close()
+        return len(self._started_nodes) == len(self.nodes)
+
+    async def open_client(
+        self,
+        client_id: str,
+        node: NodeId,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
+        """Create a client that connects only to the broker `node`, regardless of `pinned`."""
+        return RabbitMQClient(self, addresses[node])
+
+    async def connect(self, node: NodeAddress) -> Any:
+        """Open a connection to `node` that does not reconnect automatically."""
+        from aio_pika import connect
+
+        port, address = node.ports["client"], node.address
+        return await connect(
+            host=address, port=port, login=USER, password=self._password, timeout=1.0
+        )
+
+    async def declare_queue(self, channel: Any, name: str) -> Any:
+        """Declare a durable queue of the configured type on an aio-pika `channel`; return it."""
+        arguments = {"x-queue-type": "quorum"} if self.options.queue == "quorum" else {}
+        return await channel.declare_queue(name, durable=True, arguments=arguments)
+
+
+class RabbitMQClient:
+    """A client with one connection to one broker."""
+
+    def __init__(self, database: RabbitMQSystem, node: NodeAddress) -> None:
+        self._database, self._node = database, node
+        self._connection: Any = None
+        self._channel: Any = None
+        self._queues: dict[str, Any] = {}
+        self._lock = asyncio.Lock()
+
+    async def invoke(self, op: Op) -> Op:
+        """Perform an operation, and classify errors as in docs/reference/databases.md."""
+        async with self._lock:
+            try:
+                completion = await self._invoke(op)
+            except asyncio.CancelledError:
+                await self.close()  # Make the broker requeue unacknowledged messages.
+                raise
+            if completion.error is not UNSET:
+                await self.close()
+        return replace(completion, node=self._node.name)
+
+    async def _invoke(self, op: Op) -> Op:
+        """Perform an enqueue, dequeue or drain, and return its ok, fail or info completion."""
+        from aio_pika.exceptions import CONNECTION_EXCEPTIONS
+
+        try:
+            queue = await self._ensure_queue(f"q{op.key}")
+        except CONNECTION_EXCEPTIONS as error:
+            return fail(op, ["unavailable", format_client_error(error)])
+        try:
+            if op.f == "enqueue":
+                return await self._enqueue(op, queue.name)
+            return await _consume(op, queue)
+        except CONNECTION_EXCEPTIONS as error:
+            return classify_error(op, error)
+
+    async def _ensure_queue(self, name: str) -> Any:
+        """Return the named queue, reconnecting and declaring it if necessary."""
+        if self._connection is not None and (self._connection.is_closed or self._channel.is_closed):
+            await self.close()  # The connection was lost since the last operation.
+        if self._connection is None:
+            self._connection = await self._database.connect(self._node)
+            self._channel = await self._connection.channel(on_return_raises=True)
+        if name not in self._queues:
+            self._queues[name] = await self._database.declare_queue(self._channel, name)
+        return self._queues[name]
+
+    async def _enqueue(self, op: Op, queue: str) -> Op:
+        """Publish `op.value` to `queue`, and complete as ok once the broker confirms it."""
+        from aio_pika import DeliveryMode, Message
+
+        message = Message(json.encode(op.value), delivery_mode=DeliveryMode.PERSISTENT)
+        await self._channel.default_exchange.publish(message, queue, mandatory=True)
+        return ok(op, op.value)
+
+    async def close(self) -> None:
+        """Close the connection. The next operation opens a new one."""
+        connection, self._connection, self._queues = self._connection, None, {}
+        if connection is not None:
+            with contextlib.suppress(Exception):
+                async with asyncio.timeout(CLOSE_TIMEOUT_S):
+                    await connection.close()
+
+
+async def _consume(op: Op, queue: Any) -> Op:
+    """Perform a `dequeue` (one message) or `drain` (all), and return its ok completion.
+
+    The messages are acknowledged only after all of them have been received.
+    """
+    values, last = [], None
+    while (message := await queue.get(fail=False, timeout=None)) is not None:
+        values.append(json.decode(message.body))
+        last = message
+        if op.f == "dequeue":
+            break
+    if last is not None:
+        await last.ack(multiple=True)
+    return ok(op, values if op.f == "drain" else values[0] if values else None)
+
+
+def classify_error(op: Op, error: BaseException) -> Op:
+    """Return the fail or info completion of an operation that RabbitMQ did not confirm.
+
+    If the broker returned the message as unroutable, the operation failed. After a rejection
+    (basic.nack) or a lost connection, the outcome is indeterminate.
+    """
+    from aio_pika.exceptions import DeliveryError, PublishError
+
+    if isinstance(error, PublishError):
+        return fail(op, ["refused", format_client_error(error)])
+    code = "refused" if isinstance(error, DeliveryError) else "connection-lost"
+    return info(op, [code, format_client_error(error)])
+
+
+def _has_distinct_hosts(addresses: NodeAddresses) -> bool:
+    return len({peer.address for peer in addresses.values()}) > 1
+
+
+def _encode_epmd_registration(node: NodeAddress) -> str:
+    r"""Return the request that registers a peer's port with epmd, as escapes for printf.
+
+    This is ALIVE2_REQ in the Erlang distribution protocol.
+
+    >>> _encode_epmd_registration(NodeAddress("n2", "127.0.0.1", {"peer": 25672}))
+    '\\000\\017\\170\\144\\110\\115\\000\\000\\006\\000\\005\\000\\002\\156\\062\\000\\000'
+    """
+    name = node.name.encode()
+    request = struct.pack("!BHBBHHH", 120, node.ports["peer"], 77, 0, 6, 5, len(name))
+    request += name + bytes(2)
+    return "".join(f"\\{byte:03o}" for byte in struct.pack("!H", len(request)) + request)

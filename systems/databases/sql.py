@@ -1,0 +1,452 @@
+"""The SQL implementation of the built-in operations, shared by all SQL databases.
+
+Each operation is one transaction, at the database's configured isolation level. A single read is
+one statement, without an explicit transaction.
+
+- read, write, cas (old, new) and txn use the table `kv`, with one row per key. The micro-operations
+  of txn are ["r", key, None], ["w", key, x] and ["append", key, x]. A list is stored as ",1,2", so
+  that an append needs no read. A cas locks its row, and on a mismatch fails with
+  `precondition-failed` and the observed value.
+- add and elements use the table `element`, with one row per element.
+
+COMMIT is sent as a separate statement, so any earlier error is a definite failure. An error during
+COMMIT is a definite failure only if the database documents it as a rollback, and is otherwise
+indeterminate. docs/reference/databases.md lists the errors.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from abc import abstractmethod
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import closing
+from typing import Any, Protocol, TypeVar
+
+from msgspec import Struct, json
+from msgspec.structs import replace
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError, truncate_middle
+from weaklink.harness.contracts.external_system import (
+    NodeAddress,
+    format_client_error,
+    sort_elements,
+)
+from weaklink.harness.contracts.server_settings import (
+    ServerSetting,
+    SettingReason,
+)
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.systems.databases.database import (
+    OBJECTS,
+    BuiltInDatabase,
+    make_settings,
+)
+from weaklink.systems.databases.database_options import SqlOptions
+from weaklink.systems.services.bootstrap import BootstrapTasks
+
+# The read-only operations and micro-operations.
+READ_MICRO_OPS = frozenset({"read", "elements", "r"})
+CONNECT_TIMEOUT_S = 1
+# The error tag of a statement that is wrong in itself, such as one with a syntax error.
+INVALID_STATEMENT = "invalid-statement"
+# The error tags of statements that would fail again if they were retried.
+PERMANENT_ERRORS = (INVALID_STATEMENT, "constraint-violated")
+EXTENSION_HINT = (
+    "The PostgreSQL server from PyPI has few extensions. Install the server of your distribution "
+    "(`apt-get install postgresql`) and the extension's package, if it has one, and put "
+    "/usr/lib/postgresql/VERSION/bin first on the PATH"
+)
+
+SqlOptionsT = TypeVar("SqlOptionsT", bound=SqlOptions)
+
+
+class SqlDialect(Struct, frozen=True):
+    """The SQL of the built-in operations, with the syntax that differs between databases.
+
+    Attributes:
+        text_type: The column type for long strings.
+        overwrite_clause: The end of an INSERT that replaces the value of an existing row.
+        append_clause: The end of an INSERT that appends to the value of an existing row.
+    """
+
+    text_type: str
+    overwrite_clause: str
+    append_clause: str
+
+    def table_statements(self) -> dict[str, str]:
+        """Return the statement that creates each of the tables `kv` and `element`."""
+        columns = {
+            "kv": f"k varchar(99) primary key, v {self.text_type} not null",
+            "element": "k varchar(99), e varchar(99), primary key (k, e)",
+        }
+        return {name: f"create table if not exists {name} ({columns[name]})" for name in columns}
+
+    def is_read_only(self, op: Op) -> bool:
+        """Return whether all micro-operations of `op` are reads."""
+        return all(f in READ_MICRO_OPS for f, *_ in _micro_ops(op))
+
+    def is_single_read(self, op: Op) -> bool:
+        """Return whether `op` consists of exactly one read."""
+        return len(_micro_ops(op)) == 1 and self.is_read_only(op)
+
+    async def execute_op(self, session: SqlSession, op: Op) -> Any:
+        """Execute an operation, and return its result, or the completed micro-operations of a txn.
+
+        Raises:
+            SqlPreconditionError: If a cas finds a different value.
+        """
+        results = [await self._execute_micro_op(session, *micro_op) for micro_op in _micro_ops(op)]
+        return results if op.f == "txn" else results[0][2]
+
+    async def _execute_micro_op(
+        self, session: SqlSession, f: str, key: Any, value: Any
+    ) -> list[Any]:
+        """Execute one micro-operation, and return `[f, key, value]`, with the result of a read.
+
+        Raises:
+            SqlPreconditionError: If a cas finds a different value.
+        """
+        row_key, insert = str(key), "insert into kv values (%s, %s)"
+        if f in ("read", "r"):
+            return [
+                f,
+                key,
+                _decode_value(await session.execute("select v from kv where k = %s", row_key)),
+            ]
+        if f == "elements":
+            rows = await session.execute("select e from element where k = %s", row_key)
+            return [f, key, sort_elements(json.decode(element) for (element,) in rows)]
+        if f == "cas":
+            rows = await session.execute("select v from kv where k = %s for update", row_key)
+            old, new = value
+            if (current := _decode_value(rows)) != old:
+                raise SqlPreconditionError("precondition-failed", observed=current)
+            # A missing row is not locked, so use a plain INSERT, which fails if another client has
+            # created the row since.
+            await session.execute(
+                f"{insert} {self.overwrite_clause}" if rows else insert, row_key, _encode_json(new)
+            )
+        elif f == "add":
+            await session.execute(
+                "insert into element values (%s, %s)", row_key, _encode_json(value)
+            )
+        elif f == "append":
+            await session.execute(
+                f"{insert} {self.append_clause}", row_key, f",{_encode_json(value)}"
+            )
+        else:
+            await session.execute(f"{insert} {self.overwrite_clause}", row_key, _encode_json(value))
+        return [f, key, value]
+
+
+def _micro_ops(op: Op) -> Sequence[Any]:
+    """Return an operation as a list of `[f, key, value]` micro-operations.
+
+    A transaction already holds such a list as its value. Any other operation becomes a list with
+    one item.
+    """
+    return op.value if op.f == "txn" else [[op.f, op.key, op.value]]
+
+
+class SqlStatementError(Exception):
+    """A statement or a connection attempt failed.
+
+    Attributes:
+        code: An error tag if the transaction was definitely rolled back, even if the statement was
+            its COMMIT. Otherwise None.
+    """
+
+    def __init__(self, error: Exception, code: str | None) -> None:
+        """Wrap a client library's `error`.
+
+        `code` is an error tag such as "busy" if the transaction was definitely rolled back, or else
+        None.
+        """
+        super().__init__(format_client_error(error))
+        self.code = code
+
+
+class SqlStringLiteral(str):
+    """A rendered string literal from a statement.
+
+    It is passed to a JSON parameter unchanged, because it may already be JSON.
+    """
+
+    __slots__ = ()
+
+
+class SqlColumn(Struct, frozen=True):
+    """A column of a query's result. `type_name` is as in PostgreSQL, or "" if it is unknown."""
+
+    name: str
+    type_name: str = ""
+
+
+class SqlSession(Protocol):
+    """A connection to a SQL database, independent of the client library.
+
+    Attributes:
+        node: The node that it is connected to.
+        rows_affected: The number of rows that the last statement changed, or None if that statement
+            was a query.
+        columns: The columns of the rows that the last statement returned.
+    """
+
+    node: NodeId
+    rows_affected: int | None
+    columns: Sequence[SqlColumn]
+
+    async def execute(self, statement: str, *values: Any) -> Sequence[Any]:
+        """Execute a statement, and return its rows.
+
+        In `statement`, %s marks a parameter, and %% is a literal %.
+
+        Raises:
+            SqlStatementError: If the statement fails.
+        """
+        ...
+
+    def close(self) -> None:
+        """Close the connection immediately, even during a statement."""
+        ...
+
+
+def make_setup_error(message: str, *, is_permanent: bool) -> InfrastructureError:
+    """Build the error for a failed request that was meant to set up a database.
+
+    `is_permanent` means that a retry cannot succeed, and selects the error code. If `message`
+    reports a missing database extension, the error gets a hint.
+    """
+    code = ErrorCode.SETUP_REJECTED if is_permanent else ErrorCode.SETUP_REQUEST_FAILED
+    error = InfrastructureError(message, code=code, output=message)
+    is_extension = re.search(r"extension \S+ is not available|extension control file", message)
+    return error.with_context(hint=EXTENSION_HINT) if is_extension else error
+
+
+async def execute_setup(session: SqlSession, statement: str) -> None:
+    """Execute one of a plan's `setup` statements.
+
+    Raises:
+        InfrastructureError: If it fails. The code is `setup-rejected` if a retry cannot succeed.
+    """
+    try:
+        await session.execute(statement.replace("%", "%%"))
+    except SqlStatementError as error:
+        raise make_setup_error(
+            f"`{truncate_middle(statement, 200)}` failed: {error}",
+            is_permanent=error.code in PERMANENT_ERRORS,
+        ) from error
+
+
+class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
+    """Base class of the SQL databases. The users' password is generated for each run.
+
+    Attributes:
+        dialect: The SQL dialect.
+    """
+
+    supports = frozenset({"read", "write", "cas", "add", "elements", "txn"})
+    dialect: SqlDialect
+
+    def __init__(self, nodes: int | Sequence[NodeId], options: SqlOptionsT) -> None:
+        """Store the options. `nodes` is the number of servers, or their names."""
+        super().__init__(nodes, options)
+        self._setup = list(options.setup)
+        self._bootstrap_tasks = BootstrapTasks()
+
+    def table_settings(self) -> list[ServerSetting]:
+        """Return the tables that the built-in workloads need, as ServerSetting objects.
+
+        Each setting's name is a table name, and its value is the SQL statement that creates the
+        table.
+        """
+        return make_settings(SettingReason.WORKLOAD, self.dialect.table_statements(), OBJECTS)
+
+    async def poll_setup(self, node: NodeAddress, session: SqlSession) -> bool:
+        """Advance the database's setup on `node`, and return whether it has finished.
+
+        Each call creates the built-in workloads' tables through `session`, if they are needed. The
+        plan's `setup` statements run in a background task, because they may take longer than one
+        readiness check.
+
+        Raises:
+            InfrastructureError: If a `setup` statement fails.
+        """
+        for table in self.table_settings() if self.serves_workload else ():
+            await session.execute(table.value)
+
+        async def connect_and_run() -> None:
+            with closing(await self.connect(node)) as own_session:
+                await self.run_setup(own_session)
+
+        return not self._setup or await self._bootstrap_tasks.poll_task("setup", connect_and_run)
+
+    async def run_setup(self, session: SqlSession) -> None:
+        """Run the `setup` statements that have not succeeded yet.
+
+        Raises:
+            InfrastructureError: If a statement fails.
+        """
+        while self._setup:
+            await execute_setup(session, self._setup[0])
+            del self._setup[0]
+
+    async def has_tables(self, session: SqlSession) -> bool:
+        """Check that the built-in workloads' tables exist on the server of `session`.
+
+        Return True on success. If this database does not serve a built-in workload, only check that
+        the server answers a query.
+
+        Raises:
+            SqlStatementError: If the tables are missing or the query fails.
+        """
+        await session.execute(
+            "select 1 from element limit 1" if self.serves_workload else "select 1"
+        )
+        return True
+
+    @abstractmethod
+    async def connect(self, node: NodeAddress) -> SqlSession:
+        """Open a session with `node`. Raise SqlStatementError on failure."""
+
+    async def dump(self, node: NodeAddress) -> Any:
+        """Return the contents of the built-in tables on this node."""
+        with closing(await self.connect(node)) as session:
+            values: dict[str, Any] = {
+                f"k{key}": text for key, text in await session.execute("select k, v from kv")
+            }
+            for key, element in await session.execute("select k, e from element order by k, e"):
+                values.setdefault(f"s{key}", []).append(element)
+            return values
+
+
+class SqlPreconditionError(Exception):
+    """An operation's precondition does not hold, so its transaction must be rolled back.
+
+    Attributes:
+        error: The error of the `fail` completion.
+        op_fields: Additional fields of the completion, such as `observed`.
+    """
+
+    def __init__(self, error: Any, **op_fields: Any) -> None:
+        """Create the exception for an operation whose precondition does not hold.
+
+        An example is a compare-and-set that finds another value. `error` and `op_fields` become
+        fields of the operation's `fail` completion.
+        """
+        super().__init__(error)
+        self.error, self.op_fields = error, op_fields
+
+
+class SqlOpExecutor(Protocol):
+    """Translates operations to SQL statements, and executes them."""
+
+    def is_read_only(self, op: Op) -> bool:
+        """Return whether `op` changes nothing."""
+        ...
+
+    def is_single_read(self, op: Op) -> bool:
+        """Return whether `op` is a single read-only statement, which needs no transaction."""
+        ...
+
+    async def execute_op(self, session: SqlSession, op: Op) -> Any:
+        """Execute the statements of `op`, and return its result.
+
+        Raises:
+            SqlStatementError: If a statement fails.
+            SqlPreconditionError: If the operation's precondition does not hold.
+        """
+        ...
+
+
+class SqlClient:
+    """A client that runs each operation as a transaction on one connection.
+
+    Args:
+        node: The node to record in completions until the first connection is made.
+        executor: Executes the statements of each operation.
+        connect: Opens a session, possibly with another node. It may raise SqlStatementError.
+    """
+
+    def __init__(
+        self, node: NodeId, executor: SqlOpExecutor, connect: Callable[[], Awaitable[SqlSession]]
+    ) -> None:
+        """Create a SQL client, which calls `connect` to open a session whenever it has none.
+
+        `executor` runs the statements of each operation. `node` is recorded in completions until
+        the first connection is made.
+        """
+        self._node, self._executor, self._connect = node, executor, connect
+        self._session: SqlSession | None = None
+        self._is_committing = False
+        self._lock = asyncio.Lock()  # An operation that timed out may still be using the session.
+
+    async def invoke(self, op: Op) -> Op:
+        """Perform an operation on the database, and return its completion.
+
+        An error gives `info` if a write may have been committed, and `fail` otherwise. See
+        docs/reference/databases.md.
+        """
+        async with self._lock:
+            return replace(await self._invoke(op), node=self._node)
+
+    async def _invoke(self, op: Op) -> Op:
+        """Run `op` as a transaction, and return its ok, fail or info completion."""
+        self._is_committing = False
+        try:
+            if self._session is None:
+                self._session = await self._connect()
+                self._node = self._session.node
+            result = await self._transact(self._session, op)
+        except SqlPreconditionError as rejection:
+            return fail(op, rejection.error, **rejection.op_fields)
+        except SqlStatementError as error:
+            await self.close()
+            if self._is_committing and not error.code and not self._executor.is_read_only(op):
+                return info(op, ["connection-lost", str(error)])
+            return fail(op, [error.code or "unavailable", str(error)])
+        except BaseException:
+            await self.close()  # Otherwise the next statement would receive this response.
+            raise
+        return ok(op, result)
+
+    async def _transact(self, session: SqlSession, op: Op) -> Any:
+        """Execute `op` atomically, and return its result. Roll back on SqlPreconditionError."""
+        if self._executor.is_single_read(op):
+            return await self._executor.execute_op(session, op)
+        await session.execute("begin")
+        try:
+            result = await self._executor.execute_op(session, op)
+        except SqlPreconditionError:
+            await session.execute("rollback")
+            raise
+        self._is_committing = True
+        await session.execute("commit")
+        return result
+
+    async def close(self) -> None:
+        """Close the connection. The next operation opens a new one."""
+        session, self._session = self._session, None
+        if session is not None:
+            session.close()
+
+
+def _encode_json(value: Any) -> str:
+    return json.encode(value).decode()
+
+
+def _decode_value(rows: Sequence[Sequence[str]]) -> Any:
+    """Decode the JSON value in the first row of a query result, or return None if empty.
+
+    A list is stored as its items, each preceded by a comma.
+
+    >>> _decode_value([["5"]]), _decode_value([[",5,6"]]), _decode_value([])
+    (5, [5, 6], None)
+    """
+    if not rows:
+        return None
+    text = rows[0][0]
+    return json.decode(f"[{text[1:]}]" if text.startswith(",") else text)

@@ -1,0 +1,570 @@
+"""An adapter for Apache ZooKeeper 3.8, which uses the kazoo client.
+
+It has the same operations, values, results and error codes as the bundled system `zookeeper` (see
+systems.zookeeper.system), so that its workloads run unchanged:
+
+- Registers: read, write and cas. `read_mode: sync` sends a sync before each read; `local` and
+  `plain` do not.
+- Znodes: create, setData, delete, exists, getData, getChildren, sync, multi and close.
+
+Strings are stored unchanged, None as zero bytes, and other data as JSON. A create inside a multi
+returns an empty Stat, because the server sends only the path. `position` is the zxid in the reply
+header, and `session` is the session ID. Results for "/" omit the system znode /zookeeper.
+
+A client's session starts at its assigned server, and moves to another if that one becomes
+unreachable. An operation that names a node uses a session that is pinned to that node. Requests are
+never retried. docs/reference/databases.md lists the outcome of each kazoo error.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Generator, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from msgspec import UNSET, json
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.contracts.external_system import (
+    ClientLibrary,
+    ClientSettings,
+    ExternalCapabilities,
+    ExternalClient,
+    HostRequirement,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    NodeSettings,
+    ObservationCallback,
+    decode_stored_value,
+)
+from weaklink.harness.contracts.nemesis import Role
+from weaklink.harness.contracts.server_settings import (
+    ServerSetting,
+    SettingReason,
+)
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op, fail, info, invoke, multi_error, ok
+from weaklink.systems.databases.database import (
+    BuiltInDatabase,
+    format_section,
+    make_settings,
+)
+from weaklink.systems.databases.database_options import ZooKeeperServerOptions
+
+if TYPE_CHECKING:
+    from weaklink.systems.databases.kazoo_session import KazooReply, KazooSession
+
+ANY_VERSION = -1
+READ_OPERATIONS = frozenset({"read", "exists", "getData", "getChildren", "sync"})
+ERROR_CODES = {
+    "NoNodeError": "no-node",
+    "NodeExistsError": "node-exists",
+    "BadVersionError": "bad-version",
+    "NotEmptyError": "not-empty",
+    "NoChildrenForEphemeralsError": "no-children-for-ephemerals",
+    "BadArgumentsError": "refused",
+    "InvalidACLError": "refused",
+}
+CONNECTION_LOST_ERRORS = (
+    "ConnectionLoss",
+    "ConnectionClosedError",
+    "SessionExpiredError",
+    "CancelledError",
+)
+# Reported for the other operations of a multi when one is rejected.
+MULTI_ROLLBACK_ERRORS = ("RolledBackError", "RuntimeInconsistency")
+SYSTEM_ZNODE = "zookeeper"  # ZooKeeper's internal znode under the root.
+JARS = ("/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar")
+JAVA = "java"  # The section of the Java runtime's flags.
+
+KazooOpCoroutine = Generator[Any, Any, Op]
+
+
+class ApacheZooKeeperSystem(BuiltInDatabase[ZooKeeperServerOptions]):
+    """An Apache ZooKeeper ensemble."""
+
+    name = "zookeeper-server"
+    supports = READ_OPERATIONS | {"write", "cas", "create", "setData", "delete", "multi", "close"}
+    roles = frozenset({"leader", "follower"})
+    capabilities = ExternalCapabilities(
+        reads_anywhere=True,
+        has_terms=True,
+        excluded_faults={
+            "pause": "after a pause, a former leader can serve a sync from stale state "
+            "(ZOOKEEPER-1675)"
+        },
+    )
+    node_settings = NodeSettings(
+        requirements=(
+            HostRequirement("java", "default-jre-headless"),
+            HostRequirement(JARS[0], "zookeeper"),
+            HostRequirement(JARS[1], "libslf4j-java"),
+        ),
+        ports={"client": 2181, "peer": 2888, "election": 3888},
+        startup_timeout_s=60.0,
+        fatal_log_patterns=(
+            "First digest mismatch",
+            "Digests are not matching",
+            "but next pending txn",
+        ),
+    )
+    client_settings = ClientSettings(
+        library=ClientLibrary("kazoo", "kazoo"), read_operations=READ_OPERATIONS
+    )
+
+    def __init__(
+        self,
+        nodes: int | Sequence[NodeId] = 3,
+        options: ZooKeeperServerOptions = ZooKeeperServerOptions(),
+    ) -> None:
+        """Configure a ZooKeeper ensemble. `nodes` is the number of servers, or their names."""
+        super().__init__(nodes, options)
+        self.sync_before_read = options.read_mode == "sync"
+
+    def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
+        """Return the command and files (`zoo.cfg`, `myid`) that start a ZooKeeper server."""
+        settings = self.resolve_settings(node, addresses, directory)
+        lines = [f"{name}={value}" for name, value in format_section(settings).items()]
+        return LaunchSpec(
+            (
+                "java",
+                *(f"{flag}{value}" for flag, value in format_section(settings, JAVA).items()),
+                *("-cp", ":".join(JARS)),
+                "org.apache.zookeeper.server.quorum.QuorumPeerMain",
+                f"{directory}/zoo.cfg",
+            ),
+            {"zoo.cfg": "\n".join([*lines, ""]), "data/myid": f"{_server_id(node.name)}\n"},
+        )
+
+    def adapter_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> Iterator[ServerSetting]:
+        """Yield the settings of zoo.cfg and the flags of the Java runtime."""
+        servers = {
+            f"server.{_server_id(peer.name)}": f"{peer.endpoint('peer')}:{peer.ports['election']}"
+            for peer in addresses.values()
+        }
+        yield from make_settings(
+            SettingReason.ADDRESS,
+            {"clientPort": node.ports["client"], "clientPortAddress": node.address, **servers},
+        )
+        yield ServerSetting("dataDir", f"{directory}/data", SettingReason.DIRECTORY)
+        # An ensemble has no defaults for the first three; the values are those of zoo_sample.cfg.
+        # The admin servers of all nodes would use port 8080.
+        yield from make_settings(
+            SettingReason.REQUIRED,
+            {"tickTime": 2000, "initLimit": 10, "syncLimit": 5, "admin.enableServer": False},
+        )
+        yield from self.option_setting("tick", "tickTime", self.options.tick // MS, stock=2000)
+        yield from self.option_setting(
+            "snapshot_every", "snapCount", self.options.snapshot_every, stock=100_000
+        )
+        yield from make_settings(
+            SettingReason.TEST, {"syncLimit": 4, "4lw.commands.whitelist": "*", "maxClientCnxns": 0}
+        )
+        # The heap size is that of zkServer.sh.
+        java = {"-Xmx": "1000m", "-Dorg.slf4j.simpleLogger.logFile=": "System.out"}
+        yield from make_settings(SettingReason.REQUIRED, java, JAVA)
+        small = {"-Xmx": "128m", "-XX:+UseSerialGC": "", "-XX:TieredStopAtLevel=": 1}
+        yield from make_settings(SettingReason.TEST, small, JAVA)
+
+    async def ready(self, node: NodeAddress) -> bool:
+        """Check that the server is a leader or a follower."""
+        return await self.role(node) is not None
+
+    async def role(self, node: NodeAddress) -> Role | None:
+        """Return whether `node` is the leader or a follower, or None if it is neither.
+
+        The epoch is that of the server's last zxid.
+        """
+        fields = dict(
+            part
+            for line in (await _send_four_letter_word(node, "srvr")).splitlines()
+            if len(part := line.split(": ", 1)) == 2
+        )
+        mode = fields.get("Mode", "").replace("standalone", "leader")
+        return Role(mode, int(fields["Zxid"], 16) >> 32) if mode in self.roles else None
+
+    async def dump(self, node: NodeAddress) -> Any:
+        """Return `[data, version]` for every znode on `node`, by path, after a sync."""
+        addresses = {node.name: node}
+        client = await self.open_client("dump", node.name, addresses, lambda op: None, pinned=True)
+        try:
+            return await _read_tree(client)
+        finally:
+            await client.close()
+
+    async def open_client(
+        self,
+        client_id: str,
+        node: NodeId,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
+        """Create a client, which opens its ZooKeeper session with `node` in the background.
+
+        Unless `pinned`, the session fails over to other servers. `on_observation` receives its
+        watch and session events.
+        """
+        start = list(addresses).index(node)
+        order = [node] if pinned else [*list(addresses)[start:], *list(addresses)[:start]]
+        hosts = {addresses[name].endpoint("client"): name for name in order}
+        return ApacheZooKeeperClient(hosts, self, on_observation)
+
+
+class ApacheZooKeeperClient:
+    """A client with one session at a time. The `close` operation starts a new session."""
+
+    def __init__(
+        self,
+        hosts: Mapping[str, NodeId],
+        database: ApacheZooKeeperSystem,
+        on_observation: ObservationCallback,
+    ) -> None:
+        """Start opening a ZooKeeper session in the background.
+
+        Args:
+            hosts: Maps "address:port" to the server's name, in the order in which to try them.
+            database: Supplies the timeouts and the read mode.
+            on_observation: Receives watch and session events.
+        """
+        self._hosts, self._database, self._on_observation = hosts, database, on_observation
+        self._session = self._open_session()
+        self._seq = 0
+
+    def _open_session(self) -> KazooSession:
+        from weaklink.systems.databases.kazoo_session import KazooSession
+
+        return KazooSession(
+            self._hosts, self._database.options.session_timeout / SECOND, self._on_observation
+        )
+
+    async def invoke(self, op: Op) -> Op:
+        """Perform an operation on ZooKeeper, and return its completion.
+
+        A request that ZooKeeper rejects completes as `fail`. Without a definite reply, a read
+        completes as `fail`, and any other operation as `info`. See docs/reference/databases.md.
+        """
+        session = self._session
+        if not session.is_connected:
+            timeout_s = self._database.client_settings.timeout / SECOND * 0.9
+            try:
+                async with asyncio.timeout(timeout_s):
+                    await session.wait_connected()
+            except TimeoutError:
+                return fail(op, ["unavailable", "the session is not connected to any server"])
+        self._seq += 1
+        seq, coroutine, reply = self._seq, self._start_op(op), None
+        while True:
+            try:
+                request = coroutine.send(reply)
+            except StopIteration as stop:
+                return _with_position(stop.value, reply, seq)
+            try:
+                reply = await self._send(session, request)
+            except asyncio.CancelledError:
+                coroutine.close()
+                raise
+            error = reply.error
+            if error is not None and type(error).__name__ not in ERROR_CODES:
+                coroutine.close()
+                return _with_position(_complete_without_reply(op, error), reply, seq)
+
+    async def _send(self, session: KazooSession, request: Any) -> KazooReply:
+        """Send one step of an operation to ZooKeeper, and return the reply.
+
+        `request` is one of:
+
+        - a function that builds a kazoo request from a watcher or None;
+        - a tuple `(function, path, watch kind)`, where the kind "" sets no watch;
+        - "close", which closes the session and opens a new one.
+        """
+        if request == "close":
+            self._session = self._open_session()
+            return await session.close()
+        make_request, path, watch_kind = (
+            request if isinstance(request, tuple) else (request, "", "")
+        )
+        if not watch_kind:
+            return await session.send(make_request(None))
+        watcher = session.make_watcher(watch_kind, path)
+        reply = await session.send(make_request(watcher))
+        if reply.error is None:
+            session.register_watch(
+                "exist" if watch_kind == "data" and reply.value is None else watch_kind,
+                path,
+                watcher,
+            )
+        return reply
+
+    async def close(self) -> None:
+        """Abandon the session without closing it, so that it expires as after a client crash."""
+        self._session.abandon()
+
+    # Each operation is a generator that yields requests and receives their replies.
+
+    def _start_op(self, op: Op) -> KazooOpCoroutine:
+        """Return a generator that yields the ZooKeeper requests of `op`, and completes it."""
+        if op.f in ("read", "write", "cas"):
+            return getattr(self, f"_{op.f}")(op)  # type: ignore[no-any-return]
+        return _run_znode_op(op)
+
+    def _get_register(self, op: Op) -> Generator[Any, Any, tuple[Any, Any]]:
+        """Read a register, and return `(value, stat)`, or `(None, None)` if it does not exist."""
+        path = _register_path(op)
+        if self._database.sync_before_read:
+            yield lambda watcher: _kazoo_serialization().Sync(path)
+        reply = yield lambda watcher: _kazoo_serialization().GetData(path, None)
+        if reply.error is not None:
+            return None, None
+        return decode_stored_value(reply.value[0]), reply.value[1]
+
+    def _read(self, op: Op) -> KazooOpCoroutine:
+        """Yield the requests that read the register `op.key`, and return the completion."""
+        value, _ = yield from self._get_register(op)
+        return ok(op, value)
+
+    def _write(self, op: Op) -> KazooOpCoroutine:
+        """Yield the requests that write the register `op.key`, creating its znode if needed."""
+        path, data = _register_path(op), _encode_data(op.value)
+        while True:
+            reply = yield lambda watcher: _kazoo_serialization().SetData(path, data, ANY_VERSION)
+            if _error_code(reply) == "no-node":
+                reply = yield _create2_request(path, data, "")
+            if reply.error is None:
+                return ok(op, op.value)
+            if _error_code(reply) != "node-exists":
+                return fail(op, _error_code(reply))
+
+    def _cas(self, op: Op) -> KazooOpCoroutine:
+        """Yield the requests of a compare-and-set: a read, then a version-checked write."""
+        old, new = op.value
+        path, data = _register_path(op), _encode_data(new)
+        value, stat = yield from self._get_register(op)
+        if value != old:
+            if self._database.sync_before_read:
+                return fail(op, "precondition-failed", observed=value)
+            return fail(
+                op,
+                ["busy", "the value read differs from the expected one, but the read may be stale"],
+            )
+        if stat is None:
+            reply = yield _create2_request(path, data, "")
+        else:
+            reply = yield lambda watcher: _kazoo_serialization().SetData(path, data, stat.version)
+        return ok(op, op.value) if reply.error is None else fail(op, _error_code(reply))
+
+
+def _run_znode_op(op: Op) -> KazooOpCoroutine:
+    """Perform a ZooKeeper API operation, such as `create`, `getData` or `multi`.
+
+    This generator yields the request to send, receives the reply, and returns the completion of
+    `op`.
+    """
+    value = op.value
+    if op.f == "multi":
+        reply = yield lambda watcher: _multi_request(value)
+        return _complete_multi(op, reply)
+    if op.f == "close":
+        reply = yield "close"
+    elif op.f == "create":
+        path, data, *flags = value
+        reply = yield _create2_request(path, _encode_data(data), flags[0] if flags else "")
+    elif op.f == "setData":
+        path, data, version = value
+        reply = yield lambda watcher: _kazoo_serialization().SetData(
+            path, _encode_data(data), version
+        )
+    elif op.f == "delete":
+        reply = yield lambda watcher: _kazoo_serialization().Delete(*value)
+    elif op.f == "sync":
+        reply = yield lambda watcher: _kazoo_serialization().Sync(value or "/")
+    else:
+        path, watch = value if isinstance(value, (list, tuple)) else (value, False)
+        kind = "child" if op.f == "getChildren" else "data"
+        reply = yield _query_request(op.f, path), path, kind if watch else ""
+    if reply.error is not None:
+        return fail(op, _error_code(reply))
+    return ok(op, _convert_result(op.f, value, reply.value))
+
+
+def _query_request(f: str, path: str) -> Any:
+    """Return a function that takes a watcher, and builds the kazoo request for the read `f`.
+
+    `f` is "exists", "getData" or "getChildren".
+    """
+    names = {"exists": "Exists", "getData": "GetData", "getChildren": "GetChildren2"}
+    return lambda watcher: getattr(_kazoo_serialization(), names[f])(path, watcher)
+
+
+def _create2_request(path: str, data: bytes, flags: str) -> Any:
+    """Return a function that builds kazoo's Create2 request, whose reply has a path and a Stat.
+
+    `flags` has "e" for an ephemeral znode, and "s" for a sequential one.
+    """
+    return lambda watcher: _kazoo_serialization().Create2(*_create_request(path, data, flags))
+
+
+def _create_request(path: str, data: bytes, flags: str) -> Any:
+    """Build kazoo's Create request. `flags` has "e" for ephemeral, and "s" for sequential."""
+    from kazoo.security import OPEN_ACL_UNSAFE
+
+    bits = (1 if "e" in flags else 0) | (2 if "s" in flags else 0)
+    return _kazoo_serialization().Create(path, data, OPEN_ACL_UNSAFE, bits)
+
+
+def _multi_request(sub_ops: Any) -> Any:
+    """Build kazoo's transaction request from a list of `[f, path, *arguments]` operations."""
+    requests: list[Any] = []
+    for f, path, *rest in sub_ops:
+        if f == "check":
+            requests.append(_kazoo_serialization().CheckVersion(path, *rest))
+        elif f == "delete":
+            requests.append(_kazoo_serialization().Delete(path, *rest))
+        elif f == "setData":
+            requests.append(_kazoo_serialization().SetData(path, _encode_data(rest[0]), rest[1]))
+        else:
+            requests.append(
+                _create_request(path, _encode_data(rest[0]), rest[1] if len(rest) > 1 else "")
+            )
+    return _kazoo_serialization().Transaction(requests)
+
+
+def _complete_multi(op: Op, reply: KazooReply) -> Op:
+    """Convert the reply to a ZooKeeper `multi` transaction to the operation's completion.
+
+    An ok completion has the result of each step. A fail completion identifies the rejected step.
+    """
+    if reply.error is not None:
+        return fail(op, _error_code(reply))
+    for index, part in enumerate(reply.value):
+        name = type(part).__name__
+        if isinstance(part, Exception) and name not in MULTI_ROLLBACK_ERRORS:
+            return fail(op, multi_error(ERROR_CODES.get(name, "refused"), index))
+    pairs = zip(op.value, reply.value, strict=True)
+    return ok(op, [_convert_result(part[0], part[1:], value) for part, value in pairs])
+
+
+def _convert_result(f: str, args: Any, value: Any) -> Any:
+    """Convert kazoo's result (`value`) of the operation `f` to the form that the history records.
+
+    `args` is the operation's path, or a list that starts with it. The format is the same as for
+    Weaklink's own ZooKeeper implementation.
+    """
+    if f in ("sync", "close", "delete", "check"):
+        return None
+    if f == "create":  # Inside a multi, the server sends only the path.
+        return [value, {}] if isinstance(value, str) else [value[0], _convert_stat(value[1])]
+    path = args[0] if isinstance(args, (list, tuple)) else args
+    if f == "getData":
+        return [decode_stored_value(value[0]), _convert_stat(value[1], path)]
+    if f == "getChildren":
+        names = [name for name in value[0] if path != "/" or name != SYSTEM_ZNODE]
+        return [sorted(names), _convert_stat(value[1], path)]
+    return None if value is None else _convert_stat(value, path)
+
+
+def _convert_stat(stat: Any, path: str = "") -> dict[str, Any]:
+    """Convert kazoo's znode metadata (Stat) to a dict with ZooKeeper's field names.
+
+    For the root, the child counts exclude ZooKeeper's internal znode /zookeeper.
+    """
+    is_root = path == "/"
+    return {
+        "czxid": stat.czxid,
+        "mzxid": stat.mzxid,
+        "pzxid": stat.pzxid,
+        "version": stat.version,
+        "cversion": stat.cversion + is_root,
+        "aversion": stat.aversion,
+        "ephemeralOwner": hex(stat.ephemeralOwner & (1 << 64) - 1) if stat.ephemeralOwner else None,
+        "dataLength": stat.dataLength,
+        "numChildren": stat.numChildren - is_root,
+        "ctime": stat.ctime,
+        "mtime": stat.mtime,
+    }
+
+
+def _complete_without_reply(op: Op, error: BaseException) -> Op:
+    """Complete an operation that got no definite reply: fail for a read, otherwise info."""
+    name = type(error).__name__
+    code = "connection-lost" if name in CONNECTION_LOST_ERRORS else "unavailable"
+    return (fail if op.f in READ_OPERATIONS else info)(op, [code, name])
+
+
+def _error_code(reply: KazooReply) -> str:
+    """Return the history's name for the error with which ZooKeeper rejected a request.
+
+    The result is "" if the request succeeded or got no definite reply.
+    """
+    return ERROR_CODES.get(type(reply.error).__name__, "")
+
+
+def _with_position(op: Op, reply: KazooReply | None, seq: int) -> Op:
+    """Return the completion `op` with the zxid (as `position`), session and server of `reply`.
+
+    `seq` is the operation's sequence number within its client, and is recorded too. If `reply` is
+    None, `op` is returned unchanged.
+    """
+    if reply is None:
+        return op
+    position = reply.zxid if reply.zxid > 0 and op.type != "info" else UNSET
+    return replace(op, node=reply.node, session=reply.session, seq=seq, position=position)
+
+
+async def _read_tree(client: ExternalClient) -> dict[str, Any]:
+    """Return `[data, version]` for every znode, by path, after a sync."""
+    await client.invoke(invoke("sync", "/"))
+    znodes: dict[str, Any] = {}
+    pending = ["/"]
+    while pending:
+        path = pending.pop()
+        data = await client.invoke(invoke("getData", path))
+        children = await client.invoke(invoke("getChildren", path))
+        for completion in (data, children):
+            if completion.type != "ok":
+                raise OSError(f"{completion.f} {path}: {completion.error}")
+        znodes[path] = [data.value[0], data.value[1]["version"]]
+        pending += [f"{path.rstrip('/')}/{name}" for name in children.value[0]]
+    return znodes
+
+
+async def _send_four_letter_word(node: NodeAddress, word: str) -> str:
+    """Send a four-letter admin command such as `srvr`, and return the response."""
+    reader, writer = await asyncio.open_connection(node.address, node.ports["client"])
+    try:
+        writer.write(word.encode())
+        return (await reader.read()).decode()
+    finally:
+        writer.close()
+
+
+def _kazoo_serialization() -> Any:
+    """Import kazoo's module of wire protocol requests lazily, and return it."""
+    from kazoo.protocol import serialization
+
+    return serialization
+
+
+def _server_id(node: NodeId) -> int:
+    """Return the server ID: the number at the end of the node's name, or 1 if it has none."""
+    return int(node[len(node.rstrip("0123456789")) :] or 1)
+
+
+def _register_path(op: Op) -> str:
+    return f"/k{op.key}"
+
+
+def _encode_data(data: Any) -> bytes:
+    """Encode znode data: a string as UTF-8, None as zero bytes, and anything else as JSON.
+
+    >>> _encode_data("a"), _encode_data(None), _encode_data([1])
+    (b'a', b'', b'[1]')
+    """
+    if data is None:
+        return b""
+    return data.encode() if isinstance(data, str) else json.encode(data)

@@ -1,1 +1,0 @@
-"""Adapters for third-party databases and user-defined programs. See docs/reference/databases.md."""

@@ -1,0 +1,123 @@
+"""The `client` option of a program: which protocol clients use, and their requests."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from typing import Annotated, Any
+
+from msgspec import Meta, field, json
+
+from weaklink.harness.base.options import OptionCode, OptionError, Options
+from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.contracts.requests import CommandArgv, HttpRequest, check_one_of
+from weaklink.systems.services.clients.http import HttpClientFactory, check_http_requests
+from weaklink.systems.services.clients.jsonl_process import JsonlClientFactory
+from weaklink.systems.services.clients.outcome import ClassifyingClientFactory, ClientFactory
+from weaklink.systems.services.clients.redis import RedisClientFactory
+from weaklink.systems.services.clients.request_rendering import (
+    ClientOperation,
+    check_placeholders,
+    example_placeholders,
+    pair_with_paths,
+)
+from weaklink.systems.services.clients.sql import (
+    SqlClientFactory,
+    SqlClientOptions,
+    check_statements,
+)
+from weaklink.systems.services.clients.text_protocol import (
+    TextClientFactory,
+    TextRequest,
+    check_text_requests,
+)
+
+_NOT_EMPTY = Meta(min_length=1)
+HttpRequests = HttpRequest | Annotated[list[HttpRequest], _NOT_EMPTY]
+TextRequests = TextRequest | Annotated[list[TextRequest], _NOT_EMPTY]
+
+
+class ClientOptions(Options):
+    """How clients perform operations: one of `http`, `redis`, `text`, `sql` and `command`.
+
+    Attributes:
+        http: The HTTP request of each operation, or a list of requests.
+        redis: The Redis command of each operation.
+        text: The request of each operation in a line-based protocol, or a list of requests.
+        sql: The SQL statements of each operation, and how to connect.
+        command: A client program. It reads each operation as a line of JSON, and writes the result
+            as another.
+        operations: The operations that the `command` client supports.
+        headers: Headers for all HTTP requests.
+        follow_redirects: With true, follow HTTP redirects and Redis MOVED replies. A string is also
+            the path to the leader's name or address in a JSON error response.
+    """
+
+    ALTERNATIVE_KEYS = ("http", "redis", "text", "sql", "command")
+
+    http: dict[ClientOperation, HttpRequests] | None = None
+    redis: dict[ClientOperation, Annotated[list[Any], _NOT_EMPTY]] | None = None
+    text: dict[ClientOperation, TextRequests] | None = None
+    sql: SqlClientOptions | None = None
+    command: CommandArgv | None = None
+    operations: list[ClientOperation] = field(default_factory=list)
+    headers: Mapping[str, str] = {}
+    follow_redirects: bool | str = False
+
+    def find_errors(self) -> Iterator[OptionError]:
+        yield from check_one_of(self)
+        if self.command and not self.operations:
+            message = "required for a `command` client; for example, [read, write]"
+            yield OptionError(("operations",), message, OptionCode.MISSING_KEY)
+
+    def check_placeholders(self) -> Iterator[OptionError]:
+        """Yield an error for each unknown placeholder in the client's request templates.
+
+        A placeholder is a name in braces, such as `{key}`. Options that affect only later requests
+        are also reported if they appear on an operation's last request.
+        """
+        for f, http in (self.http or {}).items():
+            yield from check_http_requests(("http", f), http, example_placeholders(f))
+            path, last = pair_with_paths(("http", f), http)[-1]
+            message = "affects only later requests, and this is the operation's last request"
+            yield from last.reject_keys(("capture", "expect"), message, path)
+        for f, command in (self.redis or {}).items():
+            yield from check_placeholders(("redis", f), command, example_placeholders(f))
+        for f, text in (self.text or {}).items():
+            yield from check_text_requests(("text", f), text, f)
+        for f, statements in self.sql.statements.items() if self.sql else ():
+            yield from check_statements(("sql", f), statements, example_placeholders(f))
+        yield from check_placeholders(("command",), self.command, ("node", "address", "client"))
+        for name, value in self.headers.items():
+            yield from check_placeholders(("headers", name), value, ())
+
+
+def make_client_factory(
+    options: ClientOptions, resolve_node: Callable[[str], NodeAddress | None] = lambda name: None
+) -> ClientFactory:
+    """Return the factory of the clients that `options` describes.
+
+    Args:
+        options: The program's `client` option.
+        resolve_node: Looks up a node by name or address, to follow redirects.
+    """
+    if options.http:
+        return ClassifyingClientFactory(
+            HttpClientFactory(options.http, options.headers, options.follow_redirects, resolve_node)
+        )
+    if options.redis:
+        return ClassifyingClientFactory(
+            RedisClientFactory(options.redis, bool(options.follow_redirects), resolve_node)
+        )
+    if options.text:
+        return ClassifyingClientFactory(TextClientFactory(options.text))
+    if options.sql:
+        return ClassifyingClientFactory(SqlClientFactory(options.sql, resolve_node))
+    return ClassifyingClientFactory(JsonlClientFactory(options.command or [], options.operations))
+
+
+def find_keyless_operations(options: ClientOptions) -> frozenset[str]:
+    """Return the names of the operations whose request templates have no `{key}` placeholder."""
+    statements = options.sql.statements if options.sql else {}
+    requests = options.http or options.redis or options.text or statements
+    return frozenset(f for f in requests if not re.search(rb"\{key\b", json.encode(requests[f])))

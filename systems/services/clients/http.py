@@ -1,0 +1,320 @@
+"""HTTP clients, which perform each operation as one or more templated requests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
+from typing import Any
+from urllib.parse import urlsplit
+
+import httpx
+from msgspec import UNSET, Struct
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError, truncate_middle
+from weaklink.harness.base.json_errors import describe_lone_surrogate
+from weaklink.harness.base.json_path import PathNotFoundError, select_path
+from weaklink.harness.base.options import OptionError, OptionPath
+from weaklink.harness.contracts.external_system import (
+    ExternalClient,
+    NodeAddress,
+    decode_stored_value,
+    format_client_error,
+)
+from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
+from weaklink.harness.contracts.requests import BODY_KEYS, HttpRequest
+from weaklink.harness.history.op import Op, ok
+from weaklink.systems.services.clients.http_session import HttpSession
+from weaklink.systems.services.clients.http_transport import NodeHttpConnection
+from weaklink.systems.services.clients.outcome import (
+    REJECTION_CODES,
+    DeclaredFailureError,
+    DefiniteFailureError,
+    IndeterminateError,
+    raise_if_rejected,
+)
+from weaklink.systems.services.clients.request_list import send_in_order
+from weaklink.systems.services.clients.request_rendering import (
+    READ_OPERATIONS,
+    TAKE_OPERATIONS,
+    check_placeholders,
+    format_text,
+    op_placeholders,
+    pair_with_paths,
+    render_text,
+    render_url,
+    render_value,
+)
+from weaklink.systems.services.clients.response import (
+    DeclaredOutcome,
+    ServiceResponse,
+    check_paths,
+    classify_response,
+    register_if_credential,
+)
+
+REDIRECT_STATUSES = (301, 302, 307, 308)
+NO_CONTENT, SEE_OTHER = 204, 303
+MAX_REDIRECTS = 3
+# Operations that had no effect if the response means "not found".
+_WRITE_OPERATIONS = frozenset(("write", "cas", "add", "enqueue", "transfer"))
+
+
+def render_request(request: HttpRequest, placeholders: Mapping[str, Any]) -> dict[str, Any]:
+    """Fill in a request's placeholders, and return arguments for `NodeHttpConnection.request`."""
+    body: dict[str, Any] = {}
+    if request.json is not UNSET:
+        body["json"] = render_value(request.json, placeholders)
+    elif isinstance(request.form, Mapping):
+        body["data"] = {
+            name: [format_text(item) for item in (value if isinstance(value, list) else [value])]
+            for name, value in render_value(dict(request.form), placeholders).items()
+        }
+    elif isinstance(request.text, str):
+        body["content"] = render_text(request.text, placeholders).encode()
+    headers = {name: render_text(text, placeholders) for name, text in request.headers.items()}
+    url = render_url(getattr(request, request.method), placeholders)
+    return {"method": request.method.upper(), "url": url, "headers": headers, **body}
+
+
+def check_http_requests(
+    path: OptionPath, requests: HttpRequest | list[HttpRequest], known_names: Collection[str]
+) -> Iterator[OptionError]:
+    """Yield an error for each undefined placeholder or invalid path in HTTP request templates.
+
+    A placeholder is defined if it is in `known_names`, or an earlier request captures it from its
+    response.
+    """
+    for request_path, request in pair_with_paths(path, requests):
+        for key in (request.method, *BODY_KEYS, "headers", "expect"):
+            yield from check_placeholders((*request_path, key), getattr(request, key), known_names)
+        yield from check_paths(request_path, request, known_names)
+        known_names = [*known_names, *request.capture]
+
+
+class HttpClientFactory:
+    """Creates HTTP clients from request templates.
+
+    Attributes:
+        requests: The requests of each operation, in order.
+        headers: Headers for all requests.
+        follow_redirects: Whether clients follow the Location header. A string is also the path to
+            the leader's name or address in a JSON error response.
+        resolve_node: Looks up a node by name or address.
+    """
+
+    def __init__(
+        self,
+        requests: Mapping[str, HttpRequest | list[HttpRequest]],
+        headers: Mapping[str, str] | None = None,
+        follow_redirects: bool | str = False,
+        resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
+    ) -> None:
+        """Create a factory for clients that perform operations by sending HTTP requests.
+
+        Args:
+            requests: The request template, or list of templates, for each operation name.
+            headers: Headers to send with every request.
+            follow_redirects: Whether to follow redirects, or a string that says where in a response
+                to find the redirect target.
+            resolve_node: Returns the address of the node with a given name, or None.
+        """
+        self.supports = frozenset(requests)
+        self.read_operations = self.supports & READ_OPERATIONS
+        self.requests = {
+            f: spec if isinstance(spec, list) else [spec] for f, spec in requests.items()
+        }
+        self.headers, self.follow_redirects, self.resolve_node = (
+            headers or {},
+            follow_redirects,
+            resolve_node,
+        )
+
+    async def open(self, node: NodeAddress) -> ExternalClient:
+        """Return a client that has a separate connection to `node`."""
+        return HttpTemplateClient(self, node)
+
+
+class HttpReply(Struct, frozen=True):
+    """A response that is a success or means "not found", and the node that sent it."""
+
+    node: NodeAddress
+    raw: httpx.Response
+    parsed: ServiceResponse
+    not_found: bool
+
+
+class HttpTemplateClient:
+    """A client that sends templated HTTP requests to one node."""
+
+    def __init__(self, factory: HttpClientFactory, node: NodeAddress) -> None:
+        """Create an HTTP client for `node` that sends the request templates of `factory`."""
+        self._factory, self._node = factory, node
+        self._http = NodeHttpConnection(node, headers=factory.headers)
+        self._session = HttpSession()
+
+    async def invoke(self, op: Op) -> Op:
+        """Send the operation's requests in order, without retries. The last gives the result."""
+        placeholders, requests = op_placeholders(op), self._factory.requests[op.f]
+        last = requests[-1]
+
+        async def send(index: int) -> HttpReply:
+            if index == len(requests) - 1:
+                return await self._send_last(op, last, placeholders)
+            reply = await self.send(requests[index], placeholders, self._session)
+            placeholders.update(self._capture_values(requests[index], placeholders, reply))
+            return reply
+
+        response = await send_in_order(requests, send)
+        if op.f == "dequeue" and response.raw.status_code == NO_CONTENT:
+            return ok(op, None, node=response.node.name)
+        returns_value = last.value_path or op.f in READ_OPERATIONS | TAKE_OPERATIONS
+        if op.f in ("dequeue", "drain") and response.raw.is_redirect and not last.value_path:
+            raise IndeterminateError("unconfirmed", "the response is a redirect, not a value")
+        value = (
+            _extract_value(last, last.value_path, placeholders, response)
+            if returns_value or response.not_found
+            else op.value
+        )
+        if last.value_path:
+            raise_if_rejected(op, value)
+        return ok(op, op.value if op.f == "cas" else value, node=response.node.name)
+
+    async def _send_last(
+        self, op: Op, request: HttpRequest, placeholders: Mapping[str, Any]
+    ) -> HttpReply:
+        """Send the last request of `op`, and give a rejection the code that its workload uses."""
+        try:
+            response = await self.send(request, placeholders, self._session)
+            if response.not_found and op.f in _WRITE_OPERATIONS:
+                raise DeclaredFailureError("refused")
+        except DeclaredFailureError as error:
+            raise DeclaredFailureError(REJECTION_CODES.get(op.f, "refused")) from error
+        return response
+
+    def _capture_values(
+        self, request: HttpRequest, placeholders: Mapping[str, Any], response: HttpReply
+    ) -> dict[str, Any]:
+        """Return the values that `request.capture` extracts from a response, by placeholder name.
+
+        Raises:
+            DefiniteFailureError: If the response does not have the value in `request.expect`.
+        """
+        if isinstance(request.expect, str):
+            actual = {"seen": _extract_value(request, request.value_path, placeholders, response)}
+            if render_text("{seen}", actual) != render_text(request.expect, placeholders):
+                raise DeclaredFailureError("bad-version")
+        captured = {
+            name: _extract_value(request, value_path, placeholders, response)
+            for name, value_path in request.capture.items()
+        }
+        for name, value in captured.items():
+            register_if_credential(name, request.capture[name], value)
+        return captured
+
+    async def send(
+        self, template: HttpRequest, placeholders: Mapping[str, Any], session: HttpSession
+    ) -> HttpReply:
+        """Send one request with the cookies of `session`, following redirects if they are enabled.
+
+        Raises:
+            DefiniteFailureError: If the request was rejected or not sent.
+            IndeterminateError: If the status leaves the outcome unknown.
+            OSError: If the connection was lost.
+        """
+        node, request = self._node, render_request(template, placeholders)
+        path = request["url"]
+        if template.node:
+            node = self._factory.resolve_node(template.node) or node
+            request["url"] = f"http://{node.endpoint('client')}{path}"
+        for _ in range(MAX_REDIRECTS + 1):
+            try:
+                response, parsed = await session.send(self._http, template, request)
+            except (httpx.ConnectError, httpx.ConnectTimeout) as error:
+                raise DefiniteFailureError("unavailable", format_client_error(error)) from error
+            except httpx.HTTPError as error:
+                raise ConnectionError(format_client_error(error)) from error
+            status = response.status_code
+            if INJECTED_RESPONSE_HEADER in response.headers:  # `ok_on` and the like do not apply.
+                raise DefiniteFailureError("unavailable", f"a fault responded with status {status}")
+            is_success = response.is_success or (status == SEE_OTHER and not template.get)
+            outcome = classify_response(template, parsed, is_success=is_success)
+            # An expired session has the same status as a form that was accepted. So has a request
+            # that succeeds and then leads to the login, such as a change of password.
+            if session.is_login_redirect(response) and not parsed.matches_any(template.ok_if):
+                raise IndeterminateError(
+                    f"status-{status}",
+                    f"redirected to the login at {response.headers['location']}; classify this "
+                    "redirect with `fail_if` or `ok_if`",
+                )
+            if outcome:
+                return HttpReply(node, response, parsed, outcome is DeclaredOutcome.NOT_FOUND)
+            leader = self._redirect_target(response)
+            if not leader:
+                break
+            leader_node = self._factory.resolve_node(leader)
+            if leader_node is None:
+                raise DefiniteFailureError("not-leader", f"redirected to unknown node {leader}")
+            node = leader_node
+            target = urlsplit(leader)
+            if target.scheme and target.path.strip("/"):
+                path = target._replace(scheme="", netloc="").geturl()
+            request["url"] = f"http://{node.endpoint('client')}{path}"
+        if response.is_redirect and not leader:
+            raise IndeterminateError(
+                f"status-{status}",
+                f"redirected to {response.headers.get('location', 'no location')}; request that "
+                "path, or classify the redirect with `ok_on`, `fail_on`, `ok_if` or `fail_if`",
+            )
+        is_definite = 300 <= status < 500 and status != 408
+        raise (DefiniteFailureError if is_definite else IndeterminateError)(
+            f"status-{status}", truncate_middle(response.text, 200)
+        )
+
+    def _redirect_target(self, response: httpx.Response) -> str:
+        """Return the URL or node that a response redirects to, or "" if there is none to follow."""
+        follow = self._factory.follow_redirects
+        if follow and response.status_code in REDIRECT_STATUSES and "location" in response.headers:
+            return str(response.url.join(response.headers["location"]))
+        if isinstance(follow, str):
+            with suppress(PathNotFoundError):
+                return str(select_path(decode_stored_value(response.content.strip()), follow) or "")
+        return ""
+
+    async def close(self) -> None:
+        self._http.close()
+
+
+def _extract_value(
+    request: HttpRequest, path: str, placeholders: Mapping[str, Any], response: HttpReply
+) -> Any:
+    """Return the value at `path` in a response's JSON body, or at `headers.NAME`.
+
+    Returns None if the response means "not found".
+
+    Raises:
+        InfrastructureError: If any other response lacks `path`.
+    """
+    path = render_text(path, placeholders)
+    if (header := response.parsed.select_header(path)) is not None:
+        return header
+    if response.not_found:
+        return None
+    raw = response.raw
+    try:
+        return select_path(decode_stored_value(raw.content.strip()), path)
+    except PathNotFoundError:
+        # Test the header, because a truncated response can also have an empty body.
+        is_empty = request.get and (
+            raw.status_code == NO_CONTENT or raw.headers.get("content-length") == "0"
+        )
+        if raw.status_code in request.not_found_on or (
+            is_empty and path == render_text(request.value_path, placeholders)
+        ):
+            return None
+        body = truncate_middle(raw.text, 200)
+        description = f"{raw.request.method} {raw.request.url.path}: {body!r}"
+        message = f"{path!r} is missing from the response to {description}"
+        if surrogate := describe_lone_surrogate(raw.content):
+            message = f"cannot decode the response to {description}: {surrogate}"
+        raise InfrastructureError(message, code=ErrorCode.INVALID_RESPONSE) from None

@@ -1,0 +1,113 @@
+"""The state that one client keeps between its HTTP requests."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from http.cookiejar import CookieJar, DefaultCookiePolicy
+from typing import Any
+from urllib.parse import unquote, urljoin, urlsplit
+
+import httpx
+
+from weaklink.harness.base.captured_secrets import register_http_secrets
+from weaklink.harness.base.json_path import parse_body
+from weaklink.harness.base.request_trace import trace_http_request, trace_http_response
+from weaklink.harness.contracts.requests import HttpRequest
+from weaklink.systems.services.clients.http_transport import NodeHttpConnection
+from weaklink.systems.services.clients.response import ServiceResponse
+
+UNAUTHORIZED, FORBIDDEN = 401, 403
+
+
+class AnyOriginPolicy(DefaultCookiePolicy):
+    """Ignores `Domain` and `Secure`, which describe a deployment and not the nodes of a run."""
+
+    def _accept(self, *_: Any, **__: Any) -> bool:
+        return True
+
+    set_ok_domain = return_ok_domain = domain_return_ok = return_ok_secure = _accept
+
+
+def _on_localhost(request: httpx.Request) -> httpx.Request:
+    """Return a stand-in for the jar, so that all nodes share cookies whatever their addresses."""
+    return httpx.Request("GET", request.url.copy_with(host="localhost"))
+
+
+class HttpSession:
+    """A cookie jar, and the values that a login captured.
+
+    Attributes:
+        placeholders: The values that the login generated or captured, by placeholder name.
+        is_rejected: Whether a response has shown that the server no longer accepts the session.
+    """
+
+    def __init__(self) -> None:
+        self.placeholders: Mapping[str, Any] = {}
+        self.is_rejected = False
+        self._login_paths = set[str]()
+        self._jar = CookieJar(AnyOriginPolicy())
+        self._cookie_values: Mapping[str, str] = {}
+
+    def complete_login(self, placeholders: Mapping[str, Any], login_paths: Collection[str]) -> None:
+        """Record a login's values, and the paths to which the server redirects without a login."""
+        self.placeholders, self.is_rejected = placeholders, False
+        self._login_paths = {urlsplit(path).path.rstrip("/") for path in login_paths}
+
+    def is_login_redirect(self, response: httpx.Response) -> bool:
+        """Return whether a response redirects to the form at which this session logged in."""
+        if not (self._login_paths and response.has_redirect_location):
+            return False
+        target = urljoin(response.url.path, response.headers["location"])
+        return urlsplit(target).path.rstrip("/") in self._login_paths
+
+    async def send(
+        self, http: NodeHttpConnection, template: HttpRequest, arguments: Mapping[str, Any]
+    ) -> tuple[httpx.Response, ServiceResponse]:
+        """Send a request with the session's cookies, and return the raw and the parsed response.
+
+        Args:
+            http: The connection.
+            template: The request as the plan has it.
+            arguments: The result of `render_request` for that template.
+
+        Raises:
+            httpx.TransportError: If the request fails.
+        """
+        request = http.build_request(**arguments)
+        if self._cookie_values:
+            self._add_cookies(request)
+        trace_http_request(request)
+        response = await http.send(request)
+        register_http_secrets(response)
+        trace_http_response(response)
+        if "set-cookie" in response.headers:
+            cookies = [pair for pair in response.headers.raw if pair[0].lower() == b"set-cookie"]
+            received = httpx.Response(200, headers=cookies, request=_on_localhost(request))
+            httpx.Cookies(self._jar).extract_cookies(received)
+            self._cookie_values = {
+                cookie.name: unquote((cookie.value or "").strip('"')) for cookie in self._jar
+            }
+        self.is_rejected |= self._shows_rejection(template, response)
+        body, is_text = parse_body(response.text, response.headers.get("content-type", ""))
+        status, headers = response.status_code, response.headers
+        return response, ServiceResponse(
+            body, is_text, status, headers, cookies=self._cookie_values
+        )
+
+    def _add_cookies(self, request: httpx.Request) -> None:
+        """Add the jar's cookies, except those that the request's own Cookie header overrides."""
+        explicit = request.headers.get("cookie")
+        if explicit == "":
+            return
+        local = _on_localhost(request)
+        httpx.Cookies(self._jar).set_cookie_header(local)
+        pairs = [pair.strip() for pair in explicit.split(";")] if explicit else []
+        names = {pair.partition("=")[0] for pair in pairs}
+        stored = filter(None, local.headers.get("cookie", "").split("; "))
+        if others := [pair for pair in stored if pair.partition("=")[0] not in names]:
+            request.headers["Cookie"] = "; ".join([explicit, *others] if explicit else others)
+
+    def _shows_rejection(self, template: HttpRequest, response: httpx.Response) -> bool:
+        if response.status_code == FORBIDDEN:
+            return not template.handles_status(FORBIDDEN)
+        return response.status_code == UNAUTHORIZED or self.is_login_redirect(response)

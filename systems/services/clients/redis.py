@@ -1,0 +1,227 @@
+"""Redis protocol clients, which perform each operation as one templated command."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError, truncate_middle
+from weaklink.harness.base.request_trace import trace_request, trace_response
+from weaklink.harness.contracts.external_system import (
+    ExternalClient,
+    NodeAddress,
+    format_client_error,
+)
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op, ok
+from weaklink.systems.services.clients.outcome import (
+    DefiniteFailureError,
+    IndeterminateError,
+    raise_if_rejected,
+)
+from weaklink.systems.services.clients.request_rendering import (
+    READ_OPERATIONS,
+    TAKE_OPERATIONS,
+    format_text,
+    op_placeholders,
+    render_value,
+)
+
+# Commands that reply with nil, 0 or an empty list if they changed nothing.
+CONDITIONAL_COMMANDS = frozenset((
+    "SETNX", "MSETNX", "HSETNX", "RENAMENX", "LPUSHX", "RPUSHX", "SMOVE", "COPY", "XADD", "LPOP",
+    "RPOP", "SPOP", "BLPOP", "BRPOP", "LMOVE", "BLMOVE", "RPOPLPUSH", "BRPOPLPUSH", "ZPOPMIN",
+    "ZPOPMAX", "BZPOPMIN", "BZPOPMAX", "LMPOP", "ZMPOP", "GETDEL",
+))  # fmt: skip
+# Redis adds the location to an error that interrupted a script, and does not undo its writes.
+_SCRIPT_ERROR = re.compile(r"user_script|user_function")
+
+
+class RedisClientFactory:
+    """Creates Redis clients from command templates.
+
+    Attributes:
+        commands: The command name and arguments of each operation.
+        follow_redirects: Whether clients follow the MOVED replies of Redis Cluster.
+        resolve_node: Looks up a node by name or address.
+        password: The password for AUTH, or "" for none.
+    """
+
+    def __init__(
+        self,
+        commands: Mapping[str, list[Any]],
+        follow_redirects: bool = False,
+        resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
+        password: str = "",
+    ) -> None:
+        """Create a factory for Redis clients. The class docstring describes the arguments.
+
+        `commands` maps each operation name to a template of the Redis command that performs the
+        operation.
+        """
+        self.supports = frozenset(commands)
+        self.read_operations = self.supports & READ_OPERATIONS
+        self.commands, self.follow_redirects, self.resolve_node = (
+            commands,
+            follow_redirects,
+            resolve_node,
+        )
+        self.password = password
+
+    async def open(self, node: NodeAddress) -> ExternalClient:
+        """Return a client that connects on its first operation."""
+        return RedisTemplateClient(self, node)
+
+
+class RedisTemplateClient:
+    """A client that sends templated Redis commands to one node, one at a time."""
+
+    def __init__(self, factory: RedisClientFactory, node: NodeAddress) -> None:
+        self._factory, self._node = factory, node
+        self._connections: dict[NodeId, _RespConnection] = {}
+
+    async def invoke(self, op: Op) -> Op:
+        """Send the operation's command, and return its `ok` completion."""
+        command = render_value(self._factory.commands[op.f], op_placeholders(op))
+        node, reply = await self.execute(command)
+        raise_if_rejected(op, reply)
+        if op.f in READ_OPERATIONS | TAKE_OPERATIONS:
+            return ok(op, reply, node=node.name)
+        if had_no_effect(command, reply):
+            raise DefiniteFailureError("refused")
+        return ok(op, op.value, node=node.name)
+
+    async def execute(self, command: Sequence[Any]) -> tuple[NodeAddress, Any]:
+        """Send a command, and follow at most one MOVED redirect.
+
+        Returns:
+            The node that replied, and its reply.
+
+        Raises:
+            DefiniteFailureError: If the command was not sent, or Redis rejected it.
+            IndeterminateError: If a script failed, possibly after it wrote something.
+        """
+        args = [format_text(arg).encode() for arg in command]
+        node = self._node
+        trace_request(*command)
+        try:
+            reply = await self._send(node, args)
+        except DefiniteFailureError as error:
+            error_prefix, *rest = str(error.args[1]).split() or [""]
+            if not self._factory.follow_redirects or error_prefix != "MOVED" or not rest:
+                raise
+            target = self._factory.resolve_node(rest[-1])
+            if target is None:
+                raise DefiniteFailureError(
+                    "not-leader", f"redirected to unknown node {rest[-1]}"
+                ) from None
+            node = target
+            reply = await self._send(node, args)
+        if args[0].upper() == b"HGETALL" and isinstance(reply, list):
+            reply = dict(zip(reply[::2], reply[1::2], strict=True))
+        return node, reply
+
+    async def _send(self, node: NodeAddress, args: list[bytes]) -> Any:
+        """Send a Redis command to `node`, connecting if necessary, and return the decoded reply.
+
+        Raises:
+            DefiniteFailureError: If the connection cannot be opened, or Redis replies with an
+                error.
+        """
+        connection = self._connections.pop(node.name, None)
+        if connection is None:
+            try:
+                streams = await asyncio.open_connection(node.address, node.ports["client"])
+            except OSError as error:
+                raise DefiniteFailureError("unavailable", format_client_error(error)) from error
+            connection = _RespConnection(*streams)
+            if self._factory.password:
+                await connection.execute([b"AUTH", self._factory.password.encode()])
+        try:
+            reply = await connection.execute(args)
+        except BaseException:  # Otherwise the next command would receive this reply.
+            connection.close()
+            raise
+        self._connections[node.name] = connection
+        trace_response(reply.args[1] if isinstance(reply, DefiniteFailureError) else reply)
+        if isinstance(reply, DefiniteFailureError):
+            if _SCRIPT_ERROR.search(reply.args[1]):
+                raise IndeterminateError("failed", reply.args[1])
+            raise reply
+        return reply
+
+    async def close(self) -> None:
+        for connection in self._connections.values():
+            connection.close()
+        self._connections.clear()
+
+
+class _RespConnection:
+    """A connection that uses RESP2, the Redis serialization protocol."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader, self._writer = reader, writer
+
+    async def execute(self, args: list[bytes]) -> Any:
+        """Send a command, and return its reply.
+
+        An error reply is returned as a DefiniteFailureError, not raised.
+        """
+        payload = b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)
+        self._writer.write(b"*%d\r\n%b" % (len(args), payload))
+        return await self._read_reply()
+
+    async def _read_reply(self) -> Any:
+        """Read one Redis reply, as a string, integer, list or None.
+
+        An error reply is returned as a DefiniteFailureError, not raised.
+        """
+        line = await self._reader.readuntil(b"\r\n")
+        type_byte, payload = line[:1], line[1:-2]
+        if type_byte == b"-":
+            return DefiniteFailureError("refused", payload.decode(errors="replace"))
+        if type_byte == b"$":
+            size = int(payload)
+            if size < 0:
+                return None
+            return (await self._reader.readexactly(size + 2))[:-2].decode(errors="backslashreplace")
+        if type_byte == b"*":
+            items = [await self._read_reply() for _ in range(int(payload))]
+            if error := next(
+                (item for item in items if isinstance(item, DefiniteFailureError)), None
+            ):
+                raise InfrastructureError(
+                    f"an element of the reply is an error: {error.args[1]}",
+                    code=ErrorCode.INVALID_RESPONSE,
+                )
+            return items if int(payload) >= 0 else None
+        if type_byte == b":":
+            return int(payload)
+        if type_byte == b"+":
+            return payload.decode(errors="replace")
+        raise InfrastructureError(
+            f"{truncate_middle(repr(line), 100)} is not a valid Redis protocol reply",
+            code=ErrorCode.INVALID_RESPONSE,
+        )
+
+    def close(self) -> None:
+        self._writer.close()
+
+
+def had_no_effect(command: Sequence[Any], reply: Any) -> bool:
+    """Return whether a reply means that a conditional command changed nothing.
+
+    >>> had_no_effect(["SET", "k", 1, "NX"], None), had_no_effect(["GET", "k"], None)
+    (True, False)
+    """
+    name, *args = (str(arg).upper() for arg in command)
+    if name == "SET":
+        if "GET" in args[2:]:  # The reply is the old value.
+            return ("NX" if reply is not None else "XX") in args[2:]
+        return reply is None
+    if name == "ZADD":
+        return "NX" in args[1:3] and reply in (0, None)
+    return name in CONDITIONAL_COMMANDS and reply in (0, None, [])

@@ -1,0 +1,258 @@
+"""Clients for line-based text protocols, such as those of memcached and beanstalkd."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from weaklink.harness.base.errors import truncate_middle
+from weaklink.harness.base.literal_braces import restore_braces
+from weaklink.harness.base.options import OneOrMany, OptionError, OptionPath, Options
+from weaklink.harness.base.request_trace import trace_request, trace_response
+from weaklink.harness.contracts.external_system import (
+    ExternalClient,
+    NodeAddress,
+    decode_stored_value,
+    format_client_error,
+)
+from weaklink.harness.history.op import Op, info, ok
+from weaklink.systems.services.clients.outcome import (
+    REJECTION_CODES,
+    DefiniteFailureError,
+    IndeterminateError,
+    raise_if_rejected,
+)
+from weaklink.systems.services.clients.request_rendering import (
+    PLACEHOLDER_PATTERN,
+    READ_OPERATIONS,
+    TAKE_OPERATIONS,
+    check_placeholders,
+    example_placeholders,
+    op_placeholders,
+    pair_with_paths,
+    render_text,
+)
+
+LINE_BREAK = re.compile("\r?\n")
+
+
+class TextRequest(Options):
+    """A request in a line-based protocol.
+
+    A placeholder in a response that the operation does not define, such as `{value}` in a read,
+    captures what the server sends there. Later requests of the operation may use it. `{size}` is
+    the length in bytes of the next line, or of `{value}` on the same line; if a response has it,
+    exactly that many bytes are read as the value.
+
+    Attributes:
+        send: The text to send. Lines end with CRLF, unless the text ends with a newline.
+        response: The response to a successful request.
+        not_found_on: Responses that mean that there is no value.
+        fail_on: Responses that mean that the request had no effect.
+    """
+
+    send: str
+    response: str
+    not_found_on: OneOrMany[str] = ()
+    fail_on: OneOrMany[str] = ()
+
+    def render(self, placeholders: Mapping[str, Any]) -> bytes:
+        """Return the request as bytes. Raise ValueError for an unknown placeholder."""
+        ends_with_newline = self.send.endswith("\n")
+        text = self.send if ends_with_newline else "\r\n".join((*LINE_BREAK.split(self.send), ""))
+        lines = re.split("(?<=\n)", text)[:-1]
+        with_defaults, rendered = {"size": 0, "value": "", **placeholders}, ""
+        for line, next_line in zip(lines, [*lines[1:], "{value}"], strict=True):
+            data = "{value}" if "{value}" in line else next_line.rstrip("\r\n")
+            rendered += render_text(
+                line, {**placeholders, "size": len(render_text(data, with_defaults).encode())}
+            )
+        return rendered.encode()
+
+
+def check_text_requests(
+    path: OptionPath, requests: TextRequest | list[TextRequest], f: str
+) -> Iterator[OptionError]:
+    """Yield an error for each unknown placeholder in the request templates of operation type `f`.
+
+    Also yields an error if `f` returns a value, but no response template contains `{value}`.
+    """
+    captured: list[str] = []
+    for request_path, request in pair_with_paths(path, requests):
+        yield from check_placeholders(
+            (*request_path, "send"), request.send, [*example_placeholders(f), *captured, "size"]
+        )
+        captured += [
+            match[2] for match in PLACEHOLDER_PATTERN.finditer(request.response) if match[2]
+        ]
+    if f in READ_OPERATIONS | TAKE_OPERATIONS - {"acquire"} and "value" not in captured:
+        yield OptionError(
+            (*request_path, "response"),
+            "the response pattern must contain {value} at the place where the server sends "
+            "the value",
+        )
+
+
+class TextClientFactory:
+    """Creates clients for a line-based protocol from request templates."""
+
+    def __init__(self, requests: Mapping[str, TextRequest | list[TextRequest]]) -> None:
+        """Create a factory of clients that speak a line-based text protocol.
+
+        `requests` maps each operation name to the template of its request, or to several templates.
+        """
+        self.supports = frozenset(requests)
+        self.read_operations = self.supports & READ_OPERATIONS
+        self.requests = {
+            f: spec if isinstance(spec, list) else [spec] for f, spec in requests.items()
+        }
+
+    async def open(self, node: NodeAddress) -> ExternalClient:
+        """Return a client that connects on its first operation."""
+        return TextProtocolClient(self, node)
+
+
+class TextProtocolClient:
+    """A client that sends templated text requests to one node, one at a time."""
+
+    def __init__(self, factory: TextClientFactory, node: NodeAddress) -> None:
+        self._factory, self._node = factory, node
+        self._writer: asyncio.StreamWriter | None = None
+
+    async def invoke(self, op: Op) -> Op:
+        """Send the operation's requests in order, without retries.
+
+        If a value was dequeued but its acknowledgment failed, the operation completes as `info`
+        with that value.
+        """
+        if self._writer is None:
+            address = self._node.address, self._node.ports["client"]
+            try:
+                self._reader, self._writer = await asyncio.open_connection(*address)
+            except OSError as error:
+                raise DefiniteFailureError("unavailable", format_client_error(error)) from error
+        placeholders, captured = op_placeholders(op), dict[str, str]()
+        fully_read = False
+        try:
+            for request in self._factory.requests[op.f]:
+                data = request.render({**placeholders, **captured})
+                trace_request(data.decode().rstrip())
+                self._writer.write(data)
+                new_captures = await self._read_response(
+                    request, {**captured, "size": None, **placeholders}
+                )
+                if new_captures is None:
+                    fully_read = True
+                    return ok(op, None, node=self._node.name)
+                captured |= new_captures
+            fully_read = True
+        except DefiniteFailureError as error:
+            fully_read = True
+            raise (
+                DefiniteFailureError(REJECTION_CODES[op.f]) if op.f in REJECTION_CODES else error
+            ) from error
+        except (OSError, EOFError, IndeterminateError) as error:
+            if op.f not in TAKE_OPERATIONS or "value" not in captured:
+                raise
+            details = ["connection-lost", format_client_error(error)]
+            return info(op, details, value=decode_stored_value(captured["value"].encode()))
+        finally:
+            if not fully_read:  # Otherwise the next request would receive this response.
+                await self.close()
+        return ok(op, _result_value(op, captured), node=self._node.name)
+
+    async def _read_response(
+        self, request: TextRequest, placeholders: Mapping[str, Any]
+    ) -> dict[str, str] | None:
+        """Read a response, and match it against the request's templates.
+
+        Returns:
+            The captured placeholders, or None if the response matches `not_found_on`.
+
+        Raises:
+            DefiniteFailureError: If the response matches `fail_on`.
+            IndeterminateError: If it matches no template.
+        """
+        first, *rest = LINE_BREAK.split(request.response.rstrip("\r\n"))
+        line = await self._read_line()
+        captured = _match_line(first, line, placeholders)
+        if captured is None:
+            if any(
+                _match_line(text, line, placeholders) is not None for text in request.not_found_on
+            ):
+                return None
+            if any(_match_line(text, line, placeholders) is not None for text in request.fail_on):
+                raise DefiniteFailureError("refused", line)
+            raise IndeterminateError("odd-answer", truncate_middle(line, 200))
+        for template in rest:
+            if template == "{value}" and captured.get("size", "").isdecimal():
+                data = await self._reader.readexactly(int(captured["size"]))
+                trace_response(data.decode(errors="replace"))
+                line = data.decode(errors="replace") + await self._read_line()
+            else:
+                line = await self._read_line()
+            line_captures = _match_line(template, line, {**placeholders, **captured})
+            if line_captures is None:
+                raise IndeterminateError("odd-answer", truncate_middle(line, 200))
+            captured |= line_captures
+        return captured
+
+    async def _read_line(self) -> str:
+        line = (await self._reader.readuntil(b"\n")).decode(errors="replace").rstrip("\r\n")
+        if line:
+            trace_response(line)
+        return line
+
+    async def close(self) -> None:
+        if self._writer is not None:
+            self._writer.close()
+            self._writer = None
+
+
+def _match_line(template: str, line: str, placeholders: Mapping[str, Any]) -> dict[str, str] | None:
+    """Match a response line against a template, and return the text captured by each placeholder.
+
+    A placeholder that has a value in `placeholders` must match that value, and captures nothing.
+    Returns None if the line does not match.
+
+    >>> _match_line("VALUE k{key} 0 {size}", "VALUE k3 0 5", {"key": 3, "value": None})
+    {'size': '5'}
+    >>> _match_line("END", "VALUE k3 0 5", {})
+    """
+    names: list[str] = []
+    match = re.fullmatch("".join(_regex_fragments(template, placeholders, names)), line, re.DOTALL)
+    return None if match is None else dict(zip(names, match.groups(), strict=True))
+
+
+def _regex_fragments(
+    template: str, placeholders: Mapping[str, Any], names: list[str]
+) -> Iterator[str]:
+    """Yield the parts of a regex for `template`, and append each group's name to `names`."""
+    end = 0
+    for match in PLACEHOLDER_PATTERN.finditer(template):
+        yield re.escape(restore_braces(template[end : match.start()]))
+        end = match.end()
+        if match[2] and placeholders.get(match[2]) is None:
+            names.append(match[2])
+            yield "(.*?)"
+        else:
+            yield re.escape(render_text(match[0], placeholders))
+    yield re.escape(restore_braces(template[end:]))
+
+
+def _result_value(op: Op, captured: Mapping[str, str]) -> Any:
+    """Return an operation's result, given the text extracted from the server's responses.
+
+    `captured` maps each placeholder of the response templates, such as "value", to the text that it
+    matched. For an operation that returns no data, such as a write, the result is `op.value`.
+    """
+    if op.f not in READ_OPERATIONS | TAKE_OPERATIONS:
+        return op.value
+    value: Any = captured.get("token", captured.get("value"))
+    if value is not None:
+        raise_if_rejected(op, value)
+    if op.f in ("elements", "drain") and value is not None and not value.startswith("["):
+        return re.split(r"[\s,]+", value.strip()) if value.strip() else []
+    return value

@@ -1,0 +1,130 @@
+"""Placeholders that describe a program's nodes, and the lookup of nodes by address."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any
+from urllib.parse import urlsplit
+
+from msgspec.structs import replace
+
+from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
+from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.services.clients.request_rendering import node_placeholders, render_text
+
+PlaceholderValues = Mapping[str, Any]
+REPEAT_PLACEHOLDER = re.compile(r"\{(each_peer|each_member)\}")
+
+
+class NodePlaceholders:
+    """The placeholder values of each node of a program.
+
+    Args:
+        nodes: All nodes of the program.
+        peer_format: The template for one node in `{peers}`, `{members}` and `{n1}`.
+        separator: The text between the nodes in `{peers}` and `{members}`.
+
+    Attributes:
+        by_node: The placeholders of each node that has been registered.
+        service_placeholders: The placeholders that refer to other services.
+    """
+
+    def __init__(self, nodes: Sequence[NodeId], peer_format: str, separator: str) -> None:
+        """Create an empty table of placeholder values for a program's `nodes`.
+
+        In `{peers}` and `{members}`, each node is written with the template `peer_format`, and the
+        nodes are joined by `separator`.
+        """
+        self._nodes, self._peer_format, self._separator = nodes, peer_format, separator
+        self.by_node: dict[NodeId, PlaceholderValues] = {}
+        self.service_placeholders: PlaceholderValues = {}
+        self._node_by_address: dict[str, NodeId] = {}  # By every known "host:port".
+
+    def register_node(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> PlaceholderValues:
+        """Compute, store and return the placeholders of a node.
+
+        Args:
+            node: The address at which the node listens.
+            addresses: The addresses at which it reaches all nodes.
+            directory: The node's own directory.
+        """
+        node = replace(node, directory=directory)
+        public_address = addresses.get(node.name, node)
+        members = {name: self._format_peer(peer) for name, peer in addresses.items()}
+        peers = [text for name, text in members.items() if name != node.name]
+        self.by_node[node.name] = {
+            **self.service_placeholders,
+            **self._base_placeholders(node),
+            **{f"public_{name}": port for name, port in public_address.ports.items()},
+            **members,
+            node.name: self._format_peer(node),
+            "members": self._separator.join(members.values()),
+            "peers": self._separator.join(peers),
+            "each_member": list(members.values()),
+            "each_peer": peers,
+        }
+        for peer in (*addresses.values(), node):
+            self._node_by_address |= {peer.endpoint(port): peer.name for port in peer.ports}
+        return self.by_node[node.name]
+
+    def list_names(self, example: NodeAddress) -> list[str]:
+        """Return the names of all placeholders that a node's templates can use.
+
+        Some placeholders are named after ports. `example` is any node's address, and supplies the
+        names of the ports.
+        """
+        scratch = NodePlaceholders(self._nodes, "", "")
+        return [
+            *self.service_placeholders,
+            *scratch.register_node(example, dict.fromkeys(self._nodes, example), ""),
+        ]
+
+    def resolve_node_id(self, name: str) -> NodeId:
+        """Return the node that a URL or "host:port" refers to, or else `name` unchanged.
+
+        >>> names = NodePlaceholders(["n1"], "{node}", ",")
+        >>> place = NodeAddress("n1", "127.0.0.1", {"client": 7000, "raft": 7001})
+        >>> _ = names.register_node(place, {"n1": place}, "")
+        >>> names.resolve_node_id("http://localhost:7001/join"), names.resolve_node_id("n1")
+        ('n1', 'n1')
+        """
+        address = urlsplit(name if "//" in name else f"//{name}").netloc
+        return self._node_by_address.get(address.replace("localhost", "127.0.0.1"), name)
+
+    def _format_peer(self, node: NodeAddress) -> str:
+        """Format one node as it appears in `{peers}` and `{members}`, using `peer_format`."""
+        return render_text(self._peer_format, self._base_placeholders(node))
+
+    def _base_placeholders(self, node: NodeAddress) -> PlaceholderValues:
+        """Return the placeholder values for a node's name, number, data, address and ports."""
+        return {
+            "node": node.name,
+            "number": self._nodes.index(node.name) + 1,
+            "data": f"{node.directory}/data",
+            **node_placeholders(node),
+        }
+
+
+def render_argv(command: Sequence[str | int], placeholders: PlaceholderValues) -> list[str]:
+    """Fill in the placeholders of a command.
+
+    An argument that contains `{each_peer}` or `{each_member}` is repeated for each such node.
+
+    >>> render_argv(["x", "--join={each_peer}"], {"each_peer": ["n2:1", "n3:1"]})
+    ['x', '--join=n2:1', '--join=n3:1']
+    """
+    argv = []
+    for argument in map(str, command):
+        repeated_name = next(
+            (name for name in REPEAT_PLACEHOLDER.findall(argument) if name in placeholders), ""
+        )
+        variants = (
+            [{**placeholders, repeated_name: text} for text in placeholders[repeated_name]]
+            if repeated_name
+            else [placeholders]
+        )
+        argv += [render_text(argument, variant) for variant in variants]
+    return argv

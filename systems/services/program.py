@@ -1,0 +1,587 @@
+"""The system `program`: any program, described entirely by the plan (docs/reference/programs.md).
+
+Strings in its options may contain placeholders. A node has `{node}` (n1), `{number}` (1), `{data}`
+(a directory that survives a kill), `{address}`, and the name of each port that it must listen on
+(`{client}`). Other nodes reach it at `{public_client}` and so on, where a relay can cut the link.
+`{peers}` lists the other nodes and `{members}` all nodes, each written as `peer_format` and joined
+by `peer_separator`; `{n1}` is a single node. An argument that contains `{each_peer}` or
+`{each_member}` is repeated for each node. Double braces escape a placeholder: `{{key}}`.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import cached_property, partial
+from itertools import chain, count, pairwise
+from pathlib import Path
+from typing import Any
+
+import httpx
+import msgspec
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.json_path import parse_body, select_path
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    OptionErrors,
+    OptionPath,
+    Options,
+    dump_options,
+    raise_errors,
+)
+from weaklink.harness.contracts.external_system import (
+    ClientSettings,
+    ExternalCapabilities,
+    ExternalClient,
+    ExternalSystem,
+    HostRequirement,
+    LaunchSpec,
+    NodeAddress,
+    NodeAddresses,
+    NodeSettings,
+    ObservationCallback,
+    SimulationSupport,
+    SupportsBackup,
+    SupportsRoles,
+    SupportsStateDump,
+)
+from weaklink.harness.contracts.nemesis import Role
+from weaklink.harness.contracts.requests import CONDITION_KEYS, CommandArgv, HttpRequest
+from weaklink.harness.contracts.system import check_node
+from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
+from weaklink.harness.plan.tunables import SCRIPT_SUFFIXES
+from weaklink.systems.services.bootstrap import BootstrapTasks, run_local_command
+from weaklink.systems.services.client_config import find_keyless_operations, make_client_factory
+from weaklink.systems.services.clients.http import check_http_requests, render_request
+from weaklink.systems.services.clients.http_transport import NodeHttpConnection
+from weaklink.systems.services.clients.request_rendering import (
+    check_placeholders,
+    node_placeholders,
+    pair_with_paths,
+    render_text,
+)
+from weaklink.systems.services.clients.sql import SqlClientFactory
+from weaklink.systems.services.placeholders import NodePlaceholders, render_argv
+from weaklink.systems.services.program_options import HealthcheckOptions, ProgramOptions
+
+# A word of a shell command that may be a path. White space or an operator delimits it.
+_SHELL_PATH = re.compile(r"(?<![^\s;&|<(])[\w./-]*[./][\w./-]*(?![^\s;&|)])")
+# A node listens on its ports only if one of these tells it their numbers.
+_PORT_PLACEHOLDER = re.compile(r"\{(client|members|each_member|n\d+)\}")
+_PUBLIC_ADDRESS_PLACEHOLDER = re.compile(rb"\{(public_\w+|members|each_member)\}")
+_FIRST_PORT = 7000
+# Starting a process costs much more than an HTTP request.
+_ROLE_COMMAND_TIMEOUT_S, _ROLE_COMMAND_INTERVAL_S = 5.0, 1.0
+
+
+class ProgramSystem(ExternalSystem):
+    """Nodes that a command starts, with clients whose requests the plan describes.
+
+    Args:
+        nodes: The number of nodes, or their names.
+        options: The program's description.
+        service_placeholders: For a program that is one of several services, the placeholders of all
+            services. Such a program needs no clients, and need not listen on a port.
+        fixed_ports: The named ports of a program that does not get them from placeholders.
+
+    Raises:
+        OptionErrors: If the options refer to unknown placeholders or nodes.
+    """
+
+    def __init__(
+        self,
+        nodes: int | Sequence[NodeId],
+        options: ProgramOptions,
+        service_placeholders: Mapping[str, str] | None = None,
+        fixed_ports: Mapping[str, int] | None = None,
+    ) -> None:
+        """Validate a program's description in `options`. No process is started yet.
+
+        `nodes` is the number of nodes, or their names. `service_placeholders` holds the values of
+        placeholders such as `{db}` if the program is one of several services, and is None if it is
+        tested alone.
+        """
+        super().__init__(nodes)
+        self._options, client = options, options.client
+        self._files, self._environment = options.files or {}, options.environment or {}
+        self._healthcheck = options.healthcheck or HealthcheckOptions()
+        self._bootstrap_tasks = BootstrapTasks()
+        self._listen_addresses: dict[NodeId, NodeAddress] = {}
+        self._client_addresses: NodeAddresses = {}
+        self._members: set[NodeId] = set()
+        self._node_environments: dict[NodeId, Mapping[str, str]] = {}
+        self._cwd = os.path.realpath(options.cwd) if options.cwd else ""
+
+        argv = [str(arg) for arg in options.command]
+        setup = (str(arg) for command in options.init_commands for arg in command)
+        texts = (*argv, *self._files.values(), *self._environment.values(), *setup)
+        listens = bool(fixed_ports) or any(map(_PORT_PLACEHOLDER.search, texts))
+        is_worker = not listens and service_placeholders is not None
+        ports = {} if is_worker else dict(zip(options.ports, count(_FIRST_PORT), strict=False))
+        ports = dict(fixed_ports or ports)
+        self._peer_format = "{node}" if is_worker else options.peer_format
+        self._placeholders = NodePlaceholders(self.nodes, self._peer_format, options.peer_separator)
+        self._placeholders.service_placeholders = service_placeholders or {}
+        errors = [*self._check_placeholders(ports), *self._check_nodes(), *self._check_files()]
+        if service_placeholders is None:
+            errors += _check_standalone(options, listens=listens)
+        raise_errors(errors)
+
+        self._client_factory = make_client_factory(client, self._resolve_node) if client else None
+        self._sql = SqlClientFactory(client.sql) if client and client.sql else None
+        self._command = self._resolve_command(argv)
+        # In `cwd`, an earlier step may build the script.
+        self._missing_script = "" if self._cwd else _find_missing_script(argv, self._files)
+        self.name = _infer_program_name(argv, self._command, self._cwd)
+        self.supports = self._client_factory.supports if self._client_factory else frozenset()
+        self.roles = frozenset(options.role.names.values() if options.role else ())
+        uses_services = bool(options.host_services) or any(
+            f"{{{name}}}" in text for name in service_placeholders or () for text in texts
+        )
+        self._declare_settings(ports, connects=is_worker and uses_services)
+
+    def _declare_settings(self, ports: Mapping[str, int], *, connects: bool) -> None:
+        """Derive from the plan's options how the harness must run and contact the program.
+
+        This sets the attributes `capabilities`, `node_settings` and `client_settings`. `ports` maps
+        the name of each port that a node listens on to its default number. `connects` says whether
+        the program is a worker that uses another service.
+        """
+        options = self._options
+        # Nodes can be identified by address only if each is given the address that its peers use.
+        knows_address = _PUBLIC_ADDRESS_PLACEHOLDER.search(msgspec.json.encode(options))
+        peers_have_names = re.search(r"\{(node|number)\}", options.peer_format)
+        self.capabilities = ExternalCapabilities(
+            reads_anywhere=True,
+            supports_relays=True,  # Nodes learn their peers' addresses from the command.
+            supports_peer_aliases=bool(peers_have_names or not knows_address),
+            has_terms=True,
+            simulation=SimulationSupport.PYTHON,
+        )
+        has_bootstrap_node = options.join or options.bootstrap_command
+        commands = (self._command, self._resolve_command(options.bootstrap_command))
+        self.node_settings = NodeSettings(
+            requirements=tuple(
+                HostRequirement(program)
+                for command in commands
+                for program in command[:1]
+                if not (self._cwd and "/" in program)
+            ),
+            backup_requirements=tuple(
+                HostRequirement(program)
+                for command in (options.backup, options.restore)
+                for program in _resolve_file_paths(command[:1])
+                if "{" not in program
+            ),
+            ports=ports,
+            bootstrap_node=options.bootstrap_node or (self.nodes[0] if has_bootstrap_node else ""),
+            ready_log_pattern=render_text(self._healthcheck.log, {}),
+            connects_at_startup=connects and not self._healthcheck.command,
+            startup_timeout_s=options.startup_timeout / SECOND,
+            stop_signal=options.stop_signal,
+            restart_on_exit=options.restart in ("always", True),
+            run_as_non_root=options.run_as_non_root or bool(self._sql),  # SQL servers refuse root.
+            share_localhost=True,
+            host_services=tuple(options.host_services),
+            cwd=self._cwd,
+        )
+        if options.role and options.role.command:
+            self.node_settings = msgspec.structs.replace(
+                self.node_settings,
+                role_timeout_s=_ROLE_COMMAND_TIMEOUT_S,
+                role_interval_s=_ROLE_COMMAND_INTERVAL_S,
+            )
+        self.client_settings = ClientSettings(
+            library=self._sql.library if self._sql else None,
+            read_operations=self._client_factory.read_operations
+            if self._client_factory
+            else frozenset(),
+            keyless_operations=find_keyless_operations(options.client)
+            if options.client
+            else frozenset(),
+            timeout=options.timeout,
+            slow_start=bool(options.client and options.client.command),
+        )
+
+    def _check_placeholders(self, ports: Mapping[str, int]) -> Iterator[OptionError]:
+        """Yield an error for each placeholder in the options that is unknown where it is used.
+
+        The names in `ports`, a node's ports, count as known placeholders.
+        """
+        options = self._options
+        example = NodeAddress(self.nodes[0], "127.0.0.1", ports)
+        address_names = [*node_placeholders(example)]
+        yield from check_placeholders(
+            ("peer_format",), self._peer_format, [*address_names, "number", "data"]
+        )
+        yield from check_placeholders(("healthcheck", "log"), self._healthcheck.log, ())
+        if ports:
+            yield from check_placeholders(("url",), options.url, address_names)
+        if options.client:
+            yield from (
+                OptionErrors(options.client.check_placeholders()).with_path_prefix("client").errors
+            )
+        if options.client and options.client.sql:
+            for error in check_placeholders((), options.client.sql.url, address_names):
+                message = f"{error.message}. To send all clients to n1, add `node: n1`"
+                yield OptionError(("client", "sql", "url"), message, error.code)
+
+        known_names = self._placeholders.list_names(example)
+        yield from check_placeholders(("healthcheck", "get"), self._healthcheck.get, known_names)
+        for i, arg in enumerate(self._healthcheck.command):
+            yield from check_placeholders(("healthcheck", "command", i), str(arg), known_names)
+        launch_keys = ("command", "bootstrap_command", "init", "files", "environment")
+        for key in (*launch_keys, "join", "post_start", "role", "dump"):
+            value = getattr(options, key)
+            if isinstance(value, HttpRequest):
+                yield from check_http_requests((key,), value, known_names)
+                unused = (*CONDITION_KEYS, "value_path", "capture", "expect")
+                yield from value.reject_keys(unused, f"does not apply to `{key}`", (key,))
+            else:
+                data = dump_options(value) if isinstance(value, Options) else value
+                yield from check_placeholders((key,), data, known_names)
+        yield from check_placeholders(("backup",), options.backup, [*known_names, "backup"])
+        yield from check_placeholders(("restore",), options.restore, [*known_names, "backup"])
+
+    def _check_nodes(self) -> Iterator[OptionError]:
+        """Yield an error for each option that names a node that does not exist."""
+        options, client = self._options, self._options.client
+        node_references: dict[OptionPath, str] = {
+            ("bootstrap_node",): options.bootstrap_node,
+            ("client", "sql", "node"): client.sql.node if client and client.sql else "",
+        }
+        requests: list[tuple[OptionPath, object]] = [
+            (("join",), options.join),
+            (("post_start",), options.post_start),
+        ]
+        for f, http in (client.http or {}).items() if client else ():
+            requests += pair_with_paths(("client", "http", f), http)
+        node_references |= {
+            (*path, "node"): request.node
+            for path, request in requests
+            if isinstance(request, HttpRequest)
+        }
+        for path, node in node_references.items():
+            if node:
+                yield from check_node(path, node, self.nodes)
+
+    def _check_files(self) -> Iterator[OptionError]:
+        """Yield an error for each file with which the nodes would overwrite each other's."""
+        if not self._cwd or len(self.nodes) == 1:
+            return
+        example = NodeAddress(self.nodes[0], "", dict.fromkeys(self._options.ports, 0))
+        shared = {*self._placeholders.service_placeholders, "members", "each_member"}
+        per_node = [f"{{{name}}}" for name in {*self._placeholders.list_names(example)} - shared]
+        for name, text in self._files.items():
+            if any(it in text for it in per_node) and not re.search(r"\{(node|number)\}", name):
+                message = "the nodes share `cwd`, but this file differs; put {node} in its name"
+                yield OptionError(("files", name), message, OptionCode.CONFLICT)
+
+    def _resolve_command(self, command: Sequence[str | int]) -> list[str]:
+        """Return a command with paths that are valid in the node's working directory."""
+        return [*map(str, command)] if self._cwd else _resolve_file_paths(command, self._files)
+
+    @cached_property
+    def _environment_templates(self) -> Mapping[str, str]:
+        """The variables from `env_file` and `environment`. Checking a saved run needs no files."""
+        names = EnvironmentSources.__struct_fields__
+        return load_environment(EnvironmentSources(**{n: getattr(self._options, n) for n in names}))
+
+    def set_service_placeholders(self, placeholders: Mapping[str, str]) -> None:
+        """Set the values of placeholders that refer to services, such as `{db}`.
+
+        They apply to the nodes that are launched after this call.
+        """
+        self._placeholders.service_placeholders = placeholders
+
+    def implements(self, protocol: type) -> bool:
+        """Return whether this system implements an optional interface, such as `SupportsRoles`.
+
+        Backups, roles and state dumps are available only if the plan configures them.
+        """
+        configured: dict[type, object] = {
+            SupportsBackup: self._options.backup and self._options.restore,
+            SupportsRoles: self._options.role,
+            SupportsStateDump: self._options.dump,
+        }
+        return super().implements(protocol) and bool(configured.get(protocol, True))
+
+    def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
+        """Return the command, files and environment of a node, with placeholders filled in.
+
+        Raises:
+            InfrastructureError: If the command's script does not exist.
+            UserError: If an `env_file` is invalid.
+        """
+        if directory and self._missing_script:
+            raise InfrastructureError(
+                f"cannot find {self._missing_script} in the working directory {Path.cwd()}",
+                code=ErrorCode.DEPENDENCY_MISSING,
+                program=self._missing_script,
+            )
+        placeholders = self._placeholders.register_node(node, addresses, directory)
+        self._listen_addresses[node.name] = node
+
+        def render_mapping(texts: Mapping[str, str]) -> dict[str, str]:
+            return {
+                render_text(name, placeholders): render_text(text, placeholders)
+                for name, text in texts.items()
+            }
+
+        def render_command(command: Sequence[str | int]) -> tuple[str, ...]:
+            return tuple(render_argv(self._resolve_command(command), placeholders))
+
+        options = self._options
+        if options.bootstrap_command and node.name == self.node_settings.bootstrap_node:
+            command = render_command(options.bootstrap_command)
+        else:
+            command = tuple(render_argv(self._command, placeholders))
+        setup = tuple(map(render_command, options.init_commands))
+        arguments = [*command, *chain.from_iterable(setup)]
+        environment = render_mapping(self._environment_templates)
+        self._node_environments[node.name] = environment
+        self._bootstrap_tasks.forget(f"healthcheck {node.name}")  # It was for the last process.
+        if directory:  # It is empty during validation, which must not run anything.
+            environment = python_path_variables(arguments, has_cwd=bool(self._cwd)) | environment
+        return LaunchSpec(command, render_mapping(self._files), environment, setup_commands=setup)
+
+    def backup(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
+    ) -> Sequence[str]:
+        """Return the plan's `backup` command, filled in to save the data of `node` to `file`."""
+        return self._render_backup_command(self._options.backup, node, addresses, directory, file)
+
+    def restore(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
+    ) -> Sequence[str]:
+        """Return the plan's `restore` command, filled in to restore `node` from `file`."""
+        return self._render_backup_command(self._options.restore, node, addresses, directory, file)
+
+    def _render_backup_command(
+        self,
+        command: CommandArgv,
+        node: NodeAddress,
+        addresses: NodeAddresses,
+        directory: str,
+        file: str,
+    ) -> Sequence[str]:
+        """Fill in a backup or restore command for `node`, with `file` as `{backup}`."""
+        placeholders = {
+            **self._placeholders.register_node(node, addresses, directory),
+            "backup": file,
+        }
+        return render_argv(_resolve_file_paths(command), placeholders)
+
+    async def ready(self, node: NodeAddress) -> bool:
+        """Return whether the node passes its health check and has joined the cluster.
+
+        The last node to become ready also runs `post_start` and the SQL `setup`.
+        """
+        options = self._options
+        if self._healthcheck.get:
+            await self._http_get(node, self._healthcheck.get)
+        if not await self._poll_bootstrap_step("healthcheck", self._healthcheck.command, node):
+            return False
+        if node.name != self.node_settings.bootstrap_node and not await self._poll_bootstrap_step(
+            "join", options.join, node
+        ):
+            return False
+        receives_sql_clients = self._sql and self._sql.node in ("", node.name)
+        # Skip the login if there is a `post_start`, which may create the user.
+        if self._sql and receives_sql_clients and not options.post_start:
+            await self._sql.check_login(node)
+        self._members.add(node.name)
+        if len(self._members) < len(self.nodes):
+            return True
+        if not await self._poll_bootstrap_step("post_start", options.post_start, node):
+            return False
+        setup = self._sql and partial(
+            self._sql.run_setup, self._listen_addresses[self._sql.node or self.nodes[0]]
+        )
+        return not setup or await self._bootstrap_tasks.poll_task("client.sql.setup", setup)
+
+    async def _poll_bootstrap_step(
+        self, name: str, step: HttpRequest | CommandArgv | None, node: NodeAddress
+    ) -> bool:
+        """Start or poll a cluster setup step for `node`, and return whether it has finished.
+
+        `name` is the plan's option, such as "post_start", and `step` is its request or command.
+        None counts as finished.
+        """
+        if not step:
+            return True
+        task = name if name == "post_start" else f"{name} {node.name}"  # It runs once per cluster.
+        if isinstance(step, HttpRequest):
+            return await self._bootstrap_tasks.poll_task(
+                task, partial(self._send_request, node, step)
+            )
+        return await self._bootstrap_tasks.poll_task(task, partial(self._run_command, node, step))
+
+    async def _run_command(self, node: NodeAddress, template: CommandArgv) -> str:
+        """Run a command with the placeholders and variables of `node`, and return its output.
+
+        Raises:
+            InfrastructureError: If the command fails.
+        """
+        resolved = template if self._cwd or node.exec_prefix else _resolve_file_paths(template)
+        command = render_argv(resolved, self._placeholders.by_node[node.name])
+        environment = self._node_environments[node.name]
+        return await run_local_command([*node.exec_prefix, *command], self._cwd, environment)
+
+    async def role(self, node: NodeAddress) -> Role | None:
+        """Query the node for its role, or return None if the plan has no `role` section."""
+        role = self._options.role
+        if role is None:
+            return None
+        placeholders = self._placeholders.by_node[node.name]
+        if role.command:
+            response, _ = parse_body(await self._run_command(node, role.command))
+        else:
+            response = await self._http_get(node, role.get)
+        reported = select_path(response, render_text(role.name, placeholders))
+        name = str(reported)
+        if isinstance(reported, bool) and name not in role.names:
+            name = name.lower()
+        epoch = select_path(response, render_text(role.epoch, placeholders)) if role.epoch else 0
+        names = {
+            render_text(reported_name, placeholders): role_name
+            for reported_name, role_name in role.names.items()
+        }
+        fallback = name if names.keys() == role.names.keys() else "follower"
+        return Role(names.get(name, fallback), int(epoch))
+
+    async def dump(self, node: NodeAddress) -> Any:
+        """Fetch the node's state, or return None if the plan has no `dump` section."""
+        return await self._http_get(node, self._options.dump.get) if self._options.dump else None
+
+    async def open_client(
+        self,
+        client_id: str,
+        node: NodeId,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
+        """Create a client of `node` that sends the requests in the plan's `client` section."""
+        self._client_addresses = addresses
+        assert self._client_factory is not None
+        return await self._client_factory.open(addresses[node])
+
+    def url(self, node: NodeAddress) -> str:
+        """Return the URL at which other services reach `node`."""
+        return render_text(self._options.url, node_placeholders(node))
+
+    @property
+    def _headers(self) -> Mapping[str, str]:
+        """The HTTP headers that the plan adds to every request."""
+        return self._options.client.headers if self._options.client else {}
+
+    def _resolve_node(self, name: str) -> NodeAddress | None:
+        """Return the address at which clients reach the node with this name or address."""
+        return self._client_addresses.get(self._placeholders.resolve_node_id(name))
+
+    async def _http_get(self, node: NodeAddress, path: str) -> Any:
+        """GET `path` from `node`, and return the body: parsed if it is JSON, else as text."""
+        response = await self._send_request(node, HttpRequest(get=path))
+        return response.json() if response.content.strip()[:1] in (b"{", b"[") else response.text
+
+    async def _send_request(self, node: NodeAddress, request: HttpRequest) -> httpx.Response:
+        """Send an HTTP request, filled in with the placeholder values of `node`.
+
+        Raises:
+            httpx.HTTPError: If the request fails, or gets an error status that `request` does not
+                list as expected.
+        """
+        target = self._listen_addresses.get(request.node, node)
+        async with NodeHttpConnection(target, timeout_s=1.0, headers=self._headers) as http:
+            response = await http.request(
+                **render_request(request, self._placeholders.by_node[node.name])
+            )
+            if not request.handles_status(response.status_code):
+                response.raise_for_status()
+            return response
+
+
+def _check_standalone(options: ProgramOptions, *, listens: bool) -> Iterator[OptionError]:
+    """Yield the option errors of a program that is tested alone, without other services.
+
+    Such a program needs a `client` option, and must be told which port to listen on. `listens` says
+    whether the program's command, files or environment contain a port placeholder.
+    """
+    if options.client is None:
+        message = "required, but missing; it describes the requests of the workload's operations"
+        yield OptionError(("client",), message, OptionCode.MISSING_KEY)
+    if not listens:
+        message = (
+            "the nodes do not know which port to listen on: put {client} where the program takes "
+            "its port"
+        )
+        yield OptionError(("command",), message, OptionCode.MISSING_PORT_PLACEHOLDER)
+
+
+def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
+    """Return the script that `command` runs if that file does not exist, or else "".
+
+    `files` names the files that the plan writes to each node's directory, which count as existing.
+
+    >>> _find_missing_script(["python3", "-u", "no/such.py"], ())
+    'no/such.py'
+    >>> _find_missing_script(["sh", "-c", "echo hello && sh no/such.sh"], ())
+    ''
+    """
+    script = next((arg for arg in command[1:] if not arg.startswith("-")), "")
+    is_path = Path(script).suffix in SCRIPT_SUFFIXES and not re.search(r"[\s{]", script)
+    return script if is_path and script not in files and not _is_file(script) else ""
+
+
+def _infer_program_name(command: Sequence[str], resolved_command: Sequence[str], cwd: str) -> str:
+    """Derive a program's display name from its script, module, `exec` target or executable.
+
+    `resolved_command` is `command` with paths that are absolute, or relative to `cwd`.
+    """
+    files = [arg for arg in resolved_command if _is_file(os.path.join(cwd, arg))]
+    modules = [arg for flag, arg in pairwise(command) if flag in ("-m", "-jar")]
+    exec_targets = re.findall(r"\bexec ([\w./-]+)", " ".join(command))
+    return Path((files or modules or exec_targets or resolved_command)[0]).stem
+
+
+def _resolve_file_paths(
+    command: Sequence[str | int], node_files: Collection[str] = ()
+) -> list[str]:
+    """Make the paths of local files in a command absolute.
+
+    This is needed because each node runs in a separate directory. The names in `node_files` and of
+    installed programs are left unchanged, even if a local file has the same name.
+    """
+    return [_resolve_argument(str(arg), node_files) for arg in command]
+
+
+def _resolve_argument(arg: str, node_files: Collection[str]) -> str:
+    """Make the paths of local files in one command-line argument absolute.
+
+    A path can also be an option's value (--config=my.conf) or part of a shell command ("exec
+    python3 my.py"). The names in `node_files`, which the plan writes to each node's directory, are
+    left unchanged.
+    """
+    if re.search(r"\s", arg):
+        return _SHELL_PATH.sub(lambda match: _resolve_argument(match[0], node_files), arg)
+    flag, equals, value = arg.partition("=") if arg.startswith("-") else ("", "", arg)
+    if value in node_files or not _is_file(value) or ("/" not in value and shutil.which(value)):
+        return arg
+    return f"{flag}{equals}{Path(value).absolute()}"
+
+
+def _is_file(arg: str) -> bool:
+    try:
+        return Path(arg).is_file()
+    except (OSError, ValueError):  # Not a path, but an inline script for example.
+        return False
