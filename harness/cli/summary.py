@@ -8,6 +8,7 @@ from pathlib import Path
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import (
+    EXIT_FAILED,
     EXIT_OK,
     combine_run_exit_codes,
 )
@@ -307,6 +308,14 @@ def print_run_summary(
         echo(text.partition("\n")[2] + separator)
     else:
         echo(text + separator, color=STATUS_COLORS[outcome.exit_code])
+
+
+def print_anomaly_graph(outcomes: Sequence[RunResult]) -> None:
+    """Print the path of one anomaly's plot, if there is any. A failed run's plot is preferred."""
+    for outcome in sorted(outcomes, key=lambda outcome: outcome.exit_code != EXIT_FAILED):
+        if outcome.directory and (plot := find_first_plot(outcome.directory)):
+            echo(f"Anomaly graph: {plot}")
+            return
 
 
 def print_totals(outcomes: Sequence[RunResult], paragraphs: Sequence[str]) -> None:

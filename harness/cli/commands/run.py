@@ -127,6 +127,8 @@ def run_plans(
             *(outcome.assertion_coverage for outcome in outcomes)
         )
         summary.print_totals(outcomes, [*_format_failed_runs(outcomes), *coverage_lines])
+        if len(plans) > 1:
+            summary.print_anomaly_graph(outcomes)
     return combine_run_exit_codes([outcome.exit_code for outcome in outcomes])
 
 
