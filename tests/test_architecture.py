@@ -37,6 +37,8 @@ IO_BOUNDARY = (
     "weaklink.harness.drivers.live",
     "weaklink.harness.drivers.process_sim",
     "weaklink.harness.history.recorder",
+    "weaklink.harness.runner.descendants",
+    "weaklink.harness.runner.limited_process",
     "weaklink.harness.runner.process_pool",
     "weaklink.harness.runner.run",
     "weaklink.systems.compose",

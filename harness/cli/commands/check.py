@@ -50,7 +50,6 @@ from weaklink.harness.cli.layout import (
     print_indented,
     print_status_line,
 )
-from weaklink.harness.cli.limited_process import LimitedTask, call_in_limited_process
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.checker import (
     Checker,
@@ -73,6 +72,7 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK
+from weaklink.harness.runner.limited_process import LimitedTask, call_in_limited_process
 
 if TYPE_CHECKING:
     from weaklink.checker.linearizability.checker import KeyProgressCallback

@@ -14,7 +14,13 @@ from weaklink.checker.base.kernels import EXTENSION_MODULES, extension_path
 from weaklink.harness.drivers.process_sim.driver import CONTROLLER_MODULE, PRELOADED_PACKAGES
 
 LARGE_LIBRARIES = {"numpy", "networkx", "matplotlib", "rich", "pygments", "paramiko"}
-PLAN_MACHINERY = {"yaml", "weaklink.harness.plan", "weaklink.harness.runner", "weaklink.workloads"}
+PLAN_MACHINERY = {
+    "yaml",
+    "weaklink.harness.plan",
+    "weaklink.harness.runner.build",
+    "weaklink.systems",
+    "weaklink.workloads",
+}
 PROCESS_MACHINERY = {"asyncio", "httpx", "weaklink.harness.drivers.live.driver"}
 OTHER_WORKLOADS = {"weaklink.workloads.kafka", "weaklink.checker.transactions"}
 HISTORY = """\

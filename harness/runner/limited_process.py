@@ -22,8 +22,8 @@ from typing import Any, BinaryIO, Generic, NamedTuple, NoReturn, TypeVar
 from weaklink.checker.base.budget import TIME_MARGIN, time_limit_reached, wall_clock_limit
 from weaklink.checker.base.limited_check import OUT_OF_MEMORY
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.cli.descendants import DescendantProcesses
 from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.runner.descendants import DescendantProcesses
 
 S = TypeVar("S")
 
