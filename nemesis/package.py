@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import OptionCode, OptionError, convert_options, options_type
-from weaklink.harness.base.renamed_members import RENAMED_NEMESIS_MEMBERS, reject_renamed_members
 from weaklink.harness.contracts.nemesis import (
     TRIGGER_NODE,
     Action,
@@ -47,10 +46,6 @@ class NemesisPackage(Struct, frozen=True):
     nemesis: Nemesis
     generator: Any
     final_generator: Any
-
-    def __post_init__(self) -> None:
-        """Reject a nemesis that still uses the old name of a renamed method or attribute."""
-        reject_renamed_members(self.nemesis, RENAMED_NEMESIS_MEMBERS)
 
 
 # Returns the ops of one injection, given its start op, duration and stop op.

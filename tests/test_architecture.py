@@ -254,7 +254,6 @@ EXTERNAL_PHRASES = {
 def test_no_code_matches_on_text_that_weaklink_writes() -> None:
     paths = [*FILES, *(ROOT / "bench").rglob("*.py")]
     sources = {str(path.relative_to(ROOT)): path.read_text() for path in paths}
-    del sources["harness/cli/legacy_failure_text.py"]  # Reads the fixed text of an earlier version.
     assert find_matches_on_own_text(sources) <= EXTERNAL_PHRASES
 
 

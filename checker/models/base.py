@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Set
 from typing import Any
 
-from weaklink.harness.base.renamed_members import RENAMED_MODEL_MEMBERS, reject_renamed_members
 from weaklink.harness.history import formatting
 
 UPDATE = 0
@@ -268,7 +267,6 @@ class ModelWrapper(Model):
 
 def as_model(model: Any) -> Model:
     """Return a Model unchanged, or wrap any other object that has `initial` and `step`."""
-    reject_renamed_members(model, RENAMED_MODEL_MEMBERS)
     if isinstance(model, Model):
         return model
     return ModelWrapper(model, MODEL_MEMBERS)

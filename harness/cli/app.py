@@ -717,7 +717,6 @@ def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
 
 @register_command(
     "weaklink init compose.yaml",
-    "weaklink init compose.yaml --native",
     "weaklink init --openapi openapi.json uvicorn app:app --port {client}",
     "weaklink init ./kvd --port {client} --data {data} --peers {peers}",
     cls=CommandWithProgram,
@@ -733,11 +732,7 @@ def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
 @click.option(
     "--profile", "profiles", multiple=True, metavar="NAME", help="A Compose profile to enable."
 )
-@click.option(
-    "--native",
-    is_flag=True,
-    help="Translate the Compose file's Python, PostgreSQL and Redis services for the simulator.",
-)
+@click.option("--native", is_flag=True, hidden=True)
 @click.option(
     "--openapi",
     metavar="FILE",
@@ -764,12 +759,17 @@ def init(
     """
     from weaklink.harness.cli.commands import init as commands
 
+    if native:
+        raise click.UsageError(
+            "--native was removed. To translate a Compose file for the simulator by hand, see "
+            "docs/how-to/compose.md#simulate-the-project"
+        )
     if command and command[0].endswith(YAML_SUFFIXES):
         if openapi:
             raise click.UsageError("--openapi takes a command, not a Compose file")
-        return commands.init_compose_plan(command, profiles, output, native=native)
-    if profiles or native:
-        raise click.UsageError(f"{'--native' if native else '--profile'} needs a Compose file")
+        return commands.init_compose_plan(command, profiles, output)
+    if profiles:
+        raise click.UsageError("--profile needs a Compose file")
     return commands.init_plan(command, openapi, output)
 
 

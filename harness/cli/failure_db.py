@@ -311,7 +311,7 @@ def prune_old_results(results_dir: Path, now: datetime) -> None:
     never deleted.
     """
     try:
-        ensure_inside(results_dir, *campaign_stats.list_tally_directories(results_dir))
+        ensure_inside(results_dir, results_dir / campaign_stats.TALLIES_DIRECTORY)
         all_stats = campaign_stats.load_tallies(results_dir)
         expired = {
             path: entry for path, entry in all_stats.items() if now - entry.ended > RUN_RETENTION

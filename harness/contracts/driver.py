@@ -14,10 +14,6 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.base.options import OptionErrors, Options, convert_options
-from weaklink.harness.base.renamed_members import (
-    RENAMED_STATE_MACHINE_MEMBERS,
-    reject_renamed_members,
-)
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.nemesis import ClusterView, Nemesis
@@ -216,7 +212,6 @@ class DriverConfig(Struct, frozen=True):
         function, and the wrapper is returned.
         """
         client = self.system.client(client_id, home, rng)
-        reject_renamed_members(client, RENAMED_STATE_MACHINE_MEMBERS)
         return self.wrap_client(client, client_id, rng) if self.wrap_client else client
 
 

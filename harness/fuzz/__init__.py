@@ -31,7 +31,6 @@ from weaklink.harness.fuzz.fault_schedules import FaultSampler, is_cluster_speci
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.runner import plan_info
-from weaklink.harness.store.legacy_format import current_generated_name
 
 # The strategies: keep the base plan, take the cluster and faults of another plan, isolate one node
 # of an otherwise healthy cluster, or mix faults of all kinds.
@@ -146,8 +145,7 @@ def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, Setting
     The result maps "nodes" and the names of overridden settings to their new values.
     """
     values = {"nodes": plan.nodes, **plan.overrides}
-    plan_name = current_generated_name(plan.name)
-    bases = [base for base in plans if plan_name == _generated_plan_name(base)] or [plan]
+    bases = [base for base in plans if plan.name == _generated_plan_name(base)] or [plan]
     base_values = [{"nodes": base.nodes, **base.overrides} for base in bases]
     return {
         name: value

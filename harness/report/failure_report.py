@@ -65,9 +65,7 @@ from weaklink.harness.report.warnings import (
 from weaklink.harness.store.causal_trace import ReplicaDivergence, TraceStep, load_causal_trace
 from weaklink.harness.store.file_ownership import (
     check_failure_report_files,
-    delete_former_failure_report,
 )
-from weaklink.harness.store.legacy_format import current_or_former_path
 from weaklink.harness.store.node_logs import LogLine, read_all_logs
 from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_directory import (
@@ -218,7 +216,6 @@ def write_failure_report(
     if not failures and not error:
         for name in (MARKDOWN_FILE, JSON_FILE, HTML_FILE):
             (run_dir / name).unlink(missing_ok=True)
-        delete_former_failure_report(run_dir)
         return
     check = next(iter(failures), "")
     anomalies = results[check].anomalies if check in results else ()
@@ -300,7 +297,7 @@ def save_shrink_summary(run_dir: Path, shrink_summary: ShrinkSummary) -> None:
         OSError: If a file cannot be written.
     """
     write_json(run_dir / SHRINK_SUMMARY_FILE, shrink_summary)
-    if current_or_former_path(run_dir / JSON_FILE).exists():
+    if (run_dir / JSON_FILE).exists():
         check_failure_report_files(run_dir)
         _save_report(run_dir, _load_report(run_dir))
 
@@ -315,7 +312,7 @@ def render_standalone_markdown(run_dir: Path) -> str:
 
 
 def _load_report(run_dir: Path) -> FailureReport:
-    return safe_read_json(current_or_former_path(run_dir / JSON_FILE), FailureReport)
+    return safe_read_json(run_dir / JSON_FILE, FailureReport)
 
 
 def _save_report(run_dir: Path, report: FailureReport) -> None:
@@ -335,7 +332,6 @@ def _save_report(run_dir: Path, report: FailureReport) -> None:
     page = create_jinja_env().get_template("failure.html.j2")
     text = page.render(title=report.summary, style=Markup(read_stylesheet()), body=Markup(body))
     write_atomic(run_dir / HTML_FILE, text)
-    delete_former_failure_report(run_dir)
 
 
 # Collecting the contents

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
 from msgspec import Struct, convert
-from msgspec.structs import replace
 
 from weaklink.checker.base.budget import TimeBudget
 from weaklink.checker.base.limited_check import load_within_limit
@@ -18,7 +17,6 @@ from weaklink.harness.base.exit_codes import EXIT_ERROR
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.runner import build
 from weaklink.harness.runner.check_suite import CheckSuite, note_omissions
 from weaklink.harness.runner.run import checkers_for_partial_run
@@ -47,7 +45,6 @@ def recheck_run(
     run_dir: Path,
     time_limit: Nanos | None = None,
     *,
-    only: Collection[str] | None = None,
     on_verdict: Callable[[RecheckedRun], None] | None = None,
 ) -> RecheckedRun:
     """Check a saved history again, without running any user code named in its plan.
@@ -59,8 +56,6 @@ def recheck_run(
         run_dir: The directory of the saved run.
         time_limit: The CPU time limit for reading the run and for all checks together. None gives
             each checker the default limit.
-        only: The names of the checks to run, or None for all. If names are given, checkers that are
-            user code are skipped, and do not prevent the other checks.
         on_verdict: Called as soon as all verdicts are known, before they are explained.
 
     Raises:
@@ -75,13 +70,8 @@ def recheck_run(
         else (load_run(run_dir), None)
     )
     notes = _early_end_notes(run)
-    plan = run.plan
-    if only is not None:
-        plan = replace(
-            plan, checkers=tuple(name for name in plan.checkers if not is_import_path(name))
-        )
     try:
-        checkers = build.build_recheck_checkers(plan, run.history)
+        checkers = build.build_recheck_checkers(run.plan, run.history)
     except PlanError as error:
         message = f"the checks cannot be repeated: {error.issues[0]}"
         return RecheckedRun(run, {}, {}, (*notes, message))
@@ -102,7 +92,6 @@ def recheck_run(
         name: checker
         for name, checker in node_reports.add_node_report_checkers(checkers, run.history).items()
         if name in checkers or name in saved_results or not saved_results
-        if only is None or name in only
     }
     suite = CheckSuite(checkers, run.history, budget)
     copied = {}

@@ -25,7 +25,6 @@ from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage, merge_coverage
-from weaklink.harness.store.legacy_format import current_generated_name, former_path
 from weaklink.harness.store.run_directory import (
     HISTORY_FILE,
     PLAN_FILE,
@@ -36,7 +35,6 @@ from weaklink.harness.store.run_result import CheckOutcome, RunResult, format_he
 
 TALLIES_DIRECTORY = "sessions"
 UNFINISHED = -1  # The exit code of a run that has no results.
-_FUZZ_COMMAND = re.compile(r"weaklink'? (?:fuzz|explore) ")
 
 SESSION_GAP = timedelta(hours=8)  # An idle period this long separates two sessions.
 MAX_SESSION_LENGTH = timedelta(hours=20)  # A single campaign may exceed this.
@@ -157,21 +155,6 @@ class RunTally(Struct, omit_defaults=True):
             )
             self._add_failure_stats(signature, stats)
 
-    def reassign_run(self, run: SavedRunSummary, old: str) -> None:
-        """Move one run from the statistics of one failure to those of another.
-
-        A signature is the string that identifies a failure. The run was counted under the signature
-        `old`, and is now counted under `run.signature`.
-        """
-        source, target = self.failures[old], RunTally(self.started, self.ended)
-        target.add_run(run, run.start_time, run.directory, run.signature)
-        moved = target.failures[run.signature]
-        source.runs -= 1
-        source.configurations = dict(Counter(source.configurations) - Counter(moved.configurations))
-        if not source.runs:
-            del self.failures[old]
-        self._add_failure_stats(run.signature, moved)
-
     def _add_failure_stats(self, signature: str, stats: FailureStats) -> None:
         """Add `stats` to the statistics of the failure that `signature` identifies."""
         # The earlier run remains the example, because it is the one that a campaign plots.
@@ -181,37 +164,6 @@ class RunTally(Struct, omit_defaults=True):
             else stats
         )
 
-    def rename_generated_plans(self) -> None:
-        """Update the old names of fuzzer-generated plans in these statistics.
-
-        Earlier releases named such a plan "explore-raft", for example, and the current name is
-        "fuzz-raft".
-        """
-        if any(campaign.startswith("chaos") for campaign in self.campaigns):
-            return  # The user named these plans.
-        self.passed = _rename_configurations(self.passed)
-        for stats in self.failures.values():
-            stats.configurations = _rename_configurations(stats.configurations)
-
-    def rename_signature(self, old: str, new: str) -> None:
-        """Move the statistics of the failure signature `old` to the signature `new`."""
-        if stats := self.failures.pop(old, None):
-            self._add_failure_stats(new, stats)
-        if exits := self.retried.pop(old, None):
-            self.retried.setdefault(new, []).extend(exits)
-
-
-def _rename_configurations(counts: dict[str, int]) -> dict[str, int]:
-    """Return `counts` with the old names of fuzzer-generated plans updated.
-
-    `counts` maps a run configuration, which starts with the plan's name, to a number of runs. For
-    example, "explore-raft" becomes "fuzz-raft". Counts that end up with the same key are added.
-    """
-    renamed: Counter[str] = Counter()
-    for configuration, count in counts.items():
-        renamed[current_generated_name(configuration)] += count
-    return dict(renamed)
-
 
 def describe_configuration(run: RunResult | SavedRunSummary) -> str:
     """Return a string that identifies a run's plan, driver and command-line overrides.
@@ -219,9 +171,7 @@ def describe_configuration(run: RunResult | SavedRunSummary) -> str:
     Runs with the same configuration differ only in their seeds and in the code under test.
     """
     mode = DriverMode.SIM if run.driver == DriverKind.PROCESS_SIM else run.driver
-    is_generated = _FUZZ_COMMAND.search(run.reproduce)
-    plan = current_generated_name(run.plan) if is_generated else run.plan
-    return f"{plan} --driver {mode}{''.join(_OVERRIDE_FLAGS.findall(run.reproduce))}"
+    return f"{run.plan} --driver {mode}{''.join(_OVERRIDE_FLAGS.findall(run.reproduce))}"
 
 
 def is_replay_command(command: str) -> bool:
@@ -251,19 +201,12 @@ def load_run_summaries(results_dir: Path) -> list[SavedRunSummary]:
     return sorted(runs, key=lambda run: (run.start_time, run.directory))
 
 
-def list_tally_directories(results_dir: Path) -> list[Path]:
-    """Return the current and the former directory of saved campaign statistics."""
-    return [former_path(results_dir / TALLIES_DIRECTORY), results_dir / TALLIES_DIRECTORY]
-
-
 def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
     """Load each campaign's saved run statistics, by file path. Skip unreadable files."""
     found = {}
-    for directory in list_tally_directories(results_dir):
-        for path in sorted(directory.glob("*.json")):
-            with suppress(UserError):
-                found[path] = safe_read_json(path, RunTally)
-                found[path].rename_generated_plans()
+    for path in sorted((results_dir / TALLIES_DIRECTORY).glob("*.json")):
+        with suppress(UserError):
+            found[path] = safe_read_json(path, RunTally)
     return found
 
 

@@ -37,7 +37,6 @@ from weaklink.harness.history.formatting import describe_call, describe_invocati
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.harness.store.legacy_format import current_or_former_path
 from weaklink.harness.store.run_directory import safe_read_json
 
 TRACE_FILE = "trace.json"
@@ -144,7 +143,7 @@ def load_causal_trace(run_dir: Path) -> CausalTrace | None:
     Raises:
         UserError: If the file cannot be read.
     """
-    path = current_or_former_path(run_dir / TRACE_FILE)
+    path = run_dir / TRACE_FILE
     return safe_read_json(path, CausalTrace) if path.exists() else None
 
 

@@ -9,12 +9,11 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.store.legacy_format import FORMER_FAILURE_JSON, former_path
 
 HEAD_BYTES = 1024
 RUN_DIRECTORY_NAME = re.compile(r"\d{8}T\d{6}\.\d{3}[-+\d]*")
@@ -36,9 +35,7 @@ _PAGE = re.compile(rb"<style>:root \{ color-scheme: light dark; --ink:")
 _PLOT = re.compile(rb'/svg" version="1.1">\s*<defs>')  # Matplotlib's output without its metadata
 _FAILURE_REPORT_FILES = {
     "failure.html": _PAGE,
-    "failure.md": re.compile(
-        rb"\n\*\*Likely (cause|to blame): "
-    ),  # The latter is from earlier releases.
+    "failure.md": re.compile(rb"\n\*\*Likely cause: "),
     "failure.json": re.compile(rb'\A\{\s*"summary":.*"attribution":', re.DOTALL),
 }
 _REPORT_FILES = {
@@ -88,16 +85,6 @@ def check_failure_report_files(run_dir: Path) -> None:
     """Raise ForeignFileError if a failure report would replace a user's file."""
     for name, signature in _FAILURE_REPORT_FILES.items():
         check_replaceable(run_dir / name, signature, _REPORT_HEAD_BYTES)
-
-
-def delete_former_failure_report(run_dir: Path) -> None:
-    """Delete a failure report saved under its old name (brief.*), if Weaklink wrote it."""
-    for name, signature in (_FAILURE_REPORT_FILES | {"failure.json": FORMER_FAILURE_JSON}).items():
-        path = former_path(run_dir / name)
-        with suppress(ForeignFileError, OSError):
-            check_replaceable(path, signature, _REPORT_HEAD_BYTES)
-            if path.is_file() and os.access(path, os.R_OK) and path.stat().st_size:
-                path.unlink()
 
 
 def check_replaceable(

@@ -30,7 +30,6 @@ from weaklink.harness.history.history import (
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import JSON_DECODE_ERRORS, Op
 from weaklink.harness.plan.parser import read_plan
-from weaklink.harness.plan.renames import RENAMED_CHECKERS
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.store.file_ownership import (
@@ -38,7 +37,6 @@ from weaklink.harness.store.file_ownership import (
     check_results_directory,
     check_run_link,
 )
-from weaklink.harness.store.legacy_format import translate_fields
 from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_result import CheckOutcome, RunResult
 
@@ -339,13 +337,13 @@ def safe_read_bytes(path: Path) -> bytes:
 
 
 def safe_read_json(path: Path, type: type[T]) -> T:
-    """Read an untrusted JSON file as the given type, translating old field names.
+    """Read an untrusted JSON file as the given type.
 
     Raises:
         UserError: If the file cannot be read, or does not have that type.
     """
     try:
-        return msgspec.json.decode(translate_fields(path, safe_read_bytes(path)), type=type)
+        return msgspec.json.decode(safe_read_bytes(path), type=type)
     except RecursionError:
         raise UserError(f"{path}: nested too deeply", code=ErrorCode.RESULTS_UNREADABLE) from None
     except JSON_DECODE_ERRORS as error:
@@ -364,9 +362,6 @@ def load_results(run_dir: Path) -> dict[str, Any]:
         raise UserError(
             f"{path}: not a run's results: {error}", code=ErrorCode.RESULTS_UNREADABLE
         ) from None
-    if SIGNATURE_VERSION_KEY not in results and "results" in results:
-        checks = results["results"].items()
-        results["results"] = {RENAMED_CHECKERS.get(name, name): check for name, check in checks}
     return results
 
 

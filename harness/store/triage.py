@@ -19,7 +19,6 @@ from weaklink.harness.history.antithesis_assertions import find_uncovered_assert
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.campaign_stats import FailureStats, RunTally, SavedRunSummary
-from weaklink.harness.store.legacy_format import current_or_former_path
 from weaklink.harness.store.run_directory import (
     FAILURE_REPORT_FILE,
     find_first_plot,
@@ -427,8 +426,7 @@ def _safe_repro_command(saved_command: str, run_dir: Path | None, executable: st
 
 
 def _existing_file(run_dir: Path | None, name: str) -> Path | None:
-    """Return the path of a run's file under its current or former name, or None if absent."""
-    path = current_or_former_path(run_dir / name) if run_dir else None
+    path = run_dir / name if run_dir else None
     return path if path and path.is_file() else None
 
 

@@ -206,49 +206,9 @@ _HOMES = {
 }
 _HOME = {name: module for module, names in _HOMES.items() for name in names.split()}
 __all__ = sorted(_HOME)
-_RENAMED = {
-    **{
-        name.removesuffix("Model"): name
-        for name in _HOME
-        if name.endswith("Model") and name != "Model"
-    },
-    "Linearizable": "LinearizabilityChecker",
-    "Transactions": "TransactionChecker",
-    "BoundedStaleness": "BoundedStalenessChecker",
-    "ZooKeeperGuarantee": "ZooKeeperChecker",
-    "Availability": "AvailabilityChecker",
-    "Convergence": "ConvergenceChecker",
-    "Faults": "FaultsAppliedChecker",
-    "Required": "ThresholdChecker",
-    "Stats": "StatsChecker",
-    "Result": "CheckResult",
-    "Core": "NodeStateMachine",
-    "Note": "ReportState",
-    "dump_of": "make_node_state",
-    "InvariantViolated": "InvariantViolationError",
-    "Script": "CoroutineClient",
-    "Ask": "SendAndWait",
-    "Database": "ExternalSystem",
-    "Launch": "LaunchSpec",
-    "Library": "ClientLibrary",
-    "Needed": "HostRequirement",
-    "Kill": "KillNode",
-    "Pause": "PauseNode",
-    "Crash": "PowerFailure",
-    "Cut": "DropLinks",
-    "Shape": "ShapeLinks",
-    "View": "ClusterView",
-    "world": "simulation",
-    "duration": "parse_duration",
-    "for_plans": "plugin",
-    "Recording": "HistoryRecorder",
-}
 
 
 def __getattr__(name: str) -> Any:
-    if name in _RENAMED:  # `from ... import` would discard the message of an AttributeError.
-        hint = "see docs/how-to/upgrade.md"
-        raise ImportError(f"weaklink.{name} is now weaklink.{_RENAMED[name]}; {hint}")
     if name not in _HOME:
         raise AttributeError(f"module 'weaklink' has no attribute {name!r}")
     value = getattr(import_module(f"weaklink.{_HOME[name]}"), name)

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Sequence
-from functools import partial
 from itertools import count
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError, WeaklinkError
-from weaklink.harness.cli import failure_db
 from weaklink.harness.cli.campaign import Campaign
 from weaklink.harness.cli.execution import ExecutorConfig
-from weaklink.harness.cli.signature_migration import convert_signatures
 from weaklink.harness.cli.terminal import echo_progress
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.steps import StepEvent
@@ -50,7 +47,6 @@ def run_chaos(
     but not saved.
     """
     plans = plan_loader.load_runnable_plans(names, overrides)
-    convert_signatures(overrides.results_dir, partial(failure_db.is_covered_by, plans=plans))
     first_seed = _first_seed(overrides)
     campaign = Campaign(
         overrides,
@@ -77,7 +73,6 @@ def run_fuzz(
     counted, but fail the campaign only if every run is unknown.
     """
     plans = _load_base_plans(names, overrides)
-    convert_signatures(overrides.results_dir, partial(failure_db.is_covered_by, plans=plans))
     for kind, reason in dict.fromkeys(
         item for plan in plans for item in get_excluded_faults(plan).items()
     ):

@@ -19,7 +19,6 @@ from weaklink.harness.scaffold.container_plan import draft_container_plan
 from weaklink.harness.scaffold.credentials import find_credentials
 from weaklink.harness.scaffold.document import DOCUMENT_SUFFIXES, OpenApiDocument, as_mapping
 from weaklink.harness.scaffold.endpoints import read_endpoints
-from weaklink.harness.scaffold.native_plan import draft_native_plan
 from weaklink.harness.scaffold.plan_text import format_api_plan, format_header, format_template
 from weaklink.harness.scaffold.resources import draft_workload
 from weaklink.harness.scaffold.schemas import BLANK
@@ -49,16 +48,13 @@ def init_plan(command: Sequence[str], openapi: str | None, output: Path) -> int:
     return EXIT_OK
 
 
-def init_compose_plan(
-    files: Sequence[str], profiles: Sequence[str], output: Path, *, native: bool = False
-) -> int:
+def init_compose_plan(files: Sequence[str], profiles: Sequence[str], output: Path) -> int:
     """Write a plan for a Compose project, list its guesses and blanks, and return the exit code.
 
     Args:
         files: The Compose files. Later files override earlier ones.
         profiles: The profiles to enable.
         output: The file to create.
-        native: Whether to translate the services for the simulator, instead of using containers.
 
     Raises:
         UserError: If the files cannot be used, or `output` exists or cannot be written.
@@ -68,7 +64,7 @@ def init_compose_plan(
         if re.search(rb"(?m)^[\"']?(openapi|swagger)\b", Path(files[0]).read_bytes()):
             raise _misplaced_document_error(files[0], "a Compose file")
     project = read_compose_project(files, profiles)
-    lines, notes = draft_native_plan(project) if native else draft_container_plan(project)
+    lines, notes = draft_container_plan(project)
     shown_path = shlex.quote(str(output))
     contents = f"a plan for {' and '.join(project.options.compose)}"
     _write_plan("\n".join([format_header(shown_path), *lines, ""]), contents, output)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Mapping
-from functools import partial
 from importlib import import_module
 from pathlib import Path
 from threading import Thread
@@ -24,7 +23,6 @@ from weaklink.harness.base.errors import (
 from weaklink.harness.base.exit_codes import combine_run_exit_codes
 from weaklink.harness.base.options import OptionCode, format_path, options_type
 from weaklink.harness.cli.commands import run
-from weaklink.harness.cli.signature_migration import convert_signatures, has_same_components
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.harness.runner import build, plan_loader
@@ -84,7 +82,6 @@ def run_maelstrom_test(flags: MaelstromFlags, *, as_json: bool) -> int:
     plan = plan_from_flags(flags)
     # Matplotlib is slow to import, so load it while the nodes start.
     Thread(target=import_module, args=["matplotlib.figure"], daemon=True).start()
-    convert_signatures(flags.results_dir, partial(has_same_components, others=[plan]))
     outcomes = []
     try:
         for seed in range(flags.seed, flags.seed + flags.test_count):

@@ -31,7 +31,6 @@ from weaklink.harness.cli.execution import (
 )
 from weaklink.harness.cli.layout import STATUS_LABELS
 from weaklink.harness.cli.progress import show_count_progress, show_run_progress
-from weaklink.harness.cli.signature_migration import convert_signatures, has_same_components
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.system import all_node_ids
@@ -75,7 +74,6 @@ def run_plans(
     if junit_path is not None:
         # Report an unwritable path now, and not after the last run.
         junit.write_junit_xml(junit_path, [])
-    convert_signatures(overrides.results_dir, partial(has_same_components, others=plans))
     # The first run of each plan uses the components that were built to validate it.
     runs: list[Plan | BuiltPlan] = [
         replace(entry.plan, seed=entry.plan.seed + n) if n else entry
@@ -295,7 +293,6 @@ def replay_run(
     overrides = PlanOverrides(
         results_dir=results_dir or plan_loader.find_results_directory(run_dir)
     )
-    convert_signatures(overrides.results_dir, partial(has_same_components, others=[plan]))
     command = format_replay_command(run_dir, plan)
     if results_dir is not None:
         command += f" --results-dir {shlex.quote(str(results_dir))}"

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
-from msgspec import Struct
+from msgspec import Struct, convert
 from msgspec.json import decode
 from msgspec.structs import replace
 
@@ -21,11 +21,6 @@ from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.execution import as_run_result, run_catching_errors
-from weaklink.harness.cli.signature_migration import (
-    convert_signatures,
-    has_same_components,
-    load_results_with_findings,
-)
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
@@ -179,9 +174,8 @@ def shrink_saved_run(
     stored = load_run(run_dir)
     plan = build.load_saved_plan(run_dir / "plan.yaml").plan
     seconds_spent = _start_stopwatch(plan_info.driver_kind(plan), max_slowdown)
-    convert_signatures(results_dir, partial(has_same_components, others=[plan]))
     target_plan, signature = _select_target_failure(
-        run_dir, plan, load_results_with_findings(run_dir, plan)
+        run_dir, plan, convert(stored.results.get("results", {}), dict[str, CheckOutcome])
     )
     run_duration_s = stored.results.get("duration_s", 0.0)
     if not plan.driver.deterministic:  # Reserve time for the confirmation runs.

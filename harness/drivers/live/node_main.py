@@ -17,10 +17,6 @@ from typing import Any
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.renamed_members import (
-    RENAMED_STATE_MACHINE_MEMBERS,
-    reject_renamed_members,
-)
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
@@ -113,7 +109,6 @@ class NodeRuntime:
         self._state_machine = system.node(
             node_id, random_stream(request.seed, f"{node_id}/{request.incarnation}")
         )
-        reject_renamed_members(self._state_machine, RENAMED_STATE_MACHINE_MEMBERS)
         triggers = TriggerSet(
             request.triggers,
             lambda _, *fields: self.channel.send(control_channel.TriggerReport(*fields)),

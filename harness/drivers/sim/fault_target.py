@@ -6,10 +6,6 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import HOUR, MS, Nanos
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.renamed_members import (
-    RENAMED_STATE_MACHINE_MEMBERS,
-    reject_renamed_members,
-)
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.nemesis import (
@@ -125,7 +121,6 @@ class SimCluster:
         rng = self._streams.create(name, f"{name}/{node.incarnation}")
         self._journal.record(name, "start", {"records": len(stored)})
         machine = node.state_machine = self._system.node(name, rng)
-        reject_renamed_members(machine, RENAMED_STATE_MACHINE_MEMBERS)
         self._sim.start_node(node, machine.start(stored, self._sim.local_time(node)))
         return ActionResult(True)
 

@@ -6,10 +6,8 @@ top-level packages.
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 from runpy import run_path
-from typing import Any
 
 import pytest
 
@@ -17,7 +15,6 @@ from tests.support.paths import DATA, ROOT
 from weaklink.checker.api import resolve_model
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.plugins import LEGACY_PACKAGE_NAMES
-from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.runner import components
 
@@ -33,27 +30,6 @@ def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(tmp_path))
     return tmp_path
-
-
-def test_old_run_can_be_checked_reported_and_replayed(
-    project_dir: Path, capsys: Output, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    render_calls: list[Any] = []  # Real rendering would take seconds.
-
-    def fake_render(*args: Any, **_: object) -> list[str]:
-        render_calls.append(args)
-        return []
-
-    monkeypatch.setattr("weaklink.harness.report.write_report", fake_render)
-    shutil.copytree(OLD_RUN, project_dir / "run")
-    assert main(["check", "run"]) == 0
-    assert main(["report", "run"]) == 0
-    _, plan, history, results = render_calls[0]
-    assert (plan.name, len(history.ops), results["linearizable"].verdict) == ("toy", 82, "invalid")
-    capsys.readouterr()
-    # The exit code is ignored, because histories now contain additional lines.
-    main(["replay", "run"])
-    assert "invalid, as the plan expects" in capsys.readouterr().out
 
 
 def test_import_by_an_old_top_level_name_suggests_the_package(project_dir: Path) -> None:

@@ -113,8 +113,3 @@ def test_compiled_library_is_not_user_code() -> None:
     with pytest.raises(ZeroDivisionError) as raised:
         exec(compile("1 / 0", "uvloop/loop.pyx", "exec"), {})
     assert format_user_code_location(raised.value).startswith(f" ({__file__}:")
-
-
-def test_import_of_a_renamed_class_names_its_replacement() -> None:
-    with pytest.raises(ImportError, match="ExternalSystem"):
-        exec("from weaklink import Database")
