@@ -19,12 +19,12 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SAFETY, SeededVariant
-from weaklink.harness.fuzz import select_base_plans
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import build, plan_loader, seeded_bugs
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.harness.runner.repro_command import executable_name
+from weaklink.harness.search.random_plans import select_base_plans
 from weaklink.systems import SEEDED_BUG_MODULES as SYSTEM_BUGS
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -20,10 +20,10 @@ from msgspec.structs import replace
 
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.fuzz import generate_plan
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.store.run_result import RunResult
 
 # Bugs that the first search detects in fewer than QUICK_HIT_TRIALS trials are cheap enough to

@@ -38,16 +38,17 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.cli.execution import run_catching_errors
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory
-from weaklink.harness.fuzz import generate_plan, sweep
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_built_plan
+from weaklink.harness.runner.execution import run_catching_errors
 from weaklink.harness.runner.plan_info import build_plan_system
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.search import sweep_cases
+from weaklink.harness.search.random_plans import generate_plan
 
 ROOT = Path(__file__).resolve().parents[2]
 RUN_LOG_PATH = Path(__file__).with_suffix(".tsv")
@@ -254,16 +255,18 @@ def generate_fuzz_runs(bug: UpstreamBug, seeds: range) -> Iterator[tuple[int, Pl
 
 def generate_sweep_runs(bug: UpstreamBug, indices: range) -> Iterator[tuple[int, Plan, str]]:
     """Yield the first runs of a default sweep, like `generate_fuzz_runs`. `indices` start at 0."""
-    recording = sweep.make_recording_plan(load_built_plan(ROOT / bug.plan, ["driver=sim"]).plan)
+    recording = sweep_cases.make_recording_plan(
+        load_built_plan(ROOT / bug.plan, ["driver=sim"]).plan
+    )
     command = f"weaklink sweep {bug.plan} --driver sim"
     yield 0, recording, command
     result = run_plan(recording, RunOptions(retention=Retention.NONE))
     system = build_plan_system(recording)
     assert isinstance(system, ExternalSystem)
-    targets = sweep.find_sweep_targets(system, is_simulated=True)
-    cases = sweep.list_cases(result.steps, targets, recording.time_limit, depth=1)
+    targets = sweep_cases.find_sweep_targets(system, is_simulated=True)
+    cases = sweep_cases.list_cases(result.steps, targets, recording.time_limit, depth=1)
     for index, case in zip(indices[1:], cases if result.exit_code == EXIT_OK else (), strict=False):
-        yield index, sweep.make_case_plan(recording, case), command
+        yield index, sweep_cases.make_case_plan(recording, case), command
 
 
 def fails_with_fixed_version(bug: UpstreamBug, plan: Plan) -> bool:

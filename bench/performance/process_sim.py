@@ -74,7 +74,9 @@ class ExampleDirectory:
             "PYTHONDONTWRITEBYTECODE": "",
             "BUG": "",
         }
-        self._has_fuzz_command = (checkout / "harness/fuzz").is_dir()
+        self._has_fuzz_command = any(
+            (checkout / "harness" / it).is_dir() for it in ("fuzz", "search")
+        )
         examples = path / "docs/examples"
         examples.mkdir(parents=True)
         for name in ("kvd", "shop"):

@@ -5,8 +5,14 @@ from __future__ import annotations
 import logging
 import re
 import shlex
+import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
+
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.file_names import RUN_LOG_FILE
+from weaklink.harness.base.safe_paths import ensure_inside
 
 LOGGER = logging.getLogger("weaklink")
 COMMAND_LOGGER = LOGGER.getChild("commands")
@@ -21,7 +27,11 @@ class _PrintableFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Format a log record, escaping characters that are not printable."""
-        return "".join(c if c.isprintable() else repr(c)[1:-1] for c in super().format(record))
+        return _escape_unprintable(super().format(record))
+
+
+def _escape_unprintable(text: str) -> str:
+    return "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
 
 
 def log_to_stderr(level: int) -> None:
@@ -47,6 +57,14 @@ def is_quiet() -> bool:
     return _quiet
 
 
+def log_warning(text: str) -> None:
+    """Log a problem that does not stop the work. By default, it appears on standard error.
+
+    The text may come from untrusted files, so its control characters are escaped.
+    """
+    LOGGER.warning("%s", "\n".join(map(_escape_unprintable, text.split("\n"))))
+
+
 def log_command(host: str, command: Sequence[str]) -> None:
     """Log an external command at level DEBUG, without secrets.
 
@@ -58,6 +76,24 @@ def log_command(host: str, command: Sequence[str]) -> None:
     """
     if COMMAND_LOGGER.isEnabledFor(logging.DEBUG):
         COMMAND_LOGGER.debug("%s: %s", host, shlex.join(map(redact, command)))
+
+
+def write_traceback(directory: Path) -> Path | None:
+    """Append the current exception's traceback to weaklink.log in `directory`.
+
+    Return the path of the log, or None if it is not writable or is a link to a file elsewhere.
+    """
+    path = directory / RUN_LOG_FILE
+    try:
+        ensure_inside(directory, path)
+        if path.exists() and path.stat().st_nlink > 1:
+            return None
+        directory.mkdir(parents=True, exist_ok=True)
+        with path.open("a", encoding="utf-8") as file:
+            file.write(traceback.format_exc())
+    except (OSError, UserError):
+        return None
+    return path
 
 
 def redact(text: str) -> str:

@@ -224,7 +224,7 @@ def run(
     history. A run passes if its verdicts match the plan's expectations.
     """
     from weaklink.harness.cli.commands import run as commands
-    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
 
     overrides = PlanOverrides(
@@ -286,7 +286,7 @@ def chaos(
     counted. To vary the plans as well, use `weaklink fuzz`.
     """
     from weaklink.harness.cli.commands import fuzz as commands
-    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
 
     overrides = PlanOverrides(driver, seed, time_limit, None, set_, results_dir, hosts)
@@ -342,7 +342,7 @@ def fuzz(
     plans as base plans.
     """
     from weaklink.harness.cli.commands import fuzz as commands
-    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
 
     overrides = PlanOverrides(driver, seed, time_limit, None, set_, results_dir, hosts)
@@ -401,7 +401,7 @@ def sweep(
     ignored.
     """
     from weaklink.harness.cli.commands.sweep import run_sweep
-    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
 
     return run_sweep(
@@ -449,7 +449,7 @@ def mutate(
     data. The report lists the anomalies that the plan's checks missed. The runs are not saved.
     """
     from weaklink.harness.cli.commands import mutate as commands
-    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
 
     overrides = PlanOverrides(driver, seed, time_limit, None, set_, results_dir, hosts)

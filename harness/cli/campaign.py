@@ -24,7 +24,6 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli import failure_db, summary
 from weaklink.harness.cli.commands.run import write_reports
 from weaklink.harness.cli.commands.shrink import ShrinkResult, shrink_saved_run
-from weaklink.harness.cli.execution import ExecutorConfig, as_run_result, run_catching_errors
 from weaklink.harness.cli.failure_db import FailedRuns, SavedExample
 from weaklink.harness.cli.layout import format_exit_counts
 from weaklink.harness.cli.progress import LINE_INTERVAL_S
@@ -32,18 +31,19 @@ from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.fuzz import (
-    get_generated_values,
-)
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.report import junit
 from weaklink.harness.runner import plan_info
+from weaklink.harness.runner.execution import ExecutorConfig, as_run_result, run_catching_errors
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.repro_command import executable_name, format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.subprocess_run import run_timeout
+from weaklink.harness.search.random_plans import (
+    get_generated_values,
+)
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.error_findings import error_to_finding
 from weaklink.harness.store.run_directory import (

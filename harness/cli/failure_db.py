@@ -17,10 +17,13 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli.commands.shrink import ShrinkResult
 from weaklink.harness.cli.layout import format_block, format_fields
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.fuzz.cluster_config import FUZZABLE_WORKLOAD_OPTIONS, can_resize_cluster
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_saved_plan
 from weaklink.harness.runner.system_config import effective_system
+from weaklink.harness.search.random_plans.cluster_config import (
+    FUZZABLE_WORKLOAD_OPTIONS,
+    can_resize_cluster,
+)
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.file_ownership import FAILURE_DATABASE, check_replaceable
 from weaklink.harness.store.run_directory import (

@@ -21,7 +21,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_INTERRUPTED,
     EXIT_USAGE,
 )
-from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet
+from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet, write_traceback
 from weaklink.harness.cli.global_options import COMPLETION_VARIABLE
 from weaklink.harness.cli.renames import translate_arguments
 
@@ -190,7 +190,7 @@ def _format_interrupt(error: BaseException) -> str:
 
 def _report_internal_error(error: BaseException) -> str:
     """Write the traceback to weaklink.log, and return a one-line message."""
-    from weaklink.harness.cli.terminal import format_exception_line, write_traceback
+    from weaklink.harness.cli.terminal import format_exception_line
 
     log_path = write_traceback(Path("results"))
     suffix = f" (traceback: {log_path})" if log_path else ""

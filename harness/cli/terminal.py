@@ -7,10 +7,8 @@ import json
 import os
 import sys
 import threading
-import traceback
 import warnings
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 from types import ModuleType
 from typing import Any, TextIO
 
@@ -19,13 +17,10 @@ import msgspec
 
 from weaklink.harness.base.errors import (
     PlanDeprecationWarning,
-    UserError,
     format_user_code_location,
     truncate_middle,
 )
-from weaklink.harness.base.file_names import RUN_LOG_FILE
 from weaklink.harness.base.log import is_quiet
-from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.history.formatting import strip_control_chars
 
 HISTORY_LENGTH = 1000
@@ -173,24 +168,6 @@ def _configure_readline(completions: Sequence[str]) -> ModuleType | None:
     with contextlib.suppress(Exception):
         readline.parse_and_bind("tab: complete")
     return readline
-
-
-def write_traceback(directory: Path) -> Path | None:
-    """Append the current exception's traceback to weaklink.log in `directory`.
-
-    Return the path of the log, or None if it is not writable or is a link to a file elsewhere.
-    """
-    path = directory / RUN_LOG_FILE
-    try:
-        ensure_inside(directory, path)
-        if path.exists() and path.stat().st_nlink > 1:
-            return None
-        directory.mkdir(parents=True, exist_ok=True)
-        with path.open("a", encoding="utf-8") as file:
-            file.write(traceback.format_exc())
-    except (OSError, UserError):
-        return None
-    return path
 
 
 def format_exception_line(error: BaseException) -> str:

@@ -136,9 +136,9 @@ def _live_plans() -> dict[str, Any]:
 
 
 def _run_plans(plans: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
-    from weaklink.harness.cli.execution import run_catching_errors
     from weaklink.harness.plan.parser import read_plan
     from weaklink.harness.report import attribution
+    from weaklink.harness.runner.execution import run_catching_errors
     from weaklink.harness.runner.run_options import Retention, RunOptions
 
     checked: list[Any] = []

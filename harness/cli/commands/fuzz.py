@@ -11,26 +11,26 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError, WeaklinkError
 from weaklink.harness.cli.campaign import Campaign
-from weaklink.harness.cli.execution import ExecutorConfig
 from weaklink.harness.cli.terminal import echo_progress
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.contracts.system import System
-from weaklink.harness.fuzz import (
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner import plan_info, plan_loader
+from weaklink.harness.runner.execution import ExecutorConfig
+from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.runner.subprocess_run import run_timeout
+from weaklink.harness.search.random_plans import (
     KEEP_BASE_PERIOD,
     generate_plan,
     list_fuzzable_settings,
     select_base_plans,
 )
-from weaklink.harness.fuzz.fault_schedules import get_excluded_faults
-from weaklink.harness.fuzz.sweep import make_recording_plan
-from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import plan_info, plan_loader
-from weaklink.harness.runner.plan_loader import PlanOverrides
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.runner.subprocess_run import run_timeout
+from weaklink.harness.search.random_plans.fault_schedules import get_excluded_faults
+from weaklink.harness.search.sweep_cases import make_recording_plan
 
 
 def run_chaos(

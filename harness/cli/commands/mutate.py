@@ -18,11 +18,6 @@ from weaklink.harness.base.exit_codes import (
     EXIT_UNKNOWN,
     combine_run_exit_codes,
 )
-from weaklink.harness.cli.execution import (
-    ExecutorConfig,
-    as_run_result,
-    run_catching_errors,
-)
 from weaklink.harness.cli.progress import show_count_progress
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.checker import Verdict
@@ -33,6 +28,11 @@ from weaklink.harness.mutation.op_semantics import find_custom_read_ops
 from weaklink.harness.mutation.permitted_anomalies import explain_why_permitted
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner import build, components, plan_loader as load
+from weaklink.harness.runner.execution import (
+    ExecutorConfig,
+    as_run_result,
+    run_catching_errors,
+)
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.repro_command import format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions

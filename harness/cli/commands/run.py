@@ -23,12 +23,6 @@ from weaklink.harness.base.exit_codes import (
 )
 from weaklink.harness.base.run_notes import find_nondeterminism_codes
 from weaklink.harness.cli import summary
-from weaklink.harness.cli.execution import (
-    LOCAL_EXECUTOR,
-    ExecutorConfig,
-    as_run_result,
-    run_catching_errors,
-)
 from weaklink.harness.cli.layout import STATUS_LABELS
 from weaklink.harness.cli.progress import show_count_progress, show_run_progress
 from weaklink.harness.cli.terminal import echo, echo_json
@@ -39,6 +33,12 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report import junit
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.build import load_saved_plan
+from weaklink.harness.runner.execution import (
+    LOCAL_EXECUTOR,
+    ExecutorConfig,
+    as_run_result,
+    run_catching_errors,
+)
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.plan_info import build_plan_system, driver_kind
 from weaklink.harness.runner.plan_loader import PlanOverrides

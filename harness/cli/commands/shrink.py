@@ -20,19 +20,10 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.cli import summary
-from weaklink.harness.cli.execution import as_run_result, run_catching_errors
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
-from weaklink.harness.fuzz.shrinker import (
-    FailingRun,
-    describe_removals,
-    extract_applied_faults,
-    make_failing_run,
-    shrink_run,
-    shrink_schedule_choices,
-)
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
@@ -40,11 +31,20 @@ from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.report.failure_report import ShrinkSummary, save_shrink_summary
 from weaklink.harness.runner import build, plan_info, plan_loader
 from weaklink.harness.runner.check_suite import CheckSuite
+from weaklink.harness.runner.execution import as_run_result, run_catching_errors
 from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.harness.runner.repro_command import format_repro_command
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.subprocess_run import run_timeout
+from weaklink.harness.search.shrinker import (
+    FailingRun,
+    describe_removals,
+    extract_applied_faults,
+    make_failing_run,
+    shrink_run,
+    shrink_schedule_choices,
+)
 from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
 from weaklink.harness.store.run_directory import (
     CHOICES_FILE,

@@ -23,20 +23,20 @@ from weaklink.harness.base.exit_codes import (
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.campaign import Campaign
-from weaklink.harness.cli.execution import ExecutorConfig
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.steps import StepEffect, StepEvent
-from weaklink.harness.fuzz import sweep
-from weaklink.harness.fuzz.sweep import SweepCase, SweepStatus
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.report import sweep_report
 from weaklink.harness.report.sweep_report import CaseReport
 from weaklink.harness.runner import build, plan_info, plan_loader
+from weaklink.harness.runner.execution import ExecutorConfig
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.run_options import Retention
+from weaklink.harness.search import sweep_cases
+from weaklink.harness.search.sweep_cases import SweepCase, SweepStatus
 from weaklink.harness.store.run_directory import write_json
 from weaklink.harness.store.run_result import RunResult
 
@@ -123,13 +123,17 @@ class _SweepPlans:
         if not isinstance(system, ExternalSystem):
             raise UserError(f"{plan.name}: only programs can be swept: use `weaklink fuzz`")
         assigned = {assignment.partition("=")[0] for assignment in overrides.set_options}
-        make_recording = partial(sweep.make_recording_plan, plan, keeps_rate="rate" in assigned)
+        make_recording = partial(
+            sweep_cases.make_recording_plan, plan, keeps_rate="rate" in assigned
+        )
         self._long_recording = make_recording(keeps_time_limit=True)
         has_time_limit = overrides.time_limit is not None or "time_limit" in assigned
         self.recording = self._long_recording if has_time_limit else make_recording()
         build.build_plan(self.recording)  # Report now if steps cannot be observed.
         self._name, self._depth, self._executor = plan.name, depth, executor
-        self._targets = sweep.find_sweep_targets(system, is_simulated=plan.driver.deterministic)
+        self._targets = sweep_cases.find_sweep_targets(
+            system, is_simulated=plan.driver.deterministic
+        )
         self._results_dir = overrides.results_dir
         shard = f"-{executor.shard.replace('/', '-of-')}" if executor.shard else ""
         self._directory = self._results_dir / SWEEPS_DIRECTORY / f"{plan.name}{shard}"
@@ -165,7 +169,7 @@ class _SweepPlans:
             yield [self._save_plan(self.recording, "no-faults")]
         if self._recording_exit_code != EXIT_OK:
             return
-        cases = sweep.list_cases(
+        cases = sweep_cases.list_cases(
             self._recorded, self._targets, self.recording.time_limit, self._depth
         )
         cases = self._add_cases(filter(self._is_in_shard, cases))
@@ -176,7 +180,7 @@ class _SweepPlans:
         if self._depth == 1:
             yield self._make_plans(cases)
             return
-        early = [case for case in cases if case.cost < sweep.SECOND_FAULT_COST]
+        early = [case for case in cases if case.cost < sweep_cases.SECOND_FAULT_COST]
         yield self._make_plans(early)
         results = filter(None, (self._state.results.get(case.key) for case in early))
         seconds: dict[str, SweepCase] = {}
@@ -198,7 +202,7 @@ class _SweepPlans:
         for case in cases:
             earlier = self._state.results.get(case.key)
             if earlier is None or earlier.status is SweepStatus.ERROR:
-                yield self._save_plan(sweep.make_case_plan(self.recording, case), case.key)
+                yield self._save_plan(sweep_cases.make_case_plan(self.recording, case), case.key)
 
     def _save_plan(self, plan: Plan, stem: str) -> Plan:
         """Write a plan to the sweep's directory, so that `weaklink run` reproduces its run."""
@@ -227,7 +231,7 @@ class _SweepPlans:
             if plan.path not in self._earlier_plans:
                 plan.path.unlink(missing_ok=True)
             if len(case.faults) == 1:
-                seconds = sweep.list_second_faults(
+                seconds = sweep_cases.list_second_faults(
                     case, outcome.steps, self._recorded, self._targets
                 )
                 result = replace(result, second_faults=tuple(seconds))

@@ -18,11 +18,11 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, describe_exception
 from weaklink.harness.cli import campaign
-from weaklink.harness.cli.execution import error_result, run_catching_errors
 from weaklink.harness.cli.main import main
-from weaklink.harness.fuzz import get_generated_values
 from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.execution import error_result, run_catching_errors
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.search.random_plans import get_generated_values
 from weaklink.harness.store.campaign_stats import load_tallies
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import load_triage
@@ -162,7 +162,7 @@ def test_run_finished_out_of_order_is_reported_after_interrupt(
         yield 1, tasks[1], execute(tasks[1])
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("weaklink.harness.cli.execution.imap_unordered", interrupt)
+    monkeypatch.setattr("weaklink.harness.runner.execution.imap_unordered", interrupt)
     assert main(["run", "good.yaml", "split.yaml", "--jobs", "2", "--junit-xml", "c.xml"]) == 130
     assert "FAIL  split" in capsys.readouterr().out
     assert xml.parse("c.xml").getroot().get("failures") == "1"
@@ -186,7 +186,7 @@ def test_plan_of_repeatedly_erroring_run_is_saved_once(monkeypatch: pytest.Monke
     def raise_error(*_: Any, **__: Any) -> None:
         raise RuntimeError("no luck today")
 
-    monkeypatch.setattr("weaklink.harness.cli.execution.run_plan", raise_error)
+    monkeypatch.setattr("weaklink.harness.runner.execution.run_plan", raise_error)
     assert main(["chaos", "good.yaml", "--max-time", "1s"]) == 255
     (failure,) = load_known_failures().values()
     assert failure["count"] > 1
@@ -253,7 +253,8 @@ def test_failure_saved_under_the_former_generated_name_is_still_tracked(
 ) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(
-            "weaklink.harness.fuzz._generated_plan_name", lambda base: f"explore-{base.name}"
+            "weaklink.harness.search.random_plans._generated_plan_name",
+            lambda base: f"explore-{base.name}",
         )
         assert main(["fuzz", "split.yaml", "--max-time", "0.1s", "--seed", "0"]) == 1
     ((signature, failure),) = load_known_failures().items()

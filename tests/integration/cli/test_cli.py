@@ -71,7 +71,7 @@ rate: 60
 @pytest.fixture(autouse=True)
 def run_in_process(monkeypatch: pytest.MonkeyPatch) -> None:
     """Run plans in this process, because workers start slowly and do not see monkeypatches."""
-    monkeypatch.setattr("weaklink.harness.cli.execution.available_cpus", lambda: 1)
+    monkeypatch.setattr("weaklink.harness.runner.execution.available_cpus", lambda: 1)
 
 
 @pytest.fixture(autouse=True)

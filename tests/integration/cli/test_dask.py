@@ -26,8 +26,7 @@ pytest.importorskip("distributed", reason="pip install distributed")
 import psutil
 from distributed import Client
 
-from weaklink.harness.cli.executors import dask as cluster
-from weaklink.harness.runner import process_pool
+from weaklink.harness.runner import dask_executor as cluster, process_pool
 
 pytestmark = [pytest.mark.timeout(280), pytest.mark.xdist_group("cluster")]
 
@@ -206,7 +205,7 @@ def test_closing_the_iterator_stops_tasks_and_cleans_up(
 CLIENT_SOURCE = """
 import sys
 from cluster_own import handle
-from weaklink.harness.cli.executors import dask as cluster
+from weaklink.harness.runner import dask_executor as cluster
 list(cluster.imap_unordered(sys.argv[1], handle, [sys.argv[2]], 0))
 """
 

@@ -21,9 +21,9 @@ import pytest
 from tests.support.paths import ROOT
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.log import write_traceback
 from weaklink.harness.cli.main import main
 from weaklink.harness.cli.progress import show_count_progress
-from weaklink.harness.cli.terminal import write_traceback
 from weaklink.harness.contracts.driver import DriverResult
 from weaklink.harness.report.html.anomaly_index import OUTPUT_SUFFIXES
 from weaklink.harness.runner.run import disk_full_error

@@ -13,13 +13,13 @@ import yaml
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.run_notes import NoteCode
-from weaklink.harness.fuzz import generate_plan
 from weaklink.harness.mutation import MUTATIONS
 from weaklink.harness.mutation.mutating_client import Mutation
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.store.run_result import RunResult
 
 STORE_SOURCE = """

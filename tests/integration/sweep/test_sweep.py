@@ -16,10 +16,11 @@ import yaml
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
 from weaklink.harness.cli.main import main
-from weaklink.harness.fuzz import generate_plan, sweep
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.search import sweep_cases
+from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import load_triage
 
@@ -313,7 +314,7 @@ def test_fuzzed_faults_follow_the_recorded_traffic(tmp_path: Path) -> None:
     document["system"]["services"]["idle"] = {"command": [*SHOP, "provider", "{client}"]}
     path.write_text(yaml.safe_dump(document))
     plan = build.load_plan(path)
-    steps = {plan.name: run_plan(sweep.make_recording_plan(plan)).steps}
+    steps = {plan.name: run_plan(sweep_cases.make_recording_plan(plan)).steps}
 
     faults = [fault for seed in range(30) for fault in generate_plan([plan], seed, steps).nemesis]
     assert {"step", "partition", "kill"} <= {fault.name for fault in faults}
@@ -354,7 +355,7 @@ def test_site_is_the_caller_of_a_wrapper_and_the_creator_of_a_library_task(tmp_p
         "command": command,
         "files": {"app.py": ASYNC_CALLER, **VENDORED_LIBRARY},
     }
-    steps = run_plan(sweep.make_recording_plan(build.load_plan(document))).steps
+    steps = run_plan(sweep_cases.make_recording_plan(build.load_plan(document))).steps
 
     assert {(it.step.request, it.site) for it in steps if it.step.sender == "api"} == {
         ("GET /wrapped", "app.py:6 < 9"),

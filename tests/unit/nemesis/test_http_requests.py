@@ -14,10 +14,10 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.contracts.nemesis import CLIENTS, DisruptRequests
 from weaklink.harness.contracts.request_faults import RequestEffect
-from weaklink.harness.fuzz.fault_schedules import FaultSampler
-from weaklink.harness.fuzz.shrinker import _generate_simpler_plans
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import find_plan_errors, load_built_plan
+from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
+from weaklink.harness.search.shrinker import _generate_simpler_plans
 
 SCOPE = {"links": [["api", "store"]], "method": "POST", "path": "/items"}
 

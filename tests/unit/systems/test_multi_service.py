@@ -11,9 +11,9 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.fuzz import generate_plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_info import build_plan_system
+from weaklink.harness.search.random_plans import generate_plan
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.services.service_options import (
     AnyDatabaseService,

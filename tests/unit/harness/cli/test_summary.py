@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
-from weaklink.harness.cli import execution
-from weaklink.harness.cli.execution import error_result
 from weaklink.harness.cli.summary import format_checks, format_run_summary, print_anomaly_graph
 from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.runner import execution
+from weaklink.harness.runner.execution import error_result
 from weaklink.harness.runner.plan_loader import PlanOverrides, load_plans
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.error_findings import error_to_finding

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from tests.support.paths import ROOT
 from weaklink.harness.analysis.fault_intervals import NemesisEvent, nemesis_events
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.fuzz.shrinker import extract_applied_faults
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.injection.triggers import (
@@ -24,6 +23,7 @@ from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
 from weaklink.harness.runner import build, plan_info
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.search.shrinker import extract_applied_faults
 from weaklink.harness.store.run_result import RunResult
 
 PROGRAM_PLAN = ROOT / "docs/examples/kvd.yaml"

@@ -19,7 +19,6 @@ from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, LogExcerpt, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.fuzz.shrinker import describe_removals
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import NEMESIS, Op, observation
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
@@ -28,6 +27,7 @@ from weaklink.harness.report.failure_report import FailureReport, ReportedNodeSt
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_info import describe_system
 from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.search.shrinker import describe_removals
 from weaklink.harness.store.run_result import compare_with_expected
 
 PLAN = Plan(

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from weaklink.harness.base.errors import InfrastructureError, PlanError, SourceLocation, UserError
-from weaklink.harness.cli.execution import ExecutorConfig
+from weaklink.harness.runner.execution import ExecutorConfig
 from weaklink.harness.runner.process_pool import imap_unordered
 
 pytestmark = pytest.mark.timeout(120)

@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, parse_duration
-from weaklink.harness.fuzz.follow_up_faults import FollowUpSampler
 from weaklink.harness.runner.build import is_runnable, load_plan
+from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
 
 
 @pytest.mark.parametrize("system", ["raft", "zookeeper", "craq"])

@@ -17,22 +17,22 @@ from bench.bugs.search import run_trial
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.commands import shrink
-from weaklink.harness.cli.execution import run_catching_errors
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.fuzz.shrinker import (
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import invoke
+from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.execution import run_catching_errors
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.search.shrinker import (
     FailingRun,
     _make_ops_explicit,
     extract_applied_faults,
     shrink_run,
 )
-from weaklink.harness.history.history import History
-from weaklink.harness.history.op import invoke
-from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run
 from weaklink.harness.store.run_result import failure_signatures
 

@@ -21,13 +21,14 @@ from weaklink.harness.contracts.request_faults import RequestEffect
 from weaklink.harness.contracts.steps import DISK, StepEvent
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.sim.options import SimOptions
-from weaklink.harness.fuzz import boundary_values, sweep
-from weaklink.harness.fuzz.boundary_values import format_ms, log_uniform
-from weaklink.harness.fuzz.follow_up_faults import FollowUpSampler
 from weaklink.harness.injection.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner import plan_info
 from weaklink.harness.runner.validation import fault_kind
+from weaklink.harness.search import sweep_cases
+from weaklink.harness.search.random_plans import boundary_values
+from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
+from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
 
 # Whether guarantees survive these faults depends on the system's options, so they are used only
 # with the plan that declares them.
@@ -111,12 +112,16 @@ class FaultSampler:
         # (start, end, period) in milliseconds of the last fault that was scheduled with `at`.
         self._last_fixed_schedule: tuple[float, float, float] | None = None
         self._targets, self._links = _list_targets(system), _list_links(steps)
-        self._step_cases: Sequence[sweep.SweepCase] = ()
+        self._step_cases: Sequence[sweep_cases.SweepCase] = ()
         if steps:
             assert isinstance(system, ExternalSystem)
             self._targets = _select_active_targets(self._targets, system, steps)
-            targets = sweep.find_sweep_targets(system, is_simulated=False)  # No power failures.
-            self._step_cases = sweep.list_cases(steps, targets, sweep.DEFAULT_TIME_LIMIT, depth=2)
+            targets = sweep_cases.find_sweep_targets(
+                system, is_simulated=False
+            )  # No power failures.
+            self._step_cases = sweep_cases.list_cases(
+                steps, targets, sweep_cases.DEFAULT_TIME_LIMIT, depth=2
+            )
         self._focus_target, self._focus_probability = (
             rng.choice(self._targets),
             rng.choice((0.3, 0.9)),

@@ -13,12 +13,16 @@ import pytest
 from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.contracts.system import plugin
-from weaklink.harness.fuzz import boundary_values, generate_plan, list_fuzzable_settings
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.plan.tunables import find_source_durations
 from weaklink.harness.runner import components, plan_info
 from weaklink.harness.runner.build import load_built_plan, load_plan
 from weaklink.harness.runner.plan_info import tunable_settings
+from weaklink.harness.search.random_plans import (
+    boundary_values,
+    generate_plan,
+    list_fuzzable_settings,
+)
 from weaklink.systems.toy import ToySystem
 
 HTTP_CLIENT = {"http": {"read": {"get": "/{key}"}, "write": {"put": "/{key}", "text": "{value}"}}}

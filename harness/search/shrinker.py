@@ -38,9 +38,6 @@ from weaklink.harness.base.durations import (
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import TRIGGER_NODE
-from weaklink.harness.fuzz import RESEED_OPTIONS
-from weaklink.harness.fuzz.boundary_values import sample_low_thresholds
-from weaklink.harness.fuzz.cluster_config import FUZZABLE_WORKLOAD_OPTIONS, can_resize_cluster
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, Op
 from weaklink.harness.injection.triggers import (
@@ -58,6 +55,12 @@ from weaklink.harness.plan.schema import (
     list_package_names,
 )
 from weaklink.harness.runner import build, components, plan_info
+from weaklink.harness.search.random_plans import RESEED_OPTIONS
+from weaklink.harness.search.random_plans.boundary_values import sample_low_thresholds
+from weaklink.harness.search.random_plans.cluster_config import (
+    FUZZABLE_WORKLOAD_OPTIONS,
+    can_resize_cluster,
+)
 
 MIN_TIME_LIMIT = SECOND // 2
 MAX_SCHEDULE_CHOICES = 60  # A plan that lists more is too long to read.

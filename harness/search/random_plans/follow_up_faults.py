@@ -12,11 +12,11 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.nemesis import TRIGGER_NODE
-from weaklink.harness.fuzz import boundary_values
-from weaklink.harness.fuzz.boundary_values import format_ms, log_uniform
 from weaklink.harness.injection.triggers import rare_triggers
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner import plan_info
+from weaklink.harness.search.random_plans import boundary_values
+from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 
 MAX_EPISODES = 10
 FAILOVER_RANGE_MS, DEFAULT_FAILOVER_MS = (20, 1600), 300

@@ -10,10 +10,10 @@ from tests.support.paths import bundled_system_plans
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import SECOND, parse_duration
 from weaklink.harness.cli.main import main
-from weaklink.harness.fuzz import generate_plan, select_base_plans
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.build import find_plan_errors, load_plan
 from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.search.random_plans import generate_plan, select_base_plans
 
 
 def base_plans(pattern: str) -> list[Plan]:

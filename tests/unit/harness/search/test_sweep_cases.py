@@ -17,9 +17,9 @@ from weaklink.harness.contracts.steps import (
     StepReached,
     StepTracking,
 )
-from weaklink.harness.fuzz.sweep import SweepTargets, list_cases
 from weaklink.harness.injection.step_interceptor import StepTracker
 from weaklink.harness.injection.step_labels import RequestLabel
+from weaklink.harness.search.sweep_cases import SweepTargets, list_cases
 
 
 def list_crashes(operations: Iterable[list[str]]) -> list[tuple[str, int, str]]:

@@ -21,16 +21,16 @@ from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.contracts.system import is_import_path
-from weaklink.harness.fuzz import boundary_values
-from weaklink.harness.fuzz.cluster_config import (
+from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec, Plan
+from weaklink.harness.plan.tunables import SettingValue
+from weaklink.harness.runner import plan_info
+from weaklink.harness.search.random_plans import boundary_values
+from weaklink.harness.search.random_plans.cluster_config import (
     configure_for_follow_ups,
     randomize_config,
     runnable_or,
 )
-from weaklink.harness.fuzz.fault_schedules import FaultSampler, is_cluster_specific
-from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec, Plan
-from weaklink.harness.plan.tunables import SettingValue
-from weaklink.harness.runner import plan_info
+from weaklink.harness.search.random_plans.fault_schedules import FaultSampler, is_cluster_specific
 
 # The strategies: keep the base plan, take the cluster and faults of another plan, isolate one node
 # of an otherwise healthy cluster, or mix faults of all kinds.

@@ -35,19 +35,19 @@ from msgspec.structs import replace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.hash_seed import FIXED_HASH_SEED_ENV
+from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.cli.executors.remote_task import (
-    FileContents,
-    RemoteTask,
-    read_files,
-    write_files,
-)
-from weaklink.harness.cli.terminal import echo
 from weaklink.harness.drivers.live.hosts import ssh_upload
 from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory, unpack_archive
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.process_pool import NO_TIMEOUT_S, SHUTDOWN_TIMEOUT_S, worker_lost_error
+from weaklink.harness.runner.remote_task import (
+    FileContents,
+    RemoteTask,
+    read_files,
+    write_files,
+)
 from weaklink.harness.runner.repro_command import executable_name
 from weaklink.harness.runner.system_config import effective_traits
 from weaklink.harness.store.run_directory import create_unique_directory
@@ -65,7 +65,7 @@ CANCEL_POLL_INTERVAL_S = 1.0  # How often a worker checks whether its task was c
 CANCELLED_STATE = "cancelled"
 # The versions of these packages can affect histories and verdicts.
 VERSION_SENSITIVE_PACKAGES = ("python", "msgspec", "numpy")
-SUBPROCESS_CODE = "from weaklink.harness.cli.executors.remote_task import main; main()"
+SUBPROCESS_CODE = "from weaklink.harness.runner.remote_task import main; main()"
 
 for name in (__name__, unpack_archive.__module__):  # Workers cannot import these modules.
     cloudpickle.register_pickle_by_value(sys.modules[name])
@@ -176,14 +176,14 @@ def _distribute_tasks(
 def _check_worker_versions(client: Client) -> None:
     """Raise InfrastructureError if a worker has missing or incompatible packages.
 
-    Print a notice if the cluster has no workers yet.
+    Log a warning if the cluster has no workers yet.
     """
     requirements = [line for line in requires("weaklink") or () if "extra ==" not in line]
     libraries = [re.split(r"[^\w.-]", line)[0] for line in requirements]
     versions = _call_with_timeout(client, client.get_versions, packages=libraries)
     local_versions = {name: versions["client"]["packages"][name] for name in ("python", *libraries)}
     if not versions["workers"]:
-        echo("the cluster has no workers yet: waiting for one", err=True)
+        log_warning("the cluster has no workers yet: waiting for one")
     for address, worker in versions["workers"].items():
         if mismatches := find_version_mismatches(local_versions, worker["packages"]):
             raise InfrastructureError(

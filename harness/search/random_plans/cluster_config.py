@@ -14,13 +14,13 @@ from weaklink.harness.base.durations import MS, SECOND, US, serialize_duration
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import is_import_path
-from weaklink.harness.fuzz import boundary_values
-from weaklink.harness.fuzz.boundary_values import log_uniform
 from weaklink.harness.plan.renames import original_system_key
 from weaklink.harness.plan.schema import ComponentSpec, PinnedClients, Plan
 from weaklink.harness.plan.tunables import REPLICAS, strip_service_prefix
 from weaklink.harness.runner import build, components, plan_info
 from weaklink.harness.runner.system_config import effective_traits
+from weaklink.harness.search.random_plans import boundary_values
+from weaklink.harness.search.random_plans.boundary_values import log_uniform
 
 MIN_TIME_LIMIT = 4 * SECOND  # Time limits are never shortened below this.
 MAX_DURATION_ATTEMPTS = 20  # Attempts to sample durations that the system accepts.

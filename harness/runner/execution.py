@@ -23,8 +23,8 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.exit_codes import EXIT_ERROR
 from weaklink.harness.base.install_hints import pip_install_command
+from weaklink.harness.base.log import write_traceback
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.cli.terminal import write_traceback
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
@@ -97,12 +97,12 @@ class ExecutorConfig(Struct, frozen=True):
         if not self.dask_scheduler:
             return imap_unordered(fn, items, jobs, timeout_s)
         try:
-            from weaklink.harness.cli.executors import dask as cluster
+            from weaklink.harness.runner import dask_executor
         except ModuleNotFoundError as error:
             raise UserError(
                 f"--dask-scheduler: {error}: {pip_install_command('distributed')}"
             ) from error
-        return cluster.imap_unordered(self.dask_scheduler, fn, items, jobs, timeout_s)
+        return dask_executor.imap_unordered(self.dask_scheduler, fn, items, jobs, timeout_s)
 
 
 LOCAL_EXECUTOR = ExecutorConfig()

@@ -1,1 +1,0 @@
-"""Executors that distribute runs over several machines."""
