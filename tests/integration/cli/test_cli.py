@@ -378,7 +378,7 @@ def test_failing_run_prints_cause_and_reproduce_command(sample_runs: CompletedCo
     assert "--set system.timeout=500ms" in out
     plot_path = next(line.split()[1] for line in out.splitlines() if "  Plot:  " in line)
     assert (cwd / plot_path).is_file()
-    assert out.splitlines()[-1] == "2 runs: 1 passed, 1 failed"
+    assert out.splitlines()[-2:] == ["2 runs: 1 passed, 1 failed", f"Anomaly graph: {plot_path}"]
 
 
 def test_expected_anomaly_exits_0(capsys: Output, skip_rendering: list[Path]) -> None:
