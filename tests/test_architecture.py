@@ -33,6 +33,11 @@ IO_BOUNDARY = (
     "weaklink.harness.api",
     "weaklink.harness.base.log_patterns",
     "weaklink.harness.cli",
+    "weaklink.harness.client.http_transport",
+    "weaklink.harness.client.outcome",
+    "weaklink.harness.client.redis",
+    "weaklink.harness.client.sql_session",
+    "weaklink.harness.client.text_protocol",
     "weaklink.harness.cluster",
     "weaklink.harness.drivers.live",
     "weaklink.harness.drivers.process_sim",
@@ -108,8 +113,6 @@ def test_systems_import_only_the_systems_they_are_built_on() -> None:
         ("weaklink.systems.compose", "weaklink.systems.services"),
         ("weaklink.systems.compose", "weaklink.systems.databases"),
         ("weaklink.systems.services", "weaklink.systems.databases"),
-        ("weaklink.systems.databases", "weaklink.systems.services.bootstrap"),
-        ("weaklink.systems.databases", "weaklink.systems.services.clients"),
     ]
     systems = import_graph().find_descendants("weaklink.systems")
     for module in systems:

@@ -1,1 +1,6 @@
-"""Helpers for writing clients as state machines."""
+"""The clients that systems and workloads share.
+
+- `coroutine` and `composite_ops` help to write clients as state machines.
+- `http`, `sql`, `redis` and `text_protocol` send the requests that a plan describes.
+- `response`, `envelope` and `outcome` classify responses and errors as ok, fail or indeterminate.
+"""

@@ -12,20 +12,16 @@ system.
 
 from __future__ import annotations
 
-import secrets
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import Enum, auto
-from functools import cache
 from random import Random
 from types import MappingProxyType
 from typing import Any, Protocol, runtime_checkable
 
-from msgspec import UNSET, DecodeError, Struct, field, json
+from msgspec import UNSET, Struct, field
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import WeaklinkError, format_user_code_location
-from weaklink.harness.base.log import register_secret
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
@@ -134,17 +130,6 @@ class LaunchSpec(Struct, frozen=True):
     setup_commands: tuple[tuple[str, ...], ...] = ()
 
 
-@cache
-def database_password() -> str:
-    """Return the random password of all databases that this process starts.
-
-    It is cached so that a node keeps its password when the system is rebuilt with other options.
-    """
-    password = secrets.token_hex(16)
-    register_secret(password)
-    return password
-
-
 def format_client_error(error: BaseException) -> str:
     """Return an exception's message, or the name of its type if the message is empty.
 
@@ -155,51 +140,6 @@ def format_client_error(error: BaseException) -> str:
     if isinstance(error, EOFError) and hasattr(error, "partial"):
         return "the connection was closed before the response was complete"
     return str(error) or type(error).__name__
-
-
-def complete_from_exception(op: Op, error: BaseException, read_operations: Collection[str]) -> Op:
-    """Create the completion of an operation whose client raised an exception.
-
-    It is fail if the operation is in `read_operations`, and info otherwise. An I/O error is
-    recorded as a lost connection, and any other exception as a malformed response.
-
-    >>> from weaklink.harness.history.op import invoke
-    >>> complete_from_exception(invoke("read"), EOFError("closed"), {"read"}).error
-    ['connection-lost', 'closed']
-    """
-    if isinstance(error, (OSError, EOFError)):
-        op_error = ["connection-lost", format_client_error(error)]
-    elif isinstance(error, WeaklinkError):
-        op_error = ["odd-answer", str(error)]
-    else:
-        op_error = [
-            "odd-answer",
-            f"{type(error).__name__}: {error}{format_user_code_location(error)}",
-        ]
-    return (fail if op.f in read_operations else info)(op, op_error)
-
-
-def decode_stored_value(data: bytes) -> Any:
-    """Decode a stored value as JSON, or else as plain text. Empty data means None.
-
-    >>> decode_stored_value(b"a"), decode_stored_value(b""), decode_stored_value(b"[1]")
-    ('a', None, [1])
-    """
-    if not data:
-        return None
-    try:
-        return json.decode(data)
-    except (DecodeError, UnicodeDecodeError):
-        return data.decode(errors="replace")
-
-
-def sort_elements(elements: Iterable[Any]) -> list[Any]:
-    """Sort values of mixed types, by the name of the type and then by value.
-
-    >>> sort_elements([10, "a", 9])
-    [9, 10, 'a']
-    """
-    return sorted(elements, key=lambda element: (type(element).__name__, element))
 
 
 NodeAddresses = Mapping[NodeId, NodeAddress]

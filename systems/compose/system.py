@@ -18,6 +18,7 @@ from weaklink.harness.base.options import (
     collect_errors,
     raise_errors,
 )
+from weaklink.harness.client.request_rendering import check_placeholders, render_text
 from weaklink.harness.contracts.containers import (
     ContainerProject,
     ContainerSpec,
@@ -60,7 +61,6 @@ from weaklink.systems.compose.naming import group_services, name_nodes, to_servi
 from weaklink.systems.compose.options import ComposeOptions, ContainerService
 from weaklink.systems.compose.servers import Endpoint, find_endpoint
 from weaklink.systems.databases.database_options import EtcdOptions
-from weaklink.systems.services.clients.request_rendering import check_placeholders, render_text
 from weaklink.systems.services.program import ProgramSystem
 from weaklink.systems.services.program_options import CLIENT_PORT, ProgramOptions
 from weaklink.systems.services.service_options import OneshotRequest, StubService

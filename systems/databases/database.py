@@ -6,20 +6,17 @@ and the results of a run report it, so the two cannot disagree.
 
 from __future__ import annotations
 
+import secrets
 from abc import abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache
 from typing import Any, Generic, TypeVar
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.log import redact
+from weaklink.harness.base.log import redact, register_secret
 from weaklink.harness.base.options import OptionCode, OptionError, raise_errors
-from weaklink.harness.contracts.external_system import (
-    ExternalSystem,
-    NodeAddress,
-    NodeAddresses,
-    database_password,
-)
+from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress, NodeAddresses
 from weaklink.harness.contracts.server_settings import (
     DatabaseSettings,
     ServerSetting,
@@ -204,3 +201,14 @@ def nest_settings(values: Iterable[tuple[Sequence[str], Any]]) -> dict[str, Any]
             mapping = mapping[parent]
         mapping[name] = value
     return root
+
+
+@cache
+def database_password() -> str:
+    """Return the random password of all databases that this process starts.
+
+    It is cached so that a node keeps its password when the system is rebuilt with other options.
+    """
+    password = secrets.token_hex(16)
+    register_secret(password)
+    return password

@@ -13,14 +13,16 @@ The clients' user has a new password for each run, stored in files that only the
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
-from typing import Any
-from urllib.parse import parse_qsl, unquote, urlsplit
+from contextlib import closing
 
-from msgspec import json
-
+from weaklink.harness.client.mysql import (
+    ASYNCMY,
+    MySqlSession,
+)
+from weaklink.harness.client.sql_session import (
+    SqlClient,
+)
 from weaklink.harness.contracts.external_system import (
-    ClientLibrary,
     ClientSettings,
     ExternalCapabilities,
     ExternalClient,
@@ -43,20 +45,6 @@ MARIADB_DIALECT = sql.SqlDialect(
     overwrite_clause="on duplicate key update v = values(v)",
     append_clause="on duplicate key update v = concat(v, values(v))",
 )
-ROLLBACK_ERRORS = {  # Errors that mean a rollback or no transaction, and their tags.
-    1020: "busy",  # A row changed after the transaction's snapshot.
-    1047: "unavailable",  # The node is not in the primary component.
-    1213: "busy",  # A deadlock, or a certification failure.
-    # NOT NULL, unique, foreign key and check constraints, and SIGNAL in a trigger.
-    **dict.fromkeys((1048, 1062, 1451, 1452, 1644, 3819, 4025), "constraint-violated"),
-    # Syntax errors, unknown or duplicate names, missing privileges, and bad definitions or data.
-    **dict.fromkeys(
-        (1005, 1007, 1008, 1044, 1049, 1050, 1051, 1052, 1054, 1060, 1061, 1064, 1067, 1068, 1071,
-         1072, 1075, 1091, 1136, 1142, 1146, 1170, 1193, 1227, 1231, 1235, 1264, 1286, 1292, 1304,
-         1305, 1364, 1366, 1406, 4161),
-        sql.INVALID_STATEMENT,
-    ),
-}  # fmt: skip
 CLUSTER_UUID = "6f1d5c1e-0000-11f0-8000-0000776c6b21"  # Arbitrary, but the same on all nodes.
 # Short timeouts, so that an unreachable node is evicted quickly.
 FAST_FAILURE_DETECTION = {
@@ -81,7 +69,6 @@ elif test -d data/mysql; then  # else all of it comes from another node
 fi
 exec mariadbd --defaults-file=my.cnf ${at:+--wsrep-start-position=$at}
 """
-JSON_TYPE_CODE = 245  # MYSQL_TYPE_JSON in the client protocol.
 
 
 class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
@@ -105,7 +92,7 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
             "Could not execute .* HA_ERR_(KEY_NOT_FOUND|FOUND_DUPP_KEY)",
         ),
     )
-    client_settings = ClientSettings(library=ClientLibrary("asyncmy", "asyncmy"))
+    client_settings = ClientSettings(library=ASYNCMY)
 
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: GaleraOptions = GaleraOptions()
@@ -252,85 +239,8 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
         pinned: bool,
     ) -> ExternalClient:
         """Create a SQL client that connects only to `node`, regardless of `pinned`."""
-        return sql.SqlClient(node, MARIADB_DIALECT, lambda: self.connect(addresses[node]))
+        return SqlClient(node, MARIADB_DIALECT, lambda: self.connect(addresses[node]))
 
     async def connect(self, node: NodeAddress) -> MySqlSession:
         """Open a session with `node`."""
         return await MySqlSession.connect(self.url(node), node)
-
-
-class MySqlSession:
-    """A connection to MariaDB, MySQL or a compatible server."""
-
-    def __init__(self, node: NodeAddress, connection: Any) -> None:
-        """Wrap `connection`, an open asyncmy connection to `node`."""
-        self.node, self._connection = node.name, connection
-        self.rows_affected: int | None = None
-        self.columns: Sequence[sql.SqlColumn] = ()
-
-    @classmethod
-    async def connect(cls, url: str, node: NodeAddress) -> MySqlSession:
-        """Connect to `url`, whose query parameters are asyncmy options such as `init_command`.
-
-        Raises:
-            SqlStatementError: If the connection fails.
-        """
-        import asyncmy
-        from asyncmy.constants.CLIENT import FOUND_ROWS
-
-        parts = urlsplit(url)
-        with translate_errors():
-            try:
-                connection = await asyncmy.connect(
-                    host=parts.hostname,
-                    port=parts.port or 3306,
-                    user=unquote(parts.username or "root"),
-                    password=unquote(parts.password or ""),
-                    database=unquote(parts.path.strip("/")) or None,
-                    autocommit=True,
-                    connect_timeout=sql.CONNECT_TIMEOUT_S,
-                    client_flag=FOUND_ROWS,  # Count matched rows, even if they are unchanged.
-                    **dict(parse_qsl(parts.query)),
-                )
-            except RuntimeError as error:  # Raised if the connection is lost right after it opens.
-                raise OSError(str(error)) from error
-        return cls(node, connection)
-
-    async def execute(self, statement: str, *values: Any) -> Sequence[Any]:
-        """Execute a SQL statement with `values` for its `%s` parameters, and return its rows.
-
-        Raises:
-            SqlStatementError: If the statement fails.
-        """
-        scalar_types = (str, int, float, type(None))
-        parameters = [v if isinstance(v, scalar_types) else json.encode(v).decode() for v in values]
-        with translate_errors():
-            async with self._connection.cursor() as cursor:
-                await cursor.execute(statement, parameters)
-                rows: Sequence[Any] = await cursor.fetchall() if cursor.description else ()
-                self.rows_affected = None if cursor.description else cursor.rowcount
-                self.columns = [
-                    sql.SqlColumn(name, "json" if type_code == JSON_TYPE_CODE else "")
-                    for name, type_code, *_ in cursor.description or ()
-                ]
-                return rows
-
-    def close(self) -> None:
-        """Close the connection immediately."""
-        self._connection.close()
-
-
-@contextmanager
-def translate_errors() -> Iterator[None]:
-    """Convert asyncmy and connection errors to SqlStatementError."""
-    from asyncmy.errors import MySQLError
-
-    try:
-        yield
-    except (MySQLError, OSError, EOFError) as error:
-        raise sql.SqlStatementError(error, definite_error_code(error)) from error
-
-
-def definite_error_code(error: Exception) -> str | None:
-    """Return an error tag such as "busy" if a MySQL error guarantees a rollback, or else None."""
-    return ROLLBACK_ERRORS.get(error.args[0]) if error.args else None

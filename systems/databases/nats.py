@@ -18,6 +18,7 @@ from msgspec import json
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.client.stored_values import sort_elements
 from weaklink.harness.contracts.external_system import (
     GO_CLOCK_UNSUPPORTED_REASON,
     GO_FATAL_LOG_PATTERNS,
@@ -32,7 +33,6 @@ from weaklink.harness.contracts.external_system import (
     NodeSettings,
     ObservationCallback,
     format_client_error,
-    sort_elements,
 )
 from weaklink.harness.contracts.server_settings import (
     ServerSetting,

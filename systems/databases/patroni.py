@@ -14,6 +14,11 @@ from typing import Any
 from msgspec import json
 from msgspec.structs import replace
 
+from weaklink.harness.client.postgres import PostgresSession
+from weaklink.harness.client.sql_session import (
+    SqlClient,
+    SqlStatementError,
+)
 from weaklink.harness.contracts.external_system import (
     ExternalCapabilities,
     ExternalClient,
@@ -29,7 +34,6 @@ from weaklink.harness.contracts.server_settings import (
     SettingReason,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.databases import sql
 from weaklink.systems.databases.database import (
     OBJECTS,
     format_section,
@@ -44,7 +48,6 @@ from weaklink.systems.databases.postgres import (
     POSTGRES_DIALECT,
     SET_PATH_SCRIPT,
     TIME_ZONES,
-    PostgresSession,
     PostgresSystem,
     is_standby,
 )
@@ -163,7 +166,7 @@ class PatroniSystem(PostgresSystem):
                 client_id, node, addresses, on_observation, pinned=True
             )
         candidates = [addresses[node], *(peer for peer in addresses.values() if peer.name != node)]
-        return sql.SqlClient(node, POSTGRES_DIALECT, lambda: self._connect_to_primary(candidates))
+        return SqlClient(node, POSTGRES_DIALECT, lambda: self._connect_to_primary(candidates))
 
     async def _connect_to_primary(self, candidates: Sequence[NodeAddress]) -> PostgresSession:
         """Connect to the first candidate that reports being the primary.
@@ -172,13 +175,13 @@ class PatroniSystem(PostgresSystem):
             SqlStatementError: If no candidate does.
         """
         for node in candidates:
-            with suppress(sql.SqlStatementError), ExitStack() as cleanup:
+            with suppress(SqlStatementError), ExitStack() as cleanup:
                 session = await self.connect(node, self._isolation)
                 cleanup.callback(session.close)
                 if not await is_standby(session):
                     cleanup.pop_all()
                     return session
-        raise sql.SqlStatementError(OSError("no reachable node is the primary"), None)
+        raise SqlStatementError(OSError("no reachable node is the primary"), None)
 
 
 def _flatten_dynamic(section: str, values: Mapping[str, Any]) -> Iterator[ServerSetting]:

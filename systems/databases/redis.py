@@ -29,6 +29,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.client.stored_values import decode_stored_value, sort_elements
 from weaklink.harness.contracts.external_system import (
     ClientLibrary,
     ClientSettings,
@@ -41,9 +42,7 @@ from weaklink.harness.contracts.external_system import (
     NodeSettings,
     ObservationCallback,
     SimulationSupport,
-    decode_stored_value,
     format_client_error,
-    sort_elements,
 )
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.server_settings import (

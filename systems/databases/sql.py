@@ -8,57 +8,40 @@ one statement, without an explicit transaction.
   that an append needs no read. A cas locks its row, and on a mismatch fails with
   `precondition-failed` and the observed value.
 - add and elements use the table `element`, with one row per element.
-
-COMMIT is sent as a separate statement, so any earlier error is a definite failure. An error during
-COMMIT is a definite failure only if the database documents it as a rollback, and is otherwise
-indeterminate. docs/reference/databases.md lists the errors.
 """
 
 from __future__ import annotations
 
-import asyncio
-import re
 from abc import abstractmethod
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import closing
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 from msgspec import Struct, json
-from msgspec.structs import replace
 
-from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, truncate_middle
-from weaklink.harness.contracts.external_system import (
-    NodeAddress,
-    format_client_error,
-    sort_elements,
+from weaklink.harness.client.sql_session import (
+    SqlPreconditionError,
+    SqlSession,
+    execute_setup,
 )
+from weaklink.harness.client.stored_values import sort_elements
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.server_settings import (
     ServerSetting,
     SettingReason,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.harness.history.op import Op
+from weaklink.systems.databases.bootstrap import BootstrapTasks
 from weaklink.systems.databases.database import (
     OBJECTS,
     BuiltInDatabase,
     make_settings,
 )
 from weaklink.systems.databases.database_options import SqlOptions
-from weaklink.systems.services.bootstrap import BootstrapTasks
 
 # The read-only operations and micro-operations.
 READ_MICRO_OPS = frozenset({"read", "elements", "r"})
-CONNECT_TIMEOUT_S = 1
-# The error tag of a statement that is wrong in itself, such as one with a syntax error.
-INVALID_STATEMENT = "invalid-statement"
-# The error tags of statements that would fail again if they were retried.
-PERMANENT_ERRORS = (INVALID_STATEMENT, "constraint-violated")
-EXTENSION_HINT = (
-    "The PostgreSQL server from PyPI has few extensions. Install the server of your distribution "
-    "(`apt-get install postgresql`) and the extension's package, if it has one, and put "
-    "/usr/lib/postgresql/VERSION/bin first on the PATH"
-)
 
 SqlOptionsT = TypeVar("SqlOptionsT", bound=SqlOptions)
 
@@ -151,96 +134,6 @@ def _micro_ops(op: Op) -> Sequence[Any]:
     return op.value if op.f == "txn" else [[op.f, op.key, op.value]]
 
 
-class SqlStatementError(Exception):
-    """A statement or a connection attempt failed.
-
-    Attributes:
-        code: An error tag if the transaction was definitely rolled back, even if the statement was
-            its COMMIT. Otherwise None.
-    """
-
-    def __init__(self, error: Exception, code: str | None) -> None:
-        """Wrap a client library's `error`.
-
-        `code` is an error tag such as "busy" if the transaction was definitely rolled back, or else
-        None.
-        """
-        super().__init__(format_client_error(error))
-        self.code = code
-
-
-class SqlStringLiteral(str):
-    """A rendered string literal from a statement.
-
-    It is passed to a JSON parameter unchanged, because it may already be JSON.
-    """
-
-    __slots__ = ()
-
-
-class SqlColumn(Struct, frozen=True):
-    """A column of a query's result. `type_name` is as in PostgreSQL, or "" if it is unknown."""
-
-    name: str
-    type_name: str = ""
-
-
-class SqlSession(Protocol):
-    """A connection to a SQL database, independent of the client library.
-
-    Attributes:
-        node: The node that it is connected to.
-        rows_affected: The number of rows that the last statement changed, or None if that statement
-            was a query.
-        columns: The columns of the rows that the last statement returned.
-    """
-
-    node: NodeId
-    rows_affected: int | None
-    columns: Sequence[SqlColumn]
-
-    async def execute(self, statement: str, *values: Any) -> Sequence[Any]:
-        """Execute a statement, and return its rows.
-
-        In `statement`, %s marks a parameter, and %% is a literal %.
-
-        Raises:
-            SqlStatementError: If the statement fails.
-        """
-        ...
-
-    def close(self) -> None:
-        """Close the connection immediately, even during a statement."""
-        ...
-
-
-def make_setup_error(message: str, *, is_permanent: bool) -> InfrastructureError:
-    """Build the error for a failed request that was meant to set up a database.
-
-    `is_permanent` means that a retry cannot succeed, and selects the error code. If `message`
-    reports a missing database extension, the error gets a hint.
-    """
-    code = ErrorCode.SETUP_REJECTED if is_permanent else ErrorCode.SETUP_REQUEST_FAILED
-    error = InfrastructureError(message, code=code, output=message)
-    is_extension = re.search(r"extension \S+ is not available|extension control file", message)
-    return error.with_context(hint=EXTENSION_HINT) if is_extension else error
-
-
-async def execute_setup(session: SqlSession, statement: str) -> None:
-    """Execute one of a plan's `setup` statements.
-
-    Raises:
-        InfrastructureError: If it fails. The code is `setup-rejected` if a retry cannot succeed.
-    """
-    try:
-        await session.execute(statement.replace("%", "%%"))
-    except SqlStatementError as error:
-        raise make_setup_error(
-            f"`{truncate_middle(statement, 200)}` failed: {error}",
-            is_permanent=error.code in PERMANENT_ERRORS,
-        ) from error
-
-
 class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
     """Base class of the SQL databases. The users' password is generated for each run.
 
@@ -321,117 +214,6 @@ class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
             for key, element in await session.execute("select k, e from element order by k, e"):
                 values.setdefault(f"s{key}", []).append(element)
             return values
-
-
-class SqlPreconditionError(Exception):
-    """An operation's precondition does not hold, so its transaction must be rolled back.
-
-    Attributes:
-        error: The error of the `fail` completion.
-        op_fields: Additional fields of the completion, such as `observed`.
-    """
-
-    def __init__(self, error: Any, **op_fields: Any) -> None:
-        """Create the exception for an operation whose precondition does not hold.
-
-        An example is a compare-and-set that finds another value. `error` and `op_fields` become
-        fields of the operation's `fail` completion.
-        """
-        super().__init__(error)
-        self.error, self.op_fields = error, op_fields
-
-
-class SqlOpExecutor(Protocol):
-    """Translates operations to SQL statements, and executes them."""
-
-    def is_read_only(self, op: Op) -> bool:
-        """Return whether `op` changes nothing."""
-        ...
-
-    def is_single_read(self, op: Op) -> bool:
-        """Return whether `op` is a single read-only statement, which needs no transaction."""
-        ...
-
-    async def execute_op(self, session: SqlSession, op: Op) -> Any:
-        """Execute the statements of `op`, and return its result.
-
-        Raises:
-            SqlStatementError: If a statement fails.
-            SqlPreconditionError: If the operation's precondition does not hold.
-        """
-        ...
-
-
-class SqlClient:
-    """A client that runs each operation as a transaction on one connection.
-
-    Args:
-        node: The node to record in completions until the first connection is made.
-        executor: Executes the statements of each operation.
-        connect: Opens a session, possibly with another node. It may raise SqlStatementError.
-    """
-
-    def __init__(
-        self, node: NodeId, executor: SqlOpExecutor, connect: Callable[[], Awaitable[SqlSession]]
-    ) -> None:
-        """Create a SQL client, which calls `connect` to open a session whenever it has none.
-
-        `executor` runs the statements of each operation. `node` is recorded in completions until
-        the first connection is made.
-        """
-        self._node, self._executor, self._connect = node, executor, connect
-        self._session: SqlSession | None = None
-        self._is_committing = False
-        self._lock = asyncio.Lock()  # An operation that timed out may still be using the session.
-
-    async def invoke(self, op: Op) -> Op:
-        """Perform an operation on the database, and return its completion.
-
-        An error gives `info` if a write may have been committed, and `fail` otherwise. See
-        docs/reference/databases.md.
-        """
-        async with self._lock:
-            return replace(await self._invoke(op), node=self._node)
-
-    async def _invoke(self, op: Op) -> Op:
-        """Run `op` as a transaction, and return its ok, fail or info completion."""
-        self._is_committing = False
-        try:
-            if self._session is None:
-                self._session = await self._connect()
-                self._node = self._session.node
-            result = await self._transact(self._session, op)
-        except SqlPreconditionError as rejection:
-            return fail(op, rejection.error, **rejection.op_fields)
-        except SqlStatementError as error:
-            await self.close()
-            if self._is_committing and not error.code and not self._executor.is_read_only(op):
-                return info(op, ["connection-lost", str(error)])
-            return fail(op, [error.code or "unavailable", str(error)])
-        except BaseException:
-            await self.close()  # Otherwise the next statement would receive this response.
-            raise
-        return ok(op, result)
-
-    async def _transact(self, session: SqlSession, op: Op) -> Any:
-        """Execute `op` atomically, and return its result. Roll back on SqlPreconditionError."""
-        if self._executor.is_single_read(op):
-            return await self._executor.execute_op(session, op)
-        await session.execute("begin")
-        try:
-            result = await self._executor.execute_op(session, op)
-        except SqlPreconditionError:
-            await session.execute("rollback")
-            raise
-        self._is_committing = True
-        await session.execute("commit")
-        return result
-
-    async def close(self) -> None:
-        """Close the connection. The next operation opens a new one."""
-        session, self._session = self._session, None
-        if session is not None:
-            session.close()
 
 
 def _encode_json(value: Any) -> str:

@@ -26,6 +26,7 @@ from msgspec import UNSET, json
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.client.stored_values import decode_stored_value
 from weaklink.harness.contracts.external_system import (
     ClientLibrary,
     ClientSettings,
@@ -37,7 +38,6 @@ from weaklink.harness.contracts.external_system import (
     NodeAddresses,
     NodeSettings,
     ObservationCallback,
-    decode_stored_value,
 )
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.server_settings import (

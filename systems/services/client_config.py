@@ -9,28 +9,28 @@ from typing import Annotated, Any
 from msgspec import Meta, field, json
 
 from weaklink.harness.base.options import OptionCode, OptionError, Options
-from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.requests import CommandArgv, HttpRequest, check_one_of
-from weaklink.systems.services.clients.http import HttpClientFactory, check_http_requests
-from weaklink.systems.services.clients.jsonl_process import JsonlClientFactory
-from weaklink.systems.services.clients.outcome import ClassifyingClientFactory, ClientFactory
-from weaklink.systems.services.clients.redis import RedisClientFactory
-from weaklink.systems.services.clients.request_rendering import (
+from weaklink.harness.client.http import HttpClientFactory, check_http_requests
+from weaklink.harness.client.outcome import ClassifyingClientFactory, ClientFactory
+from weaklink.harness.client.redis import RedisClientFactory
+from weaklink.harness.client.request_rendering import (
     ClientOperation,
     check_placeholders,
     example_placeholders,
     pair_with_paths,
 )
-from weaklink.systems.services.clients.sql import (
+from weaklink.harness.client.sql import (
     SqlClientFactory,
     SqlClientOptions,
     check_statements,
 )
-from weaklink.systems.services.clients.text_protocol import (
+from weaklink.harness.client.text_protocol import (
     TextClientFactory,
     TextRequest,
     check_text_requests,
 )
+from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.contracts.requests import CommandArgv, HttpRequest, check_one_of
+from weaklink.systems.services.jsonl_client import JsonlClientFactory
 
 _NOT_EMPTY = Meta(min_length=1)
 HttpRequests = HttpRequest | Annotated[list[HttpRequest], _NOT_EMPTY]

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
+from weaklink.harness.client.http_session import HttpSession
+from weaklink.harness.client.outcome import DefiniteFailureError, describe_failure
 from weaklink.harness.contracts.op_templates import find_login_references
 from weaklink.harness.contracts.requests import RequestKind, ServiceRequest
-from weaklink.systems.services.clients.http_session import HttpSession
-from weaklink.systems.services.clients.outcome import DefiniteFailureError, describe_failure
 
 LOGIN_TIMEOUT_S = 10.0  # Of one attempt, unless operations have a longer timeout.
 

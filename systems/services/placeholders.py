@@ -9,9 +9,9 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
+from weaklink.harness.client.request_rendering import node_placeholders, render_text
 from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.services.clients.request_rendering import node_placeholders, render_text
 
 PlaceholderValues = Mapping[str, Any]
 REPEAT_PLACEHOLDER = re.compile(r"\{(each_peer|each_member)\}")

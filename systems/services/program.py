@@ -35,6 +35,15 @@ from weaklink.harness.base.options import (
     dump_options,
     raise_errors,
 )
+from weaklink.harness.client.http import check_http_requests, render_request
+from weaklink.harness.client.http_transport import NodeHttpConnection
+from weaklink.harness.client.request_rendering import (
+    check_placeholders,
+    node_placeholders,
+    pair_with_paths,
+    render_text,
+)
+from weaklink.harness.client.sql import SqlClientFactory
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
     ExternalCapabilities,
@@ -58,17 +67,9 @@ from weaklink.harness.drivers.live.hosts.capability_probe import python_path_var
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
 from weaklink.harness.plan.tunables import SCRIPT_SUFFIXES
-from weaklink.systems.services.bootstrap import BootstrapTasks, run_local_command
+from weaklink.systems.databases.bootstrap import BootstrapTasks
 from weaklink.systems.services.client_config import find_keyless_operations, make_client_factory
-from weaklink.systems.services.clients.http import check_http_requests, render_request
-from weaklink.systems.services.clients.http_transport import NodeHttpConnection
-from weaklink.systems.services.clients.request_rendering import (
-    check_placeholders,
-    node_placeholders,
-    pair_with_paths,
-    render_text,
-)
-from weaklink.systems.services.clients.sql import SqlClientFactory
+from weaklink.systems.services.commands import run_local_command
 from weaklink.systems.services.placeholders import NodePlaceholders, render_argv
 from weaklink.systems.services.program_options import HealthcheckOptions, ProgramOptions
 

@@ -22,6 +22,46 @@ from weaklink.harness.base.json_path import (
 )
 from weaklink.harness.base.options import OptionError
 from weaklink.harness.base.request_trace import trace_request, trace_response, trace_step
+from weaklink.harness.client.envelope import find_error_envelope
+from weaklink.harness.client.http import (
+    NO_CONTENT,
+    HttpClientFactory,
+    HttpTemplateClient,
+    check_http_requests,
+)
+from weaklink.harness.client.http_query import fetch_pages
+from weaklink.harness.client.http_session import HttpSession
+from weaklink.harness.client.outcome import (
+    DeclaredFailureError,
+    DefiniteFailureError,
+    IndeterminateError,
+    describe_failure,
+)
+from weaklink.harness.client.redis import (
+    RedisClientFactory,
+    RedisTemplateClient,
+    had_no_effect,
+)
+from weaklink.harness.client.request_list import send_in_order
+from weaklink.harness.client.request_rendering import (
+    check_placeholders,
+    render_text,
+    render_value,
+)
+from weaklink.harness.client.response import (
+    NOT_FOUND_CODE,
+    DeclaredOutcome,
+    ServiceResponse,
+    check_paths,
+    classify_response,
+    complete_with_captures,
+)
+from weaklink.harness.client.sql import (
+    IdleSqlSessions,
+    SqlRequestExecutor,
+    check_statements,
+)
+from weaklink.harness.client.sql_session import SqlClient
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.op_templates import LOGIN_PREFIX
 from weaklink.harness.contracts.requests import (
@@ -32,47 +72,7 @@ from weaklink.harness.contracts.requests import (
     ServiceRequest,
 )
 from weaklink.harness.history.op import FAIL, OK, Op, invoke
-from weaklink.systems.databases.sql import SqlClient
-from weaklink.systems.services.bootstrap import CommandResult, capture_command
-from weaklink.systems.services.clients.envelope import find_error_envelope
-from weaklink.systems.services.clients.http import (
-    NO_CONTENT,
-    HttpClientFactory,
-    HttpTemplateClient,
-    check_http_requests,
-)
-from weaklink.systems.services.clients.http_query import fetch_pages
-from weaklink.systems.services.clients.http_session import HttpSession
-from weaklink.systems.services.clients.outcome import (
-    DeclaredFailureError,
-    DefiniteFailureError,
-    IndeterminateError,
-    describe_failure,
-)
-from weaklink.systems.services.clients.redis import (
-    RedisClientFactory,
-    RedisTemplateClient,
-    had_no_effect,
-)
-from weaklink.systems.services.clients.request_list import send_in_order
-from weaklink.systems.services.clients.request_rendering import (
-    check_placeholders,
-    render_text,
-    render_value,
-)
-from weaklink.systems.services.clients.response import (
-    NOT_FOUND_CODE,
-    DeclaredOutcome,
-    ServiceResponse,
-    check_paths,
-    classify_response,
-    complete_with_captures,
-)
-from weaklink.systems.services.clients.sql import (
-    IdleSqlSessions,
-    SqlRequestExecutor,
-    check_statements,
-)
+from weaklink.systems.services.commands import CommandResult, capture_command
 from weaklink.systems.services.login import SessionKeeper
 
 _LOGIN_PAGE = re.compile(r"(log|sign)[-_]?in", re.IGNORECASE)

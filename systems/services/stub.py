@@ -22,6 +22,7 @@ from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.literal_braces import protect_doubled_braces, restore_braces
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, raise_errors
+from weaklink.harness.client.request_rendering import format_text, render_text
 from weaklink.harness.contracts.external_system import (
     ExternalCapabilities,
     ExternalClient,
@@ -42,7 +43,6 @@ from weaklink.harness.contracts.stub_calls import (
 from weaklink.harness.contracts.system import node_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
-from weaklink.systems.services.clients.request_rendering import format_text, render_text
 from weaklink.systems.services.stub_options import PATH_PARAMETER, StubRoute
 
 # Far from the `{unique}` values of operations, so that one kind of ID cannot pass for the other.

@@ -34,6 +34,12 @@ from weaklink.harness.base.options import (
     raise_errors,
 )
 from weaklink.harness.base.plugins import import_object
+from weaklink.harness.client.http_session import HttpSession
+from weaklink.harness.client.outcome import ClassifyingClient
+from weaklink.harness.client.request_rendering import READ_OPERATIONS, pair_with_paths
+from weaklink.harness.client.response import NOT_FOUND_CODE
+from weaklink.harness.client.sql import IdleSqlSessions
+from weaklink.harness.client.sql_session import PERMANENT_ERRORS, make_setup_error
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
     ExternalCapabilities,
@@ -76,12 +82,6 @@ from weaklink.harness.plan.renames import RENAMED_TARGETS
 from weaklink.harness.plan.schema import DEFAULT_SERVICE
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.databases.database import BuiltInDatabase
-from weaklink.systems.databases.sql import PERMANENT_ERRORS, make_setup_error
-from weaklink.systems.services.clients.http_session import HttpSession
-from weaklink.systems.services.clients.outcome import ClassifyingClient
-from weaklink.systems.services.clients.request_rendering import READ_OPERATIONS, pair_with_paths
-from weaklink.systems.services.clients.response import NOT_FOUND_CODE
-from weaklink.systems.services.clients.sql import IdleSqlSessions
 from weaklink.systems.services.login import SessionKeeper
 from weaklink.systems.services.program import ProgramSystem
 from weaklink.systems.services.service_options import (

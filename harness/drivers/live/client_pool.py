@@ -15,6 +15,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, WorkloadCodeError
 from weaklink.harness.base.rng import random_stream
+from weaklink.harness.client.outcome import complete_from_exception
 from weaklink.harness.contracts.driver import ClientFactory, DriverConfig, InvokeCommand
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
@@ -25,7 +26,6 @@ from weaklink.harness.contracts.external_system import (
     GatewayResponse,
     GatewayStarted,
     NodeAddresses,
-    complete_from_exception,
     format_client_error,
 )
 from weaklink.harness.contracts.state_machine import (

@@ -13,7 +13,6 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.contracts.service_time import NodeServiceTimes
 from weaklink.harness.contracts.state_machine import (
     ClientStateMachine,
     CompactWal,
@@ -23,6 +22,7 @@ from weaklink.harness.contracts.state_machine import (
     PersistSnapshot,
     WalRecord,
 )
+from weaklink.harness.drivers.sim.message_costs import NodeServiceTimes
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ProcessId
 from weaklink.harness.injection.link_rules import LinkFaults, LinkRules, apply_link_faults

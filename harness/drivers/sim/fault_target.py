@@ -24,10 +24,10 @@ from weaklink.harness.contracts.nemesis import (
     StrobeClock,
     has_clock_faults,
 )
-from weaklink.harness.contracts.service_time import build_node_service_times
 from weaklink.harness.contracts.state_machine import ReportState
 from weaklink.harness.contracts.system import StateMachineSystem, all_node_ids
 from weaklink.harness.drivers.sim.cluster import ServiceState, SimClock, SimEndpoint, SimNode
+from weaklink.harness.drivers.sim.message_costs import build_node_service_times
 from weaklink.harness.drivers.sim.node_logs import SimNodeLogs
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.drivers.sim.random_streams import RandomStreams

@@ -12,11 +12,11 @@ import httpx
 
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import parse_body
+from weaklink.harness.client.envelope import find_error_envelope
+from weaklink.harness.client.response import ServiceResponse
 from weaklink.harness.contracts.external_system import format_client_error
 from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
 from weaklink.harness.contracts.requests import HttpRequest
-from weaklink.systems.services.clients.envelope import find_error_envelope
-from weaklink.systems.services.clients.response import ServiceResponse
 
 _SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 _NOT_SENT_ERRORS = (

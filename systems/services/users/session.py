@@ -26,8 +26,8 @@ from msgspec import Struct
 from weaklink.harness.base.captured_secrets import register_http_secrets
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.request_trace import trace_http_request, trace_http_response
+from weaklink.harness.client.http_session import AnyOriginPolicy
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.services.clients.http_session import AnyOriginPolicy
 from weaklink.systems.services.users.api import ApiMisuseError, User
 from weaklink.systems.services.users.assertions import (
     HOOKS,

@@ -11,9 +11,9 @@ import httpx
 import pytest
 
 from tests.support.builders.programs import make_program
+from weaklink.harness.client.http_transport import NodeHttpConnection
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.services.clients.http_transport import NodeHttpConnection
 
 CannedResponse = tuple[int, str, Any]  # status, Location, JSON
 

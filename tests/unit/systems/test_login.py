@@ -14,6 +14,9 @@ import pytest
 
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.client.http_session import HttpSession
+from weaklink.harness.client.http_transport import NodeHttpConnection
+from weaklink.harness.client.outcome import ClassifyingClient, DefiniteFailureError
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.op_templates import (
     OperationSampler,
@@ -23,9 +26,6 @@ from weaklink.harness.contracts.op_templates import (
 from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.services.clients.http_session import HttpSession
-from weaklink.systems.services.clients.http_transport import NodeHttpConnection
-from weaklink.systems.services.clients.outcome import ClassifyingClient, DefiniteFailureError
 from weaklink.systems.services.login import SessionKeeper
 from weaklink.systems.services.service_request import (
     RequestSender,

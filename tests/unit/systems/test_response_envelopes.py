@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from weaklink.harness.client.envelope import find_error_envelope, find_list_pages
+from weaklink.harness.client.response import ServiceResponse
 from weaklink.harness.contracts.requests import HttpRequest
-from weaklink.systems.services.clients.envelope import find_error_envelope, find_list_pages
-from weaklink.systems.services.clients.response import ServiceResponse
 
 TEN = [{"n": 5}] * 10
 

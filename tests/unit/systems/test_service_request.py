@@ -17,13 +17,13 @@ from tests.support.builders.programs import option_errors
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.base.options import convert_options, raise_errors
+from weaklink.harness.client.outcome import ClassifyingClient
+from weaklink.harness.client.sql import DRIVERS_BY_SCHEME, IdleSqlSessions
+from weaklink.harness.client.sql_session import SqlColumn, SqlStatementError
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.op_templates import OperationSampler, parse_custom_operations
 from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.databases.sql import SqlColumn, SqlStatementError
-from weaklink.systems.services.clients.outcome import ClassifyingClient
-from weaklink.systems.services.clients.sql import DRIVERS_BY_SCHEME, IdleSqlSessions
 from weaklink.systems.services.login import SessionKeeper
 from weaklink.systems.services.service_request import (
     RequestSender,

@@ -11,15 +11,15 @@ import pytest
 from tests.support.builders.programs import make_program, option_errors
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.databases.sql import SqlClient, SqlStatementError
-from weaklink.systems.services.clients.sql import (
+from weaklink.harness.client.sql import (
     DRIVERS_BY_SCHEME,
     POSTGRES_DRIVER,
     SqlClientFactory,
     SqlClientOptions,
 )
+from weaklink.harness.client.sql_session import SqlClient, SqlStatementError
+from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.history.op import Op, invoke
 
 URL_OPTION = {"url": "postgresql://me@{address}:{client}/postgres"}
 SQL_OPERATIONS = SqlClientFactory(

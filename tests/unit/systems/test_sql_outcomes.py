@@ -8,10 +8,12 @@ from typing import Any
 
 import pytest
 
+from weaklink.harness.client import mysql, postgres
+from weaklink.harness.client.sql_session import SqlClient, SqlStatementError
 from weaklink.harness.history.op import FAIL, INFO, Op, invoke
-from weaklink.systems.databases import galera, postgres
+from weaklink.systems.databases import galera
 from weaklink.systems.databases.database_options import GaleraOptions
-from weaklink.systems.databases.sql import SqlClient, SqlStatementError
+from weaklink.systems.databases.postgres import POSTGRES_DIALECT
 
 
 class FailingSqlConnection:
@@ -38,7 +40,7 @@ def run_op(op: Op, connection: FailingSqlConnection) -> Op:
     async def connect() -> FailingSqlConnection:
         return connection
 
-    return asyncio.run(SqlClient("n1", postgres.POSTGRES_DIALECT, connect).invoke(op))
+    return asyncio.run(SqlClient("n1", POSTGRES_DIALECT, connect).invoke(op))
 
 
 WRITE = invoke("write", 1, key=1)
@@ -84,12 +86,11 @@ def test_classifies_definite_postgres_errors() -> None:
 
 def test_classifies_definite_galera_errors() -> None:
     errors = pytest.importorskip("asyncmy.errors")
-    assert galera.definite_error_code(errors.OperationalError(1213, "Deadlock found")) == "busy"
+    assert mysql.definite_error_code(errors.OperationalError(1213, "Deadlock found")) == "busy"
     assert (
-        galera.definite_error_code(errors.OperationalError(1180, "Not connected to Primary"))
-        is None
+        mysql.definite_error_code(errors.OperationalError(1180, "Not connected to Primary")) is None
     )
-    assert galera.definite_error_code(errors.OperationalError(2013, "Lost connection")) is None
+    assert mysql.definite_error_code(errors.OperationalError(2013, "Lost connection")) is None
 
 
 def test_percent_sign_in_setup_statement_is_escaped() -> None:

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from tests.support.builders.programs import client_options, make_program, option_errors
+from weaklink.harness.client.text_protocol import TextRequest
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems.services.client_config import make_client_factory
-from weaklink.systems.services.clients.text_protocol import TextRequest
 
 CACHE_PROTOCOL = {
     "read": {

@@ -14,15 +14,15 @@ from weaklink.harness.base.captured_secrets import is_credential_name, register_
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import PathNotFoundError, find_path_error, select_path
 from weaklink.harness.base.options import OptionError, OptionPath
-from weaklink.harness.contracts.requests import CONDITION_KEYS, HttpRequest, ResponseCondition
-from weaklink.harness.history.op import Op, ok
-from weaklink.systems.services.clients.outcome import DeclaredFailureError, IndeterminateError
-from weaklink.systems.services.clients.request_rendering import (
+from weaklink.harness.client.outcome import DeclaredFailureError, IndeterminateError
+from weaklink.harness.client.request_rendering import (
     PLACEHOLDER_PATTERN,
     check_placeholders,
     format_text,
     render_text,
 )
+from weaklink.harness.contracts.requests import CONDITION_KEYS, HttpRequest, ResponseCondition
+from weaklink.harness.history.op import Op, ok
 
 CAPTURE_FAILED = "capture-failed"  # The error code of an `ok` completion that lacks a field.
 NOT_FOUND_CODE = "absent"  # The error code of a custom operation that found nothing to act on.

@@ -11,20 +11,13 @@ from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import OneOrMany, OptionError, OptionPath, Options
 from weaklink.harness.base.request_trace import trace_request, trace_response
-from weaklink.harness.contracts.external_system import (
-    ExternalClient,
-    NodeAddress,
-    decode_stored_value,
-    format_client_error,
-)
-from weaklink.harness.history.op import Op, info, ok
-from weaklink.systems.services.clients.outcome import (
+from weaklink.harness.client.outcome import (
     REJECTION_CODES,
     DefiniteFailureError,
     IndeterminateError,
     raise_if_rejected,
 )
-from weaklink.systems.services.clients.request_rendering import (
+from weaklink.harness.client.request_rendering import (
     PLACEHOLDER_PATTERN,
     READ_OPERATIONS,
     TAKE_OPERATIONS,
@@ -34,6 +27,13 @@ from weaklink.systems.services.clients.request_rendering import (
     pair_with_paths,
     render_text,
 )
+from weaklink.harness.client.stored_values import decode_stored_value
+from weaklink.harness.contracts.external_system import (
+    ExternalClient,
+    NodeAddress,
+    format_client_error,
+)
+from weaklink.harness.history.op import Op, info, ok
 
 LINE_BREAK = re.compile("\r?\n")
 

@@ -18,16 +18,16 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.log import log_command
 from weaklink.harness.base.request_trace import trace_request, trace_response
-from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
-from weaklink.harness.contracts.requests import CommandArgv
-from weaklink.harness.drivers.live.hosts.child_env import start_command
-from weaklink.harness.history.op import Op, ok
-from weaklink.systems.services.clients.outcome import DefiniteFailureError, IndeterminateError
-from weaklink.systems.services.clients.request_rendering import (
+from weaklink.harness.client.outcome import DefiniteFailureError, IndeterminateError
+from weaklink.harness.client.request_rendering import (
     READ_OPERATIONS,
     node_placeholders,
     op_placeholders,
 )
+from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
+from weaklink.harness.contracts.requests import CommandArgv
+from weaklink.harness.drivers.live.hosts.child_env import start_command
+from weaklink.harness.history.op import Op, ok
 from weaklink.systems.services.placeholders import render_argv
 
 MAX_LINE_BYTES = 1 << 26  # The maximum size of a response.

@@ -12,18 +12,18 @@ from msgspec.structs import replace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.json_path import PathNotFoundError
-from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.requests import NextPage, ServiceRequest
-from weaklink.systems.services.clients.envelope import find_error_envelope, find_list_pages
-from weaklink.systems.services.clients.http import render_request
-from weaklink.systems.services.clients.http_session import HttpSession
-from weaklink.systems.services.clients.http_transport import NodeHttpConnection
-from weaklink.systems.services.clients.request_rendering import format_text
-from weaklink.systems.services.clients.response import (
+from weaklink.harness.client.envelope import find_error_envelope, find_list_pages
+from weaklink.harness.client.http import render_request
+from weaklink.harness.client.http_session import HttpSession
+from weaklink.harness.client.http_transport import NodeHttpConnection
+from weaklink.harness.client.request_rendering import format_text
+from weaklink.harness.client.response import (
     DeclaredOutcome,
     ServiceResponse,
     classify_response,
 )
+from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.contracts.requests import NextPage, ServiceRequest
 
 REQUEST_TIMEOUT_S = 5.0
 NOT_FOUND_STATUSES = (404, 410)

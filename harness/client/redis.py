@@ -10,6 +10,18 @@ from typing import Any
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.request_trace import trace_request, trace_response
+from weaklink.harness.client.outcome import (
+    DefiniteFailureError,
+    IndeterminateError,
+    raise_if_rejected,
+)
+from weaklink.harness.client.request_rendering import (
+    READ_OPERATIONS,
+    TAKE_OPERATIONS,
+    format_text,
+    op_placeholders,
+    render_value,
+)
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
     NodeAddress,
@@ -17,18 +29,6 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ok
-from weaklink.systems.services.clients.outcome import (
-    DefiniteFailureError,
-    IndeterminateError,
-    raise_if_rejected,
-)
-from weaklink.systems.services.clients.request_rendering import (
-    READ_OPERATIONS,
-    TAKE_OPERATIONS,
-    format_text,
-    op_placeholders,
-    render_value,
-)
 
 # Commands that reply with nil, 0 or an empty list if they changed nothing.
 CONDITIONAL_COMMANDS = frozenset((

@@ -19,15 +19,16 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Collection
 from typing import Any, Protocol
 
 from msgspec.structs import replace
 
+from weaklink.harness.base.errors import WeaklinkError, format_user_code_location
+from weaklink.harness.client.stored_values import decode_stored_value
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
     NodeAddress,
-    complete_from_exception,
-    decode_stored_value,
     format_client_error,
 )
 from weaklink.harness.history.op import OK, Op, fail, info
@@ -196,3 +197,25 @@ class WrittenStrings:
         if text in self._ambiguous:
             return text
         return decode_stored_value(value.encode()) if isinstance(value, str) else value
+
+
+def complete_from_exception(op: Op, error: BaseException, read_operations: Collection[str]) -> Op:
+    """Create the completion of an operation whose client raised an exception.
+
+    It is fail if the operation is in `read_operations`, and info otherwise. An I/O error is
+    recorded as a lost connection, and any other exception as a malformed response.
+
+    >>> from weaklink.harness.history.op import invoke
+    >>> complete_from_exception(invoke("read"), EOFError("closed"), {"read"}).error
+    ['connection-lost', 'closed']
+    """
+    if isinstance(error, (OSError, EOFError)):
+        op_error = ["connection-lost", format_client_error(error)]
+    elif isinstance(error, WeaklinkError):
+        op_error = ["odd-answer", str(error)]
+    else:
+        op_error = [
+            "odd-answer",
+            f"{type(error).__name__}: {error}{format_user_code_location(error)}",
+        ]
+    return (fail if op.f in read_operations else info)(op, op_error)

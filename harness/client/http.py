@@ -15,26 +15,17 @@ from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.json_errors import describe_lone_surrogate
 from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.options import OptionError, OptionPath
-from weaklink.harness.contracts.external_system import (
-    ExternalClient,
-    NodeAddress,
-    decode_stored_value,
-    format_client_error,
-)
-from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
-from weaklink.harness.contracts.requests import BODY_KEYS, HttpRequest
-from weaklink.harness.history.op import Op, ok
-from weaklink.systems.services.clients.http_session import HttpSession
-from weaklink.systems.services.clients.http_transport import NodeHttpConnection
-from weaklink.systems.services.clients.outcome import (
+from weaklink.harness.client.http_session import HttpSession
+from weaklink.harness.client.http_transport import NodeHttpConnection
+from weaklink.harness.client.outcome import (
     REJECTION_CODES,
     DeclaredFailureError,
     DefiniteFailureError,
     IndeterminateError,
     raise_if_rejected,
 )
-from weaklink.systems.services.clients.request_list import send_in_order
-from weaklink.systems.services.clients.request_rendering import (
+from weaklink.harness.client.request_list import send_in_order
+from weaklink.harness.client.request_rendering import (
     READ_OPERATIONS,
     TAKE_OPERATIONS,
     check_placeholders,
@@ -45,13 +36,22 @@ from weaklink.systems.services.clients.request_rendering import (
     render_url,
     render_value,
 )
-from weaklink.systems.services.clients.response import (
+from weaklink.harness.client.response import (
     DeclaredOutcome,
     ServiceResponse,
     check_paths,
     classify_response,
     register_if_credential,
 )
+from weaklink.harness.client.stored_values import decode_stored_value
+from weaklink.harness.contracts.external_system import (
+    ExternalClient,
+    NodeAddress,
+    format_client_error,
+)
+from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
+from weaklink.harness.contracts.requests import BODY_KEYS, HttpRequest
+from weaklink.harness.history.op import Op, ok
 
 REDIRECT_STATUSES = (301, 302, 307, 308)
 NO_CONTENT, SEE_OTHER = 204, 303

@@ -11,9 +11,9 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.harness.client.request_rendering import format_text
+from weaklink.harness.client.response import ServiceResponse
 from weaklink.harness.contracts.requests import COMMON_PAGE_SIZES, HttpRequest
-from weaklink.systems.services.clients.request_rendering import format_text
-from weaklink.systems.services.clients.response import ServiceResponse
 
 _ERROR_ENVELOPE_KEY = re.compile(
     r"ok|success|errors?|data|results?|extensions|meta|type|title|path|timestamp|warnings?"

@@ -6,13 +6,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.requests import HttpRequest
-from weaklink.systems.services.clients.outcome import (
+from weaklink.harness.client.outcome import (
     DeclaredFailureError,
     DefiniteFailureError,
     IndeterminateError,
     describe_failure,
 )
+from weaklink.harness.contracts.requests import HttpRequest
 
 T = TypeVar("T")
 

@@ -1,8 +1,6 @@
 """SQL clients, which perform each operation as one statement or one transaction.
 
-Errors are classified as for the built-in SQL adapters (systems/databases/sql.py). An error before
-COMMIT is a definite failure. After COMMIT is sent, the database's error code determines whether the
-outcome is known.
+The statements come from the plan. sql_session.py classifies their errors.
 """
 
 from __future__ import annotations
@@ -24,16 +22,13 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import ExtraKeys, OneOrMany, OptionError, OptionPath, Options
 from weaklink.harness.base.request_trace import trace_request, trace_response
-from weaklink.harness.contracts.external_system import ClientLibrary, ExternalClient, NodeAddress
-from weaklink.harness.contracts.requests import ServiceRequest
-from weaklink.harness.history.op import Op
-from weaklink.systems.databases import galera, postgres, sql
-from weaklink.systems.services.clients.outcome import (
+from weaklink.harness.client import mysql, postgres
+from weaklink.harness.client.outcome import (
     REJECTION_CODES,
     DefiniteFailureError,
     raise_if_rejected,
 )
-from weaklink.systems.services.clients.request_rendering import (
+from weaklink.harness.client.request_rendering import (
     PLACEHOLDER_PATTERN,
     READ_OPERATIONS,
     TAKE_OPERATIONS,
@@ -44,7 +39,20 @@ from weaklink.systems.services.clients.request_rendering import (
     render_text,
     render_value,
 )
-from weaklink.systems.services.clients.response import NOT_FOUND_CODE, ServiceResponse
+from weaklink.harness.client.response import NOT_FOUND_CODE, ServiceResponse
+from weaklink.harness.client.sql_session import (
+    SqlClient,
+    SqlColumn,
+    SqlPreconditionError,
+    SqlSession,
+    SqlStatementError,
+    SqlStringLiteral,
+    execute_setup,
+    make_setup_error,
+)
+from weaklink.harness.contracts.external_system import ClientLibrary, ExternalClient, NodeAddress
+from weaklink.harness.contracts.requests import ServiceRequest
+from weaklink.harness.history.op import Op
 
 # Statements that must affect a row. INSERT is not one of them, because it may skip an existing row
 # that the next statement then updates.
@@ -55,12 +63,9 @@ _RETURNING = re.compile(r"\breturning\b", re.IGNORECASE)
 QUOTED_OR_PLACEHOLDER = re.compile(r"'((?:[^']|'')*)'|\"[^\"]*\"|" + PLACEHOLDER_PATTERN.pattern)
 
 # The required client library, and a function that connects to a URL.
-SqlDriver = tuple[ClientLibrary | None, Callable[[str, NodeAddress], Awaitable[sql.SqlSession]]]
-POSTGRES_DRIVER: SqlDriver = (
-    postgres.PostgresSystem.client_settings.library,
-    postgres.PostgresSession.connect,
-)
-MYSQL_DRIVER: SqlDriver = galera.GaleraSystem.client_settings.library, galera.MySqlSession.connect
+SqlDriver = tuple[ClientLibrary | None, Callable[[str, NodeAddress], Awaitable[SqlSession]]]
+POSTGRES_DRIVER: SqlDriver = postgres.ASYNCPG, postgres.PostgresSession.connect
+MYSQL_DRIVER: SqlDriver = mysql.ASYNCMY, mysql.MySqlSession.connect
 MAX_TRACED_ROWS = 20
 DRIVERS_BY_SCHEME = {
     "postgresql": POSTGRES_DRIVER,
@@ -122,13 +127,11 @@ class SqlStatement(Struct, frozen=True):
         return [
             render_value(template, placeholders)
             if PLACEHOLDER_PATTERN.fullmatch(template)
-            else sql.SqlStringLiteral(render_text(template, placeholders))
+            else SqlStringLiteral(render_text(template, placeholders))
             for template in self.parameters
         ]
 
-    async def execute(
-        self, session: sql.SqlSession, placeholders: Mapping[str, Any]
-    ) -> Sequence[Any]:
+    async def execute(self, session: SqlSession, placeholders: Mapping[str, Any]) -> Sequence[Any]:
         """Execute the statement in `session`, and return its rows. Raises SqlStatementError."""
         values = self.render_parameters(placeholders)
         trace_request(self.text, *(["with", values] if values else []))
@@ -215,7 +218,7 @@ class SqlClientFactory:
         """
         try:
             (await self._open_session(node)).close()
-        except sql.SqlStatementError as error:
+        except SqlStatementError as error:
             raise InfrastructureError(
                 f"cannot log in: {error}", code=ErrorCode.CLIENT_LOGIN_FAILED, output=str(error)
             ) from error
@@ -230,26 +233,26 @@ class SqlClientFactory:
         while self._setup:
             try:
                 session = await self._open_session(node)
-            except sql.SqlStatementError as error:
+            except SqlStatementError as error:
                 message = f"cannot connect: {error}"
-                raise sql.make_setup_error(message, is_permanent=False) from error
+                raise make_setup_error(message, is_permanent=False) from error
             with closing(session):
-                await sql.execute_setup(session, self._setup[0])
+                await execute_setup(session, self._setup[0])
             self._setup = self._setup[1:]
 
     async def open(self, node: NodeAddress) -> ExternalClient:
         """Return a client that connects on its first operation."""
         node = self._resolve_node(self.node) or node
-        return sql.SqlClient(node.name, self, lambda: self._open_session(node))
+        return SqlClient(node.name, self, lambda: self._open_session(node))
 
-    async def _open_session(self, node: NodeAddress) -> sql.SqlSession:
+    async def _open_session(self, node: NodeAddress) -> SqlSession:
         return await self._connect(self.url(node), node)
 
     def url(self, node: NodeAddress) -> str:
         """Return the connection URL of `node`. Raise ValueError for an unknown placeholder."""
         return render_text(self._url, node_placeholders(node))
 
-    # The methods that `sql.SqlClient` calls.
+    # The methods that `SqlClient` calls.
 
     def is_read_only(self, op: Op) -> bool:
         return op.f in READ_OPERATIONS
@@ -258,7 +261,7 @@ class SqlClientFactory:
         """Return whether `op` is a single read-only statement, which needs no transaction."""
         return op.f in READ_OPERATIONS and len(self._statements[op.f]) == 1
 
-    async def execute_op(self, session: sql.SqlSession, op: Op) -> Any:
+    async def execute_op(self, session: SqlSession, op: Op) -> Any:
         """Run an operation's statements, and derive its result from the last rows returned.
 
         Raises:
@@ -277,23 +280,23 @@ class SqlClientFactory:
             if is_unchanged and statement.must_change_rows(
                 is_alone=len(self._statements[op.f]) == 1
             ):
-                raise sql.SqlPreconditionError(
+                raise SqlPreconditionError(
                     REJECTION_CODES.get(op.f) or ["refused", "there was no row to change"]
                 )
         try:
             return _result_from_rows(op, rows)
         except DefiniteFailureError as error:
-            raise sql.SqlPreconditionError(error.args[0]) from error
+            raise SqlPreconditionError(error.args[0]) from error
 
 
-def _changed_no_row(statement: SqlStatement, session: sql.SqlSession, rows: Sequence[Any]) -> bool:
+def _changed_no_row(statement: SqlStatement, session: SqlSession, rows: Sequence[Any]) -> bool:
     """Return whether the session's last statement was meant to change rows, and changed none."""
     if session.rows_affected is not None:  # RETURNING may still occur, in a WITH clause.
         return session.rows_affected == 0
     return not rows and bool(_RETURNING.search(statement.text))
 
 
-IdleSqlSessions = dict[tuple[str, str, str], sql.SqlSession]  # By URL, node and statement.
+IdleSqlSessions = dict[tuple[str, str, str], SqlSession]  # By URL, node and statement.
 # Functions such as pg_advisory_lock and GET_LOCK, whose lock is held until the session ends.
 _SESSION_LOCK_CALL = re.compile(r"_lock\w*\s*\(", re.IGNORECASE)
 
@@ -319,7 +322,7 @@ class SqlRequestExecutor:
         self._request, self._url, self._node = request, url, node
         self._placeholders, self._statements = placeholders, parse_transaction(request.sql)
 
-    async def connect(self) -> sql.SqlSession:
+    async def connect(self) -> SqlSession:
         """Open a session. Raise SqlStatementError on failure."""
         _, connect = DRIVERS_BY_SCHEME[self._url.partition("://")[0]]
         return await connect(self._url, self._node)
@@ -348,7 +351,7 @@ class SqlRequestExecutor:
         text = self._statements[0].text
         key = self._url, self._node.name, text
 
-        async def fetch(session: sql.SqlSession) -> tuple[list[list[Any]], ServiceResponse]:
+        async def fetch(session: SqlSession) -> tuple[list[list[Any]], ServiceResponse]:
             with ExitStack() as cleanup:
                 cleanup.callback(session.close)
                 result = await self._execute(session, self._placeholders, "ok")
@@ -358,12 +361,12 @@ class SqlRequestExecutor:
                 return result
 
         if key in idle_sessions:
-            with suppress(sql.SqlStatementError):
+            with suppress(SqlStatementError):
                 return await fetch(idle_sessions.pop(key))
         return await fetch(await self.connect())
 
     async def _execute(
-        self, session: sql.SqlSession, placeholders: Mapping[str, Any], on_no_rows: str | None
+        self, session: SqlSession, placeholders: Mapping[str, Any], on_no_rows: str | None
     ) -> tuple[list[list[Any]], ServiceResponse]:
         """Run the statements in `session`, and return the last query's rows.
 
@@ -386,9 +389,9 @@ class SqlRequestExecutor:
                 is_rejected = on_no_rows == "fail" and (is_unchanged or is_empty)
             if is_rejected and on_no_rows:
                 detail = f"`on_no_rows`: statement {number} changed or returned no row"
-                raise sql.SqlPreconditionError(["on-no-rows", detail])
+                raise SqlPreconditionError(["on-no-rows", detail])
             if is_rejected:
-                raise sql.SqlPreconditionError("no-rows")
+                raise SqlPreconditionError("no-rows")
             if session.columns:
                 names = [column.name for column in session.columns]
                 rows = [list(map(_convert_cell, session.columns, row)) for row in fetched]
@@ -396,7 +399,7 @@ class SqlRequestExecutor:
                 first_row |= objects[0] if objects else {}
         return rows, ServiceResponse(objects, first_row=first_row)
 
-    # The methods that `sql.SqlClient` calls.
+    # The methods that `SqlClient` calls.
 
     def is_read_only(self, op: Op) -> bool:
         return op.f in READ_OPERATIONS
@@ -405,7 +408,7 @@ class SqlRequestExecutor:
         """Return whether `op` is a single read-only statement, which needs no transaction."""
         return op.f in READ_OPERATIONS and len(self._statements) == 1
 
-    async def execute_op(self, session: sql.SqlSession, op: Op) -> ServiceResponse:
+    async def execute_op(self, session: SqlSession, op: Op) -> ServiceResponse:
         """Run the statements of a custom operation, and return their response.
 
         Raises:
@@ -414,9 +417,9 @@ class SqlRequestExecutor:
         placeholders = {**self._placeholders, **op.value}
         _, response = await self._execute(session, placeholders, self._request.on_no_rows)
         if response.matches_any(self._request.not_found_if):
-            raise sql.SqlPreconditionError(NOT_FOUND_CODE)
+            raise SqlPreconditionError(NOT_FOUND_CODE)
         if response.matches_any(self._request.fail_if):
-            raise sql.SqlPreconditionError("refused")
+            raise SqlPreconditionError("refused")
         return response
 
 
@@ -449,10 +452,10 @@ def _result_from_rows(op: Op, rows: Sequence[Sequence[Any]] | None) -> Any:
     return value if op.f in READ_OPERATIONS | TAKE_OPERATIONS else op.value
 
 
-def _convert_cell(column: sql.SqlColumn, cell: Any) -> Any:
+def _convert_cell(column: SqlColumn, cell: Any) -> Any:
     """Convert a column value to the JSON data that was stored.
 
-    >>> _convert_cell(sql.SqlColumn("price", "float4"), 19.989999771118164)
+    >>> _convert_cell(SqlColumn("price", "float4"), 19.989999771118164)
     19.99
     """
     if isinstance(cell, str) and column.type_name in ("json", "jsonb"):

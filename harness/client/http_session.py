@@ -12,9 +12,9 @@ import httpx
 from weaklink.harness.base.captured_secrets import register_http_secrets
 from weaklink.harness.base.json_path import parse_body
 from weaklink.harness.base.request_trace import trace_http_request, trace_http_response
+from weaklink.harness.client.http_transport import NodeHttpConnection
+from weaklink.harness.client.response import ServiceResponse
 from weaklink.harness.contracts.requests import HttpRequest
-from weaklink.systems.services.clients.http_transport import NodeHttpConnection
-from weaklink.systems.services.clients.response import ServiceResponse
 
 UNAUTHORIZED, FORBIDDEN = 401, 403
 

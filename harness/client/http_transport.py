@@ -16,8 +16,8 @@ from urllib.parse import urlsplit
 import h11
 import httpx
 
+from weaklink.harness.client.request_rendering import render_text
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.systems.services.clients.request_rendering import render_text
 
 READ_CHUNK_BYTES = 1 << 16
 DEFAULT_HEADERS = {  # The same as httpx sends.

@@ -1,0 +1,115 @@
+"""SQL sessions with MariaDB, MySQL and compatible servers, through asyncmy."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+from msgspec import json
+
+from weaklink.harness.client.sql_session import (
+    CONNECT_TIMEOUT_S,
+    INVALID_STATEMENT,
+    SqlColumn,
+    SqlStatementError,
+)
+from weaklink.harness.contracts.external_system import (
+    ClientLibrary,
+    NodeAddress,
+)
+
+ASYNCMY = ClientLibrary("asyncmy", "asyncmy")
+ROLLBACK_ERRORS = {  # Errors that mean a rollback or no transaction, and their tags.
+    1020: "busy",  # A row changed after the transaction's snapshot.
+    1047: "unavailable",  # The node is not in the primary component.
+    1213: "busy",  # A deadlock, or a certification failure.
+    # NOT NULL, unique, foreign key and check constraints, and SIGNAL in a trigger.
+    **dict.fromkeys((1048, 1062, 1451, 1452, 1644, 3819, 4025), "constraint-violated"),
+    # Syntax errors, unknown or duplicate names, missing privileges, and bad definitions or data.
+    **dict.fromkeys(
+        (1005, 1007, 1008, 1044, 1049, 1050, 1051, 1052, 1054, 1060, 1061, 1064, 1067, 1068, 1071,
+         1072, 1075, 1091, 1136, 1142, 1146, 1170, 1193, 1227, 1231, 1235, 1264, 1286, 1292, 1304,
+         1305, 1364, 1366, 1406, 4161),
+        INVALID_STATEMENT,
+    ),
+}  # fmt: skip
+JSON_TYPE_CODE = 245  # MYSQL_TYPE_JSON in the client protocol.
+
+
+class MySqlSession:
+    """A connection to MariaDB, MySQL or a compatible server."""
+
+    def __init__(self, node: NodeAddress, connection: Any) -> None:
+        """Wrap `connection`, an open asyncmy connection to `node`."""
+        self.node, self._connection = node.name, connection
+        self.rows_affected: int | None = None
+        self.columns: Sequence[SqlColumn] = ()
+
+    @classmethod
+    async def connect(cls, url: str, node: NodeAddress) -> MySqlSession:
+        """Connect to `url`, whose query parameters are asyncmy options such as `init_command`.
+
+        Raises:
+            SqlStatementError: If the connection fails.
+        """
+        import asyncmy
+        from asyncmy.constants.CLIENT import FOUND_ROWS
+
+        parts = urlsplit(url)
+        with translate_errors():
+            try:
+                connection = await asyncmy.connect(
+                    host=parts.hostname,
+                    port=parts.port or 3306,
+                    user=unquote(parts.username or "root"),
+                    password=unquote(parts.password or ""),
+                    database=unquote(parts.path.strip("/")) or None,
+                    autocommit=True,
+                    connect_timeout=CONNECT_TIMEOUT_S,
+                    client_flag=FOUND_ROWS,  # Count matched rows, even if they are unchanged.
+                    **dict(parse_qsl(parts.query)),
+                )
+            except RuntimeError as error:  # Raised if the connection is lost right after it opens.
+                raise OSError(str(error)) from error
+        return cls(node, connection)
+
+    async def execute(self, statement: str, *values: Any) -> Sequence[Any]:
+        """Execute a SQL statement with `values` for its `%s` parameters, and return its rows.
+
+        Raises:
+            SqlStatementError: If the statement fails.
+        """
+        scalar_types = (str, int, float, type(None))
+        parameters = [v if isinstance(v, scalar_types) else json.encode(v).decode() for v in values]
+        with translate_errors():
+            async with self._connection.cursor() as cursor:
+                await cursor.execute(statement, parameters)
+                rows: Sequence[Any] = await cursor.fetchall() if cursor.description else ()
+                self.rows_affected = None if cursor.description else cursor.rowcount
+                self.columns = [
+                    SqlColumn(name, "json" if type_code == JSON_TYPE_CODE else "")
+                    for name, type_code, *_ in cursor.description or ()
+                ]
+                return rows
+
+    def close(self) -> None:
+        """Close the connection immediately."""
+        self._connection.close()
+
+
+@contextmanager
+def translate_errors() -> Iterator[None]:
+    """Convert asyncmy and connection errors to SqlStatementError."""
+    from asyncmy.errors import MySQLError
+
+    try:
+        yield
+    except (MySQLError, OSError, EOFError) as error:
+        raise SqlStatementError(error, definite_error_code(error)) from error
+
+
+def definite_error_code(error: Exception) -> str | None:
+    """Return an error tag such as "busy" if a MySQL error guarantees a rollback, or else None."""
+    return ROLLBACK_ERRORS.get(error.args[0]) if error.args else None
