@@ -38,7 +38,8 @@ def _format_command(path: str, command: Any) -> Iterator[str]:
 
 
 def _format_parameters(params: Iterable[Any]) -> str:
-    rows = [(_format_name(param), _format_default(param), param.help or "") for param in params]
+    visible = (param for param in params if not getattr(param, "hidden", False))
+    rows = [(_format_name(param), _format_default(param), param.help or "") for param in visible]
     return format_table(("Argument or option", "Default", "Description"), rows)
 
 

@@ -13,31 +13,16 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
+from weaklink.harness.base.secret_names import is_secret_field
+
 if TYPE_CHECKING:
     import httpx
 
-_CREDENTIAL_WORDS = (
-    "token|secret|passw(?:or)?d|session|cookie|csrf|xsrf|jwt|bearer|credential|authorization"
-    "|(?:api|access|private)[-_]?key"
-)
-_CREDENTIAL_NAME = re.compile(
-    rf"(?:{_CREDENTIAL_WORDS}|(?<![a-z])(?:auth|sid))s?[-_]?(?:id|key|value)?$", re.IGNORECASE
-)
-_CREDENTIAL_MEMBER = re.compile(rf"{_CREDENTIAL_WORDS}|auth|sid".encode())
 _SESSION_COOKIE_NAME = re.compile("sess|sid", re.IGNORECASE)  # Such as PHPSESSID.
 MIN_CAPTURED_LENGTH = 8
 # Properties treat a numeral as equal to its number, and a word may be a key of the history format.
 _ORDINARY_VALUE = re.compile(r"-?\d+(\.\d+)?|[a-z]{,9}")
 _subscribers: list[Callable[[str], object]] = []
-
-
-def is_credential_name(name: str) -> bool:
-    """Return whether the name of a field or header suggests that its value is a credential.
-
-    >>> [is_credential_name(n) for n in ("accessToken", "X-API-Key", "token_type", "author")]
-    [True, True, False, False]
-    """
-    return bool(_CREDENTIAL_NAME.search(name))
 
 
 def is_ordinary_value(value: str) -> bool:
@@ -52,7 +37,7 @@ def is_short_session_cookie(pair: str) -> bool:
     [True, False, False, False]
     """
     name, _, value = pair.partition("=")
-    is_session = is_credential_name(name) or _SESSION_COOKIE_NAME.search(name)
+    is_session = is_secret_field(name) or _SESSION_COOKIE_NAME.search(name)
     return bool(is_session and value.strip('"')) and is_ordinary_value(value.strip('"'))
 
 
@@ -71,7 +56,7 @@ def register_named_secrets(fields: object) -> None:
     for name, value in fields.items() if isinstance(fields, Mapping) else ():
         if isinstance(value, Mapping):
             register_named_secrets(value)
-        elif is_credential_name(str(name)):
+        elif is_secret_field(str(name)):
             for item in value if isinstance(value, list) else [value]:
                 register_captured_secret(item)
 
@@ -89,10 +74,10 @@ def register_http_secrets(response: httpx.Response) -> None:
             cookie = pair.partition("=")[2].strip().strip('"')
             register_captured_secret(unquote(cookie))
             register_captured_secret(cookie)
-        elif name != "cookie" and is_credential_name(name):
+        elif name != "cookie" and is_secret_field(name):
             register_captured_secret(value.rpartition(" ")[2])  # Without a scheme such as Bearer.
     body = response.content
-    if body.lstrip().startswith(b"{") and _CREDENTIAL_MEMBER.search(body.lower()):
+    if body.lstrip().startswith(b"{"):
         with suppress(ValueError, RecursionError):
             register_named_secrets(json.loads(body))
 

@@ -23,7 +23,7 @@ from weaklink.harness.base.exit_codes import (
 )
 from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet, write_traceback
 from weaklink.harness.cli.global_options import COMPLETION_VARIABLE
-from weaklink.harness.cli.renames import translate_arguments
+from weaklink.harness.compat.command_renames import translate_arguments
 
 # These errors come from the machine, so they are not reported as bugs in Weaklink.
 RESOURCE_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.interpreter import tune_interpreter
-from weaklink.harness.cli.renames import resolve_name
+from weaklink.harness.compat.command_renames import resolve_name
 
 # These commands may simulate the user's code, which requires a fixed hash seed.
 SIMULATING_COMMANDS = frozenset({"run", "chaos", "fuzz", "mutate", "shrink", "replay", "sweep"})

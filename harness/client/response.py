@@ -10,10 +10,11 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.harness.base.captured_secrets import is_credential_name, register_captured_secret
+from weaklink.harness.base.captured_secrets import register_captured_secret
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import PathNotFoundError, find_path_error, select_path
 from weaklink.harness.base.options import OptionError, OptionPath
+from weaklink.harness.base.secret_names import is_secret_field
 from weaklink.harness.client.outcome import DeclaredFailureError, IndeterminateError
 from weaklink.harness.client.request_rendering import (
     PLACEHOLDER_PATTERN,
@@ -166,7 +167,7 @@ def complete_with_captures(
 
 def register_if_credential(name: str, path: str, value: Any) -> None:
     """Have a captured value redacted if its name or its path suggests a credential."""
-    if is_credential_name(name) or is_credential_name(path):
+    if is_secret_field(name) or is_secret_field(path):
         register_captured_secret(value)
 
 

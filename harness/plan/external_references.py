@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import Mapping
 
-from weaklink.harness.plan.secret_variables import has_secret_name
+from weaklink.harness.base.secret_names import contains_secret_word
 
 SERVER, DATABASE_FILE = "a server", "a database file"
 
@@ -59,7 +59,7 @@ def find_external_target(name: str, variables: Mapping[str, str]) -> str | None:
     else:
         is_server = bool(
             _DSN_SERVER.search(value)
-            or (_HOST_AND_PORT.search(value) and not has_secret_name(name))
+            or (_HOST_AND_PORT.search(value) and not contains_secret_word(name))
             or (_HOST_NAME.fullmatch(name) and _is_host(value))
             or (value.isdigit() and _is_server_port(name, variables))
         )

@@ -22,10 +22,10 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.literal_braces import protect_braces, restore_braces
 from weaklink.harness.base.options import OptionCode, OptionError, convert_fields
+from weaklink.harness.compat.application_renames import is_movable_service_key
+from weaklink.harness.compat.plan_renames import RENAMES
+from weaklink.harness.compat.rename_rules import PlanRenamer, RenamedKey
 from weaklink.harness.contracts.system import is_import_path, is_user_class
-from weaklink.harness.plan.application_renames import is_movable_service_key
-from weaklink.harness.plan.rename_rules import PlanRenamer, RenamedKey
-from weaklink.harness.plan.renames import RENAMES
 from weaklink.harness.plan.schema import (
     COMPOSE,
     DEFAULT_SERVICE,

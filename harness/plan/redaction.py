@@ -30,10 +30,11 @@ from weaklink.harness.base.captured_secrets import MIN_CAPTURED_LENGTH, is_ordin
 from weaklink.harness.base.errors import TRUNCATION_MARKER, ErrorInfo
 from weaklink.harness.base.file_names import RUN_LOG_FILE
 from weaklink.harness.base.literal_braces import restore_braces
+from weaklink.harness.base.secret_names import is_secret_variable
 from weaklink.harness.history.op import ASSERTION_F, INVOKE, LOGGED_F, NEMESIS, Op
 from weaklink.harness.plan.env_files import find_file_secrets
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.plan.secret_variables import DSN_PASSWORD, URL_PASSWORD, has_secret_name
+from weaklink.harness.plan.secret_variables import DSN_PASSWORD, URL_PASSWORD
 from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variable_values
 
 T = TypeVar("T")
@@ -101,7 +102,7 @@ def _find_code_secrets(plan: Plan) -> list[tuple[str, str]]:
     return [
         (name, value)
         for name, value in sorted(os.environ.items())
-        if name in plan.secrets or (has_secret_name(name) and not is_ordinary_value(value))
+        if name in plan.secrets or (is_secret_variable(name) and not is_ordinary_value(value))
     ]
 
 

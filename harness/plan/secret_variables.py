@@ -5,26 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping
 
+from weaklink.harness.base.secret_names import is_secret_variable
 from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH
 
-_SECRET_NAME = re.compile(
-    r"PASSWORD|PASSWD|PASSPHRASE|SECRET|TOKEN|CREDENTIAL|PRIVATE|(API|ACCESS)_?KEY|_PWD"
-    r"|(?<![A-Z])(KEY|AUTH|AUTHORIZATION|COOKIE|SALT|JWT|PAT|PW|DSN|WEBHOOK)(?![A-Z])"
-    r"|(?<!BY)PASS(?![A-Z])",
-    re.IGNORECASE,
-)
 URL_PASSWORD = re.compile(r"://[^/:@\s]*:([^/\s]+)@")
 DSN_PASSWORD = re.compile(r"(?i)\b(?:password|pwd)=([^\s;&]+)")
 _CREDENTIAL = re.compile(r"PRIVATE KEY-----|^(Bearer|Basic) \S+$")
-
-
-def has_secret_name(name: str) -> bool:
-    """Return whether a variable's name suggests a secret.
-
-    >>> [name for name in ("PGPASSWORD", "api_key", "KEYS", "AUTHOR") if has_secret_name(name)]
-    ['PGPASSWORD', 'api_key']
-    """
-    return bool(_SECRET_NAME.search(name))
 
 
 def find_secret_names(variables: Mapping[str, str], declared: Collection[str]) -> set[str]:
@@ -40,7 +26,7 @@ def find_secret_names(variables: Mapping[str, str], declared: Collection[str]) -
         name
         for name, value in variables.items()
         if name in declared
-        or has_secret_name(name)
+        or is_secret_variable(name)
         or any(pattern.search(value) for pattern in (URL_PASSWORD, DSN_PASSWORD, _CREDENTIAL))
     }
     parts = [

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.options import OptionErrors
-from weaklink.harness.plan.secret_variables import has_secret_name
+from weaklink.harness.base.secret_names import is_secret_variable
 from weaklink.harness.scaffold.schemas import BLANK
 from weaklink.harness.scaffold.starter_workload import ServiceSummary
 from weaklink.systems.compose.loader import (
@@ -159,5 +159,5 @@ def _choose_stand_ins(unset: Mapping[str, bool], chosen: Mapping[str, str]) -> d
         elif re.search(r"(?i)(DIR|DIRECTORY|PATH|LOCATION|FOLDER|ROOT|VOLUME)$", name):
             stand_ins[name] = f"./{name.lower()}"
         else:
-            stand_ins[name] = BLANK if unset[name] or has_secret_name(name) else ""
+            stand_ins[name] = BLANK if unset[name] or is_secret_variable(name) else ""
     return stand_ins

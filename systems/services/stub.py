@@ -22,6 +22,7 @@ from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.literal_braces import protect_doubled_braces, restore_braces
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, raise_errors
+from weaklink.harness.base.secret_names import is_secret_stub_header
 from weaklink.harness.client.request_rendering import format_text, render_text
 from weaklink.harness.contracts.external_system import (
     ExternalCapabilities,
@@ -51,7 +52,6 @@ MAX_DECOMPRESSED_BYTES = 16 << 20
 REDACTED = "[redacted]"
 REQUEST_PARTS = ("json", "form", "query", "headers")
 _PLACEHOLDER = re.compile(r"\{([^\W\d]\w*(?:\.[\w-]+)*)\}")
-_SECRET_HEADER = re.compile(r"auth|cookie|token|secret|passw|credential|signature|session|key\b")
 _HEADER_CHARACTERS = "".join(map(chr, range(0x20, 0x7F)))
 _JSON_TYPE, _TEXT_TYPE = "application/json", "text/plain; charset=utf-8"
 
@@ -315,7 +315,7 @@ def _redact_headers(headers: Mapping[str, str], key_location: str | None) -> dic
     key_header = (key_location or "").lower().removeprefix("headers.")
     return {
         name: REDACTED
-        if _SECRET_HEADER.search(name) and name != key_header and "idempoten" not in name
+        if is_secret_stub_header(name) and name != key_header and "idempoten" not in name
         else value
         for name, value in headers.items()
     }

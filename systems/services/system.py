@@ -78,7 +78,6 @@ from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.system import all_node_ids, check_node, is_user_class, node_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, invoke
-from weaklink.harness.plan.renames import RENAMED_TARGETS
 from weaklink.harness.plan.schema import DEFAULT_SERVICE
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.databases.database import BuiltInDatabase
@@ -114,7 +113,7 @@ MAX_IDLE_SQL_SESSIONS = 16  # A Python property may build a different statement 
 RESERVED_NAMES = frozenset(
     {"node", "number", "data", "address", "clients", "client", "members", "peers", "member", "peer",
      "each_peer", "each_member", "key", "value", "old", "new", "unique", *ROLE_TARGETS,
-     *COUNT_TARGETS, TRIGGER_NODE, *RENAMED_TARGETS}
+     *COUNT_TARGETS, TRIGGER_NODE}
 )  # fmt: skip
 _DATABASE_PROTOCOLS = {
     **dict.fromkeys(("postgres", "patroni", "galera"), RequestKind.SQL),

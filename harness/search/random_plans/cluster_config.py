@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from math import floor
 from random import Random
 from typing import Any
@@ -14,7 +13,6 @@ from weaklink.harness.base.durations import MS, SECOND, US, serialize_duration
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import is_import_path
-from weaklink.harness.plan.renames import original_system_key
 from weaklink.harness.plan.schema import ComponentSpec, PinnedClients, Plan
 from weaklink.harness.plan.tunables import REPLICAS, strip_service_prefix
 from weaklink.harness.runner import build, components, plan_info
@@ -179,8 +177,7 @@ def _vary_system_options(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan
         p for p in plans if components.build_workload(p).checkers.keys() == workload.checkers.keys()
     ]
     names = {name for other in plans for name in other.system.options}
-    # Renaming an option must not change the plan that a seed generates.
-    for name in sorted(names, key=partial(original_system_key, plan.system.name)):
+    for name in sorted(names):
         if rng.random() < 0.7:
             is_set = name in plan.system.options or name in workload.system_options
             candidates = [

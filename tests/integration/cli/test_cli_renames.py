@@ -6,7 +6,7 @@ import pytest
 
 from weaklink.harness.cli.app import app
 from weaklink.harness.cli.main import main
-from weaklink.harness.cli.renames import translate_arguments
+from weaklink.harness.compat.command_renames import translate_arguments
 from weaklink.harness.store.triage import _safe_repro_command
 
 

@@ -8,16 +8,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from weaklink.harness.base.options import OptionError
-from weaklink.harness.contracts.op_templates import COUNT_FIELD
-from weaklink.harness.contracts.properties import FIELD_REFERENCE, find_similar_keyword
-from weaklink.harness.contracts.requests import HTTP_METHODS
-from weaklink.harness.plan.rename_rules import (
+from weaklink.harness.compat.rename_rules import (
     RenamedKey,
     RenamedValue,
     RenameRule,
     RenameScope,
     RewriteRule,
 )
+from weaklink.harness.contracts.op_templates import COUNT_FIELD
+from weaklink.harness.contracts.properties import FIELD_REFERENCE, find_similar_keyword
+from weaklink.harness.contracts.requests import HTTP_METHODS
 from weaklink.harness.plan.schema import OPERATIONS, PROGRAM
 from weaklink.harness.plan.yaml_source import PlanNode
 

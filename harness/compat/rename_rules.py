@@ -1,4 +1,4 @@
-"""Translate deprecated spellings in a plan's YAML tree. The table of rules is in renames.py.
+"""Translate deprecated spellings in a plan's YAML tree. The rules are in plan_renames.py.
 
 A rule has a scope, which selects the mappings that it applies to, and a dotted path inside such a
 mapping. In a path, `*` matches any key or list index, `#` matches any list index, `**` matches any

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from functools import partial
 
-from weaklink.harness.plan.rename_rules import (
+from weaklink.harness.compat.rename_rules import (
     RenamedMessageKinds,
     RenameRule,
     RenameScope,

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from tests.support.paths import ROOT, repository_plans
 from weaklink.harness.base.errors import PlanDeprecationWarning, PlanError
 from weaklink.harness.cli.main import main
+from weaklink.harness.compat.plan_renames import RENAMES
+from weaklink.harness.compat.rename_rules import RenamedComponent, RenamedKey, RenamedValue
 from weaklink.harness.plan.parser import parse_plan, read_plan
-from weaklink.harness.plan.rename_rules import RenamedComponent, RenamedKey, RenamedValue
-from weaklink.harness.plan.renames import RENAMES
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds, dump_plan
 from weaklink.harness.plan.tunables import find_settings, override_settings
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron

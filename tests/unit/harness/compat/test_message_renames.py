@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from weaklink.harness.base.errors import PlanDeprecationWarning
-from weaklink.harness.plan.message_renames import RENAMED_MESSAGES, RENAMED_RECORDS
+from weaklink.harness.compat.message_renames import RENAMED_MESSAGES, RENAMED_RECORDS
 from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.runner.build import load_plan
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from weaklink.harness.plan.application_renames import REQUEST_RENAMES, SYSTEM_RENAMES
-from weaklink.harness.plan.message_renames import MESSAGE_RENAMES
-from weaklink.harness.plan.rename_rules import (
+from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.compat.application_renames import REQUEST_RENAMES, SYSTEM_RENAMES
+from weaklink.harness.compat.message_renames import MESSAGE_RENAMES
+from weaklink.harness.compat.rename_rules import (
     RemovedOption,
     RenamedComponent,
     RenamedKey,
@@ -13,6 +14,7 @@ from weaklink.harness.plan.rename_rules import (
     RenameScope,
     RewriteRule,
 )
+from weaklink.harness.plan.schema import SERVICES
 from weaklink.harness.plan.yaml_source import PlanNode
 
 
@@ -28,6 +30,11 @@ def _unquote_number(node: PlanNode) -> str | None:
     return f"a quoted number is deprecated; use {node.value}"
 
 
+def _reject_service_name(_service: PlanNode) -> None:
+    """Reject a service that has a target's old name, which the rules would replace in `targets`."""
+    raise OptionError((), "this name is reserved for a fault target", OptionCode.CONFLICT)
+
+
 def _negate(value: object) -> object:
     """Negate a boolean. Leave any other value for the validator to reject."""
     return not value if isinstance(value, bool) else value
@@ -38,7 +45,7 @@ def _integer_to_bool(value: object) -> object:
     return bool(value) if type(value) is int and value >= 0 else value
 
 
-RENAMED_CHECKERS = {
+_CHECKERS = {
     "lost": "lost-writes",
     "nodes": "node-crashes",
     "roles": "single-leader",
@@ -69,9 +76,9 @@ _TOP_LEVEL: tuple[RenameRule, ...] = (
         RenamedKey(
             RenameScope.PLAN, f"expect.{old}", new, workloads=("set",) if old == "lost" else ()
         )
-        for old, new in RENAMED_CHECKERS.items()
+        for old, new in _CHECKERS.items()
     ),
-    RenamedValue(RenameScope.PLAN, "checkers.**", "faults", RENAMED_CHECKERS["faults"]),
+    RenamedValue(RenameScope.PLAN, "checkers.**", "faults", _CHECKERS["faults"]),
     *(RenamedKey(RenameScope.SERVICE, f"logs.{old}", new) for old, new in _LOG_KEYS.items()),
 )
 
@@ -138,8 +145,7 @@ _WORKLOADS: tuple[RenameRule, ...] = (
 
 
 # Names and options of faults.
-# No service may have one of the old names, because the rules would rename it in `targets`.
-RENAMED_TARGETS = {"that-node": "trigger-node", "expendable": "quorum-safe"}
+_TARGETS = {"that-node": "trigger-node", "expendable": "quorum-safe"}
 _ROLLING = ("restart", "upgrade", "replace")
 _FAULTS: tuple[RenameRule, ...] = (
     RenamedComponent(RenameScope.FAULT, "run", "exec"),
@@ -159,7 +165,13 @@ _FAULTS: tuple[RenameRule, ...] = (
     RenamedKey(RenameScope.FAULT, "by", "delta", only=("bump-clock",)),
     *(
         RenamedValue(RenameScope.FAULT, "targets.**", old, new, in_text=True)
-        for old, new in RENAMED_TARGETS.items()
+        for old, new in _TARGETS.items()
+    ),
+    *(
+        RewriteRule(
+            RenameScope.PLAN, f"system.services.{old}", _reject_service_name, only=(SERVICES,)
+        )
+        for old in _TARGETS
     ),
 )
 
@@ -175,13 +187,3 @@ RENAMES = (
     *MESSAGE_RENAMES,
     *REQUEST_RENAMES,
 )
-
-
-def original_system_key(system: str, key: str) -> str:
-    """Return the name that an option of a system had before any renaming."""
-    rules = (
-        rule
-        for rule in RENAMES
-        if isinstance(rule, RenamedKey) and rule.scope is RenameScope.SYSTEM
-    )
-    return next((rule.path for rule in rules if rule.new == key and system in rule.only), key)

@@ -1,0 +1,43 @@
+"""The names that suggest a secret, for environment variables, headers and fields alike."""
+
+from __future__ import annotations
+
+import re
+
+# These count even inside a longer word, as in PGPASSWORD.
+_STEMS = (
+    "passw(?:or)?d|passphrase|secret|token|credential|private|bearer|_pwd"
+    "|(?:api|access|signing|encryption)[-_]?key"
+)
+_WORDS = "(?<![a-z])(?:auth|authorization|cookie|salt|jwt|pat|pw|dsn|webhook)|(?<!by)pass"
+# SESSION_ID is a secret, but SESSION_TIMEOUT is a setting.
+_ENDINGS = "session|cookie|csrf|xsrf|jwt|authorization|(?<![a-z])(?:auth|sid)"
+
+_AT_END = re.compile(
+    rf"(?i)(?:(?:{_STEMS}|{_ENDINGS})s?[-_]?(?:id|key|value)?|(?:{_WORDS})(?:[-_]?key)?)$"
+)
+_ANYWHERE = re.compile(rf"(?i){_STEMS}|(?:{_WORDS}|(?<![a-z])key)(?![a-z])")
+_IN_HEADER = re.compile(rf"(?i){_STEMS}|auth|cookie|session|signature|key\b")
+
+
+def is_secret_field(name: str) -> bool:
+    """Return whether the name of a field, header or cookie ends like that of a credential.
+
+    The value will be replaced throughout the history, so `token_type` and `key` do not count.
+    """
+    return bool(_AT_END.search(name))
+
+
+def contains_secret_word(name: str) -> bool:
+    """Return whether any part of a name suggests a secret, as in TOKEN_FOR_CI or STRIPE_KEY."""
+    return bool(_ANYWHERE.search(name))
+
+
+def is_secret_variable(name: str) -> bool:
+    """Return whether the name of an environment variable suggests a secret."""
+    return is_secret_field(name) or contains_secret_word(name)
+
+
+def is_secret_stub_header(name: str) -> bool:
+    """Return whether a header that is meant for a third-party API may hold a credential."""
+    return is_secret_field(name) or bool(_IN_HEADER.search(name))
