@@ -51,6 +51,9 @@ IO_BOUNDARY = (
     "weaklink.systems.compose",
     "weaklink.systems.databases",
     "weaklink.systems.services",
+    "weaklink.workloads.application.login",
+    "weaklink.workloads.application.poller",
+    "weaklink.workloads.application.users",
 )
 
 

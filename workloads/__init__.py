@@ -54,7 +54,7 @@ _PROGRAM = {
     "bank": "external_program:build_bank_workload",
     "lock": "external_program:build_lock_workload",
 }
-_CUSTOM = {"operations": "custom_operations:build_custom_workload"}
+_CUSTOM = {"operations": "application.generator:build_custom_workload"}
 _MAELSTROM = {
     "broadcast": "maelstrom:build_broadcast_workload",
     "echo": "maelstrom:build_echo_workload",

@@ -5,9 +5,9 @@ from __future__ import annotations
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.python_workload import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
+from weaklink.harness.properties.python_declarations import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 
 
 class OperationAssertionChecker:

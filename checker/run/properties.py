@@ -16,15 +16,9 @@ from weaklink.harness.analysis.fault_intervals import (
     format_fault_context,
 )
 from weaklink.harness.base.durations import SECOND, format_duration
+from weaklink.harness.client.requests import RequestKind
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.properties import (
-    Emptiness,
-    Property,
-    PropertyKind,
-    QueryProperty,
-)
-from weaklink.harness.contracts.requests import RequestKind
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
@@ -33,6 +27,12 @@ from weaklink.harness.properties.evidence import find_missing_evidence
 from weaklink.harness.properties.expectations import assess_evaluation
 from weaklink.harness.properties.operations import OperationLog, get_fields
 from weaklink.harness.properties.result_shapes import mentions_absence, show_value
+from weaklink.harness.properties.syntax import (
+    Emptiness,
+    Property,
+    PropertyKind,
+    QueryProperty,
+)
 from weaklink.harness.properties.timing import AlwaysMonitor, EventuallyMonitor, PropertyMonitor
 from weaklink.harness.properties.values import MAX_LISTED_VALUES, equality_key
 from weaklink.harness.store.signature import normalize_message, normalize_summary

@@ -22,10 +22,10 @@ from weaklink.checker.run.value_references import (
 )
 from weaklink.harness.analysis.fault_intervals import FaultInterval, nemesis_events
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.python_workload import UNEXPLAINED_EXCEPTION
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op
+from weaklink.harness.properties.python_declarations import UNEXPLAINED_EXCEPTION
 
 MIN_FAILED_ATTEMPTS = 5  # Failures needed to conclude that something stopped working.
 MIN_BASELINE_OPS = 3  # Operations needed to conclude that something worked before the faults.

@@ -12,8 +12,8 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.client.request_rendering import format_text
+from weaklink.harness.client.requests import COMMON_PAGE_SIZES, HttpRequest
 from weaklink.harness.client.response import ServiceResponse
-from weaklink.harness.contracts.requests import COMMON_PAGE_SIZES, HttpRequest
 
 _ERROR_ENVELOPE_KEY = re.compile(
     r"ok|success|errors?|data|results?|extensions|meta|type|title|path|timestamp|warnings?"

@@ -36,6 +36,7 @@ from weaklink.harness.client.request_rendering import (
     render_url,
     render_value,
 )
+from weaklink.harness.client.requests import BODY_KEYS, HttpRequest
 from weaklink.harness.client.response import (
     DeclaredOutcome,
     ServiceResponse,
@@ -50,7 +51,6 @@ from weaklink.harness.contracts.external_system import (
     format_client_error,
 )
 from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
-from weaklink.harness.contracts.requests import BODY_KEYS, HttpRequest
 from weaklink.harness.history.op import Op, ok
 
 REDIRECT_STATUSES = (301, 302, 307, 308)

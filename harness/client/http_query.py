@@ -17,13 +17,13 @@ from weaklink.harness.client.http import render_request
 from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.http_transport import NodeHttpConnection
 from weaklink.harness.client.request_rendering import format_text
+from weaklink.harness.client.requests import NextPage, ServiceRequest
 from weaklink.harness.client.response import (
     DeclaredOutcome,
     ServiceResponse,
     classify_response,
 )
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.requests import NextPage, ServiceRequest
 
 REQUEST_TIMEOUT_S = 5.0
 NOT_FOUND_STATUSES = (404, 410)

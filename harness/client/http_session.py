@@ -13,8 +13,8 @@ from weaklink.harness.base.captured_secrets import register_http_secrets
 from weaklink.harness.base.json_path import parse_body
 from weaklink.harness.base.request_trace import trace_http_request, trace_http_response
 from weaklink.harness.client.http_transport import NodeHttpConnection
+from weaklink.harness.client.requests import HttpRequest
 from weaklink.harness.client.response import ServiceResponse
-from weaklink.harness.contracts.requests import HttpRequest
 
 UNAUTHORIZED, FORBIDDEN = 401, 403
 

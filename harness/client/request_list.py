@@ -12,7 +12,7 @@ from weaklink.harness.client.outcome import (
     IndeterminateError,
     describe_failure,
 )
-from weaklink.harness.contracts.requests import HttpRequest
+from weaklink.harness.client.requests import HttpRequest
 
 T = TypeVar("T")
 

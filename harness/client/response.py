@@ -22,7 +22,7 @@ from weaklink.harness.client.request_rendering import (
     format_text,
     render_text,
 )
-from weaklink.harness.contracts.requests import CONDITION_KEYS, HttpRequest, ResponseCondition
+from weaklink.harness.client.requests import CONDITION_KEYS, HttpRequest, ResponseCondition
 from weaklink.harness.history.op import Op, ok
 
 CAPTURE_FAILED = "capture-failed"  # The error code of an `ok` completion that lacks a field.

@@ -39,6 +39,7 @@ from weaklink.harness.client.request_rendering import (
     render_text,
     render_value,
 )
+from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.client.response import NOT_FOUND_CODE, ServiceResponse
 from weaklink.harness.client.sql_session import (
     SqlClient,
@@ -51,7 +52,6 @@ from weaklink.harness.client.sql_session import (
     make_setup_error,
 )
 from weaklink.harness.contracts.external_system import ClientLibrary, ExternalClient, NodeAddress
-from weaklink.harness.contracts.requests import ServiceRequest
 from weaklink.harness.history.op import Op
 
 # Statements that must affect a row. INSERT is not one of them, because it may skip an existing row

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from weaklink.harness.base.options import OptionError
+from weaklink.harness.client.op_templates import COUNT_FIELD
+from weaklink.harness.client.requests import HTTP_METHODS
 from weaklink.harness.compat.rename_rules import (
     RenamedKey,
     RenamedValue,
@@ -15,11 +17,9 @@ from weaklink.harness.compat.rename_rules import (
     RenameScope,
     RewriteRule,
 )
-from weaklink.harness.contracts.op_templates import COUNT_FIELD
-from weaklink.harness.contracts.properties import FIELD_REFERENCE, find_similar_keyword
-from weaklink.harness.contracts.requests import HTTP_METHODS
 from weaklink.harness.plan.schema import OPERATIONS, PROGRAM
 from weaklink.harness.plan.yaml_source import PlanNode
+from weaklink.harness.properties.syntax import FIELD_REFERENCE, find_similar_keyword
 
 _PROGRAM_KEYS = {
     "ready": "healthcheck",

@@ -15,9 +15,10 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.base.options import OptionErrors, Options, convert_options
 from weaklink.harness.base.run_notes import RunNote
+from weaklink.harness.contracts.application import ApplicationPort
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
+from weaklink.harness.contracts.external_system import ExternalSystem, GatewayClient
 from weaklink.harness.contracts.nemesis import ClusterView, Nemesis
-from weaklink.harness.contracts.properties import Property
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.steps import StepTracking
@@ -95,7 +96,7 @@ class SystemSpec(Struct, frozen=True):
         name: The system's registered name, or "module:factory".
         nodes: The number of nodes.
         options: The system's options.
-        workload_options: The workload's options, for a system with `SupportsCustomOperations`.
+        workload_options: The workload's options, which select the service that clients use.
     """
 
     name: str
@@ -155,7 +156,8 @@ class DriverConfig(Struct, frozen=True):
         service_times: How long nodes are busy with each message. Only the simulator supports this.
         hosts: Where nodes run: "local", "namespaces", or ssh:// addresses. Only the live driver
             supports values other than "local".
-        properties: The properties whose queries are evaluated during and after the run.
+        properties: The plan's parsed properties, which a driver only passes on to `application`.
+        application: The workload's clients and queries, if the system consists of services.
         reconfigure: Rebuilds the system for a node that is upgraded, given the additional options
             of the node's service.
         upgrades: For each upgrade fault, one of its target nodes and the options that it changes.
@@ -181,7 +183,8 @@ class DriverConfig(Struct, frozen=True):
     pipeline: int = 1
     service_times: ServiceTimes = ServiceTimes()
     hosts: str | tuple[str, ...] = "local"
-    properties: Sequence[Property] = ()
+    properties: Sequence[Any] = ()
+    application: ApplicationPort | None = None
     reconfigure: Callable[[NodeId, Mapping[str, Any]], System] = reject_reconfiguration
     upgrades: Sequence[tuple[NodeId, Mapping[str, Any]]] = ()
     fault_programs: Sequence[str] = ()
@@ -211,7 +214,12 @@ class DriverConfig(Struct, frozen=True):
         If the configuration has a `wrap_client` function, the client is passed through that
         function, and the wrapper is returned.
         """
-        client = self.system.client(client_id, home, rng)
+        client: ClientStateMachine
+        if self.application:
+            assert isinstance(self.system, ExternalSystem)
+            client = GatewayClient(home, self.system, self.application.clients.client_settings)
+        else:
+            client = self.system.client(client_id, home, rng)
         return self.wrap_client(client, client_id, rng) if self.wrap_client else client
 
 

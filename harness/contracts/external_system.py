@@ -24,7 +24,6 @@ from msgspec import UNSET, Struct, field
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     ClientStateMachine,
@@ -574,61 +573,6 @@ class SupportsSetupTasks(Protocol):
         ...
 
 
-@runtime_checkable
-class SupportsQueries(Protocol):
-    """Execution of the queries in a plan's properties."""
-
-    def validate_query(self, query: ServiceRequest, placeholders: Collection[str], /) -> None:
-        """Check that a query can be executed.
-
-        Args:
-            query: The query of a property.
-            placeholders: The names of the placeholders that `run_query` will be given.
-
-        Raises:
-            OptionErrors: If it cannot, with paths relative to the query.
-        """
-        ...
-
-    async def run_query(
-        self, query: ServiceRequest, addresses: NodeAddresses, placeholders: Mapping[str, Any], /
-    ) -> QueryResult:
-        """Execute a query, and return its result.
-
-        Args:
-            query: The query as written in the plan.
-            addresses: Addresses of all nodes that faults do not affect.
-            placeholders: The values of the placeholders in the query.
-
-        Raises:
-            PathNotFoundError: If the query's `value_path` does not fit the response.
-            Exception: Any other exception means that the query could not be executed this time.
-        """
-        ...
-
-    def close_query_connections(self) -> None:
-        """Close any connections that `run_query` has left open. This is called after the run."""
-        ...
-
-
-@runtime_checkable
-class SupportsCustomOperations(Protocol):
-    """Clients that the workload configures, through its options `operations` and `service`."""
-
-    def bind_workload(self, options: Mapping[str, Any], /) -> None:
-        """Configure the system's clients from the workload's options.
-
-        This is called once, before the system is used. It may change the system's `nodes`.
-
-        Args:
-            options: The options of the plan's workload.
-
-        Raises:
-            OptionErrors: With paths relative to the workload.
-        """
-        ...
-
-
 def node_url(system: ExternalSystem, node: NodeAddress) -> str:
     """Return a node's connection URL, or "address:port" if the adapter defines none."""
     return system.url(node) if isinstance(system, SupportsUrl) else node.endpoint("client")
@@ -661,12 +605,14 @@ class GatewayClient:
     On a timeout, a read completes as fail and any other operation as info.
     """
 
-    def __init__(self, home: NodeId, system: ExternalSystem) -> None:
+    def __init__(
+        self, home: NodeId, system: ExternalSystem, settings: ClientSettings | None = None
+    ) -> None:
         """Create a client of an external system, which sends its operations to the node `home`.
 
-        An operation may name another node instead. Timeouts come from the settings of `system`.
+        An operation may name another node instead. `settings` replace those of `system`.
         """
-        self._home, self._settings = home, system.client_settings
+        self._home, self._settings = home, settings or system.client_settings
         self._startup_timeout = round(system.node_settings.startup_timeout_s * SECOND)
         self._pending: dict[int, _PendingRequest] = {}  # By request ID.
         self._last_request_id = 0

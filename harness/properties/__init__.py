@@ -1,7 +1,9 @@
-"""The semantics of user-defined properties, as docs/reference/properties.md defines them.
+"""User-defined properties, as docs/reference/properties.md defines them.
 
 Everything here is pure. The poller and the checker share it, so both reach the same verdict.
 
+- `syntax` parses and validates the properties of a plan.
+- `python_declarations` records those of its Python code.
 - `evaluations` is the format in which query results are recorded.
 - `operations` says which operations were acknowledged, open or rejected during a query.
 - `values` defines equality.

@@ -14,7 +14,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.properties import Occurrence, PropertyKind, QueryProperty
 from weaklink.harness.properties.assessment import (
     HOLDS,
     Assessment,
@@ -23,6 +22,7 @@ from weaklink.harness.properties.assessment import (
     wrong_result,
 )
 from weaklink.harness.properties.operations import OperationStates, select_field
+from weaklink.harness.properties.syntax import Occurrence, PropertyKind, QueryProperty
 from weaklink.harness.properties.values import equality_key, format_query_value, format_sample
 
 Multiset = Counter[Hashable]

@@ -9,8 +9,8 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.properties import ExpectEach, Property, QueryProperty
 from weaklink.harness.history.op import PROPERTY_F, Op, observation
+from weaklink.harness.properties.syntax import ExpectEach, Property, QueryProperty
 
 _FLAGS = ("is_text", "not_found", "path_missing")
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.properties import Property, PythonProperty, QueryProperty
 from weaklink.harness.properties.evaluations import Evaluation
 from weaklink.harness.properties.functions import decode_report, to_query_property
 from weaklink.harness.properties.operations import OperationLog, get_fields
+from weaklink.harness.properties.syntax import Property, PythonProperty, QueryProperty
 
 _CAPTURE_REMEDY = "correct the operation's `capture`, or classify these responses as failures"
 

@@ -10,19 +10,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.value_types import is_number
+from weaklink.harness.client.requests import COMMON_PAGE_SIZES, RequestKind, ServiceRequest
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.properties import (
-    FIELD_REFERENCE,
-    Emptiness,
-    Expectation,
-    ExpectEach,
-    ExpectEqual,
-    ExpectRange,
-    Property,
-    PythonProperty,
-    QueryProperty,
-)
-from weaklink.harness.contracts.requests import COMMON_PAGE_SIZES, RequestKind, ServiceRequest
 from weaklink.harness.properties import counting, result_shapes
 from weaklink.harness.properties.assessment import (
     HOLDS,
@@ -39,6 +28,17 @@ from weaklink.harness.properties.operations import (
     OperationLog,
     OperationStates,
     select_field,
+)
+from weaklink.harness.properties.syntax import (
+    FIELD_REFERENCE,
+    Emptiness,
+    Expectation,
+    ExpectEach,
+    ExpectEqual,
+    ExpectRange,
+    Property,
+    PythonProperty,
+    QueryProperty,
 )
 from weaklink.harness.properties.values import (
     are_equal,

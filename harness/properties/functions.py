@@ -7,23 +7,16 @@ assessed by the rules in `counting`, both during the run and from a saved histor
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple, Protocol, runtime_checkable
+from typing import Any, NamedTuple
 
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.value_types import is_number
-from weaklink.harness.contracts.external_system import NodeAddresses
+from weaklink.harness.client.op_templates import COUNT_FIELD, RESULT_FIELD
+from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.op_templates import COUNT_FIELD, RESULT_FIELD
-from weaklink.harness.contracts.properties import (
-    ExpectEach,
-    Occurrence,
-    PythonProperty,
-    QueryProperty,
-)
-from weaklink.harness.contracts.requests import ServiceRequest
 from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.properties import counting
 from weaklink.harness.properties.assessment import (
@@ -37,6 +30,12 @@ from weaklink.harness.properties.assessment import (
 from weaklink.harness.properties.evaluations import Evaluation, QueryAnswer
 from weaklink.harness.properties.operations import OperationLog, get_fields, select_field
 from weaklink.harness.properties.result_shapes import are_comparable, show_value
+from weaklink.harness.properties.syntax import (
+    ExpectEach,
+    Occurrence,
+    PythonProperty,
+    QueryProperty,
+)
 from weaklink.harness.properties.values import equality_key, parse_like
 
 # A failed assertion hides later comparisons, so it must be farther from holding than any of them.
@@ -120,21 +119,6 @@ class EvaluationContext(NamedTuple):
     asked: Nanos
     operations: OperationLog
     stub_calls: Sequence[StubCall]
-
-
-@runtime_checkable
-class SupportsPropertyFunctions(Protocol):
-    """A system that can call the functions of a plan's Python properties."""
-
-    async def evaluate_function(
-        self, prop: PythonProperty, addresses: NodeAddresses, context: EvaluationContext, /
-    ) -> QueryAnswer:
-        """Call a property's function, and return a `FunctionReport` as JSON data, or an error.
-
-        Raises:
-            WorkloadCodeError: If the function has a bug.
-        """
-        ...
 
 
 def decode_report(answer: QueryAnswer | None) -> FunctionReport:

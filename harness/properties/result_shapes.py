@@ -11,8 +11,8 @@ from typing import Any
 from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.value_types import is_number
+from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.requests import RequestKind, ServiceRequest
 from weaklink.harness.properties.assessment import Assessment, undecided
 from weaklink.harness.properties.evaluations import QueryAnswer, QueryLookup
 from weaklink.harness.properties.values import (

@@ -13,7 +13,6 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.properties import Property, PropertyKind
 from weaklink.harness.properties.assessment import (
     Assessment,
     AssessmentStatus,
@@ -21,6 +20,7 @@ from weaklink.harness.properties.assessment import (
     undecided,
 )
 from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase
+from weaklink.harness.properties.syntax import Property, PropertyKind
 
 MAX_WITHIN_FACTOR = 20  # Progress extends the wait to at most this multiple of `within`.
 MIN_POLL_INTERVAL = SECOND // 2

@@ -20,7 +20,6 @@ from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.contracts.properties import FIELD_REFERENCE
 from weaklink.harness.contracts.request_faults import (
     AffectedRequest,
     RequestEffect,
@@ -35,6 +34,7 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.properties.operations import get_fields
+from weaklink.harness.properties.syntax import FIELD_REFERENCE
 from weaklink.harness.report.id_matching import (
     UUID,
     IdField,

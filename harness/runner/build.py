@@ -24,7 +24,6 @@ from weaklink.harness.contracts.checker import Checker, OnlineChecker
 from weaklink.harness.contracts.driver import Driver, DriverConfig
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.python_workload import PythonDeclarations, find_declarations
 from weaklink.harness.contracts.steps import StepTracking
 from weaklink.harness.contracts.system import System, all_node_ids, is_import_path
 from weaklink.harness.history.history import History
@@ -34,6 +33,7 @@ from weaklink.harness.plan.env_files import check_program_files
 from weaklink.harness.plan.parser import ParsedPlan, PlanSource, parse_plan
 from weaklink.harness.plan.schema import LogRules, Plan
 from weaklink.harness.plan.yaml_source import FieldOverride
+from weaklink.harness.properties.python_declarations import PythonDeclarations, find_declarations
 from weaklink.harness.runner.components import build_driver, build_upgraded_system, system_spec
 from weaklink.harness.runner.plan_builder import BuiltPlan, PlanBuilder, SystemBuilder
 from weaklink.harness.runner.seeded_bugs import without_bug
@@ -208,6 +208,7 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
         service_times=plan.service_times,
         hosts=plan.hosts,
         properties=built.properties,
+        application=built.application,
         reconfigure=partial(build_upgraded_system, spec),
         upgrades=[
             (node, fault.options["to"])

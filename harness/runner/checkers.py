@@ -15,8 +15,8 @@ from weaklink.checker.run.properties import PropertyChecker
 from weaklink.checker.run.recovery import ClientPlacement
 from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.base.plugins import import_object
+from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.contracts.checker import Checker, OnlineChecker, Verdict
-from weaklink.harness.contracts.op_templates import parse_custom_operations
 from weaklink.harness.contracts.system import is_import_path, short_name
 from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops
 from weaklink.harness.plan.schema import OPERATIONS, Plan

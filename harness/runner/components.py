@@ -30,12 +30,13 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.base.plugins import LazyRegistry, import_object
 from weaklink.harness.base.rng import random_stream
+from weaklink.harness.client.services import MultiServiceSystem
+from weaklink.harness.contracts.application import ApplicationPort
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import Driver, SystemSpec, select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.external_system import ExternalSystem, SupportsCustomOperations
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import Nemesis
-from weaklink.harness.contracts.python_workload import PythonOperation
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import (
     StateMachineSystem,
@@ -48,6 +49,7 @@ from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import override_settings
+from weaklink.harness.properties.python_declarations import PythonOperation
 from weaklink.harness.runner.python_code import import_operations
 from weaklink.harness.runner.seeded_bugs import inject_workload_bug, select_bug, system_bugs
 from weaklink.harness.runner.system_config import effective_system, effective_traits
@@ -55,12 +57,13 @@ from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SEEDED_BUG_MODULES
 
 if TYPE_CHECKING:
     from weaklink.nemesis.package import NemesisPackage
+    from weaklink.workloads.application.users.runtime import UserCode
 
 # The simulated controller preloads these for a plan with Python code.
 PYTHON_WORKLOAD_MODULES = (
-    "weaklink.workloads.custom_operations",
-    "weaklink.systems.services.users.loader",
-    "weaklink.systems.services.users.runtime",
+    "weaklink.workloads.application.generator",
+    "weaklink.workloads.application.users.loader",
+    "weaklink.workloads.application.users.runtime",
     "httpcore",
 )
 
@@ -156,7 +159,7 @@ def system_factory(name: str, *, is_trusted: bool = False) -> Callable[..., Any]
 
 
 def build_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
-    """Construct the system that `spec` describes, and pass it the workload's options.
+    """Construct the system that `spec` describes, and select the service that clients use.
 
     `is_trusted` allows user code that is not marked with `@plugin`. Node processes set it, because
     the controller has already checked the spec.
@@ -165,18 +168,16 @@ def build_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
 
 
 def bind_workload(system: System, spec: SystemSpec) -> System:
-    """Give `system` the workload options in `spec`, and return `system`.
+    """Select the service that the workload's clients use, if there are any. Return `system`."""
+    if isinstance(system, MultiServiceSystem):
+        from weaklink.workloads.application.assembly import select_client_service
 
-    Only a system whose operations are defined in the plan needs these options. Any other system is
-    returned unchanged.
-    """
-    if isinstance(system, SupportsCustomOperations):
-        system.bind_workload(spec.workload_options)
+        select_client_service(system, spec.workload_options)
     return system
 
 
 def create_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
-    """Construct the system that `spec` describes, without passing it the workload's options.
+    """Construct the system that `spec` describes, without regard to the workload.
 
     If the option `bug` names a seeded bug, the system contains that bug. `is_trusted` allows user
     code that is not marked with `@plugin`.
@@ -328,11 +329,20 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
 
 def build_python_workload(plan: Plan, operations: Sequence[PythonOperation]) -> Workload:
     """Construct the workload that invokes the `operations` of the plan's `User` class."""
-    from weaklink.workloads.custom_operations import build_sampled_workload
+    from weaklink.workloads.application.generator import build_sampled_workload
 
     convert_options(WorkloadOptions, plan.workload.options)
     templates = {operation.name: operation for operation in operations}
     return build_sampled_workload(templates, random_stream(plan.seed, "workload"))
+
+
+def build_application(plan: Plan, system: System, code: UserCode | None) -> ApplicationPort | None:
+    """Construct the workload's clients and queries, or return None if `system` has no services."""
+    if not isinstance(system, MultiServiceSystem):
+        return None
+    from weaklink.workloads.application.assembly import ApplicationWorkload
+
+    return ApplicationWorkload(system, plan.workload.options, code)
 
 
 def client_nodes(plan: Plan) -> tuple[NodeId, ...]:

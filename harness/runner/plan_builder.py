@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
@@ -22,17 +22,19 @@ from weaklink.harness.base.options import (
     OptionPath,
     format_path,
 )
+from weaklink.harness.client.op_templates import has_login, parse_custom_operations, parse_login
+from weaklink.harness.contracts.application import ApplicationPort
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.op_templates import has_login, parse_custom_operations
-from weaklink.harness.contracts.properties import Property, parse_properties
-from weaklink.harness.contracts.python_workload import PythonDeclarations
+from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System, is_import_path, node_names
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, list_package_names
 from weaklink.harness.plan.tunables import strip_service_prefix
+from weaklink.harness.properties.python_declarations import PythonDeclarations
+from weaklink.harness.properties.syntax import Property, parse_properties
 from weaklink.harness.runner import components, validation
 from weaklink.harness.runner.plan_info import tunable_settings
 from weaklink.harness.runner.python_code import import_python_code
@@ -47,8 +49,7 @@ from weaklink.nemesis.package import NemesisPackage
 from weaklink.nemesis.target import expand_services, find_first_node
 
 if TYPE_CHECKING:
-    from weaklink.systems.services.system import ServicesSystem
-    from weaklink.systems.services.users.runtime import UserCode
+    from weaklink.workloads.application.users.runtime import UserCode
 
 T = TypeVar("T")
 _SystemBuilder = Callable[[SystemSpec], System]
@@ -79,6 +80,15 @@ class BuiltPlan(CheckablePlan, frozen=True):
 
     system: System
     faults: Sequence[NemesisPackage]
+    application: ApplicationPort | None
+
+    @property
+    def read_operations(self) -> frozenset[str]:
+        """The operations that the clients of an external system declare to be read-only."""
+        if not isinstance(self.system, ExternalSystem):
+            return frozenset()
+        provider = self.application.clients if self.application else self.system
+        return provider.client_settings.read_operations
 
 
 def as_plan(runnable: Plan | BuiltPlan) -> Plan:
@@ -113,6 +123,7 @@ class PlanBuilder:
         self._faults: list[NemesisPackage] = []
         self._properties: Sequence[Property] = ()
         self._python = recorded or PythonDeclarations()
+        self._user_code: UserCode | None = None
         self._checkers: dict[str, Checker] = {}
         # The plan without the parts that keep its system from being built.
         self._buildable_plan = plan
@@ -144,7 +155,10 @@ class PlanBuilder:
         """
         assert self._imports_plugins and self.system is not None
         return BuiltPlan(
-            **asdict(self.to_checkable_plan()), system=self.system, faults=self._faults
+            **asdict(self.to_checkable_plan()),
+            system=self.system,
+            faults=self._faults,
+            application=components.build_application(self.plan, self.system, self._user_code),
         )
 
     def _may_build(self, name: str) -> bool:
@@ -200,12 +214,10 @@ class PlanBuilder:
         if services:
             self.system = self._try_build(("workload",), components.bind_workload, services, spec)
         self._nodes = self.system.nodes if self.system else node_names(self.plan.nodes)
-        code = self._import_python_code()
+        self._user_code = self._import_python_code()
         self._build_workload()
         if self.system and components.system_spec(self._buildable_plan, self._workload) != spec:
             self._build_system()
-        if self.system and (code or self._python):
-            cast("ServicesSystem", self.system).bind_python_code(self._python.operations, code)
         return services
 
     def _import_python_code(self) -> UserCode | None:
@@ -314,9 +326,10 @@ class PlanBuilder:
 
     def _build_properties(self, system: System | None) -> None:
         """Parse and validate the plan's `properties`, and add those written in Python."""
-        operations = None
+        operations, login = None, None
         with suppress(OptionErrors):  # They are reported for the workload.
             operations = parse_custom_operations(self.plan.workload.options)
+            login = parse_login(self.plan.workload.options)
         parse = partial(
             parse_properties,
             self.plan.properties,
@@ -327,7 +340,7 @@ class PlanBuilder:
         self._properties = self._try_build(("properties",), parse) or ()
         if system and operations is not None:
             check = validation.check_queries
-            self._try_build(("properties",), check, self._properties, operations, system)
+            self._try_build(("properties",), check, self._properties, operations, login, system)
         declared = {prop.name: prop for prop in self._python.properties}
         self._properties = [*({prop.name: prop for prop in self._properties} | declared).values()]
 

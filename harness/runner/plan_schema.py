@@ -12,7 +12,6 @@ from typing import Any
 
 from weaklink import checker, nemesis, systems, workloads
 from weaklink.harness.base.options import Options, compile_shape, options_type
-from weaklink.harness.contracts.properties import PropertyOptions
 from weaklink.harness.injection.triggers import ScheduleOptions
 from weaklink.harness.plan.json_schema import VARIABLE, JsonSchema, SchemaBuilder, annotate
 from weaklink.harness.plan.schema import (
@@ -23,6 +22,7 @@ from weaklink.harness.plan.schema import (
     LogRules,
     PlanDocument,
 )
+from weaklink.harness.properties.syntax import PropertyOptions
 from weaklink.harness.runner.components import system_factory
 from weaklink.harness.runner.driver_options import DriverOptions
 

@@ -13,17 +13,17 @@ from weaklink.harness.base.options import (
     collect_errors,
     raise_errors,
 )
-from weaklink.harness.contracts.properties import PythonProperty, default_settle
-from weaklink.harness.contracts.python_workload import PythonDeclarations, PythonOperation
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.properties.python_declarations import PythonDeclarations, PythonOperation
+from weaklink.harness.properties.syntax import PythonProperty, default_settle
 
 if TYPE_CHECKING:
-    from weaklink.systems.services.users.runtime import UserCode
+    from weaklink.workloads.application.users.runtime import UserCode
 
 
 def import_operations(plan: Plan) -> Sequence[PythonOperation]:
     """Import a plan's `User` class, and return its operations. Raise OptionErrors on failure."""
-    from weaklink.systems.services.users import loader
+    from weaklink.workloads.application.users import loader
 
     user_class, _ = loader.load_user_class(plan.workload.name, plan.python_path)
     return loader.describe_operations(user_class)
@@ -35,8 +35,8 @@ def import_python_code(plan: Plan) -> tuple[PythonDeclarations, UserCode]:
     Raises:
         OptionErrors: With paths relative to the plan.
     """
-    from weaklink.systems.services.users import loader
-    from weaklink.systems.services.users.runtime import UserCode
+    from weaklink.workloads.application.users import loader
+    from weaklink.workloads.application.users.runtime import UserCode
 
     code, errors = UserCode(seed=plan.seed), list[OptionError]()
     settle = default_settle(is_simulated=plan.driver.deterministic)

@@ -42,7 +42,6 @@ from weaklink.harness.contracts.driver import (
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.python_workload import encode_declarations
 from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.contracts.steps import find_step_events
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
@@ -51,6 +50,7 @@ from weaklink.harness.history.history import History, encode_jsonl_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.properties.python_declarations import encode_declarations
 from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.warnings import (
     warn_duplicate_deliveries,

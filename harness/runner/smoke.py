@@ -27,7 +27,6 @@ from weaklink.harness.base.request_trace import SMOKE_RESULT_F, TRACE_F
 from weaklink.harness.contracts.checker import Checker, Verdict
 from weaklink.harness.contracts.driver import DriverResult
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.properties import QueryProperty
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
@@ -35,6 +34,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INVOKE, OK, Op
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import PinnedClients, Plan
+from weaklink.harness.properties.syntax import QueryProperty
 from weaklink.harness.runner import build
 from weaklink.harness.runner.check_suite import CheckSuite
 from weaklink.harness.runner.checkers import build_checkers, list_declared_operations

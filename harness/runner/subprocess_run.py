@@ -9,10 +9,10 @@ from typing import TypeVar
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.options import OptionErrors
-from weaklink.harness.contracts.op_templates import has_login
-from weaklink.harness.contracts.properties import Property, parse_properties
+from weaklink.harness.client.op_templates import has_login
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.properties.syntax import Property, parse_properties
 from weaklink.harness.properties.timing import max_polling_time
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.process_pool import imap_unordered

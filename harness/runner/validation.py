@@ -17,6 +17,8 @@ from weaklink.harness.base.options import (
     collect_errors,
     raise_errors,
 )
+from weaklink.harness.client.op_templates import OperationTemplate
+from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts import service_time
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.containers import SupportsContainers
@@ -26,7 +28,6 @@ from weaklink.harness.contracts.external_system import (
     ExternalSystem,
     SimulationSupport,
     SupportsBackup,
-    SupportsQueries,
 )
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
@@ -39,8 +40,6 @@ from weaklink.harness.contracts.nemesis import (
     fault_history_name,
     find_fault_kind,
 )
-from weaklink.harness.contracts.op_templates import OperationTemplate
-from weaklink.harness.contracts.properties import Property, QueryProperty
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.steps import DISK
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
@@ -54,7 +53,7 @@ from weaklink.harness.contracts.system import (
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.injection.triggers import check_triggers
 from weaklink.harness.plan.schema import OPERATIONS, ComponentSpec, Plan, ScheduledOp
-from weaklink.harness.properties.functions import SupportsPropertyFunctions
+from weaklink.harness.properties.syntax import Property, QueryProperty
 from weaklink.harness.runner.system_config import (
     check_log_services,
     check_single_program,
@@ -81,8 +80,10 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
         hint = suggest_spelling(min(unknown_roles), {*system.nodes, *system.roles})
         message = f"{plan.system.name!r} has no node or role {min(unknown_roles)!r}: {hint}"
         yield OptionError(("workload", "readers", "node"), message, OptionCode.UNKNOWN_NAME)
-    if system and (
-        missing := workload.for_system(system.supports).required_operations - system.supports
+    if (
+        system
+        and not plan.has_custom_operations
+        and (missing := workload.for_system(system.supports).required_operations - system.supports)
     ):
         # An external system can implement the native operations instead of txn, so name those.
         if workload.native_operations and isinstance(system, ExternalSystem):
@@ -341,22 +342,23 @@ def _check_targets(
 
 
 def check_queries(
-    properties: Sequence[Property], operations: Mapping[str, OperationTemplate], system: System
+    properties: Sequence[Property],
+    operations: Mapping[str, OperationTemplate],
+    login: OperationTemplate | None,
+    system: System,
 ) -> None:
     """Raise OptionErrors for the properties whose queries the system cannot answer."""
     errors: list[OptionError] = []
     for index, prop in enumerate(properties):
-        if not isinstance(
-            system,
-            SupportsQueries if isinstance(prop, QueryProperty) else SupportsPropertyFunctions,
-        ):
+        if not isinstance(system, MultiServiceSystem):
             message = f"{system.name} cannot answer queries; only programs and databases can"
             errors.append(OptionError((index,), message, OptionCode.UNSUPPORTED))
-        elif isinstance(prop, QueryProperty) and isinstance(system, SupportsQueries):
+        elif isinstance(prop, QueryProperty):
+            from weaklink.workloads.application.queries import validate_query
+
+            fields = operations[prop.for_each].fields if prop.for_each else ()
             with collect_errors(errors, index, prop.kind.value):
-                system.validate_query(
-                    prop.query, operations[prop.for_each].fields if prop.for_each else ()
-                )
+                validate_query(system, prop.query, fields, login)
     raise_errors(errors)
 
 

@@ -147,15 +147,15 @@ if TYPE_CHECKING:
     )
     from weaklink.harness.history.recorder import HistoryRecorder as HistoryRecorder
     from weaklink.harness.store.history_loader import load as load
-    from weaklink.systems.services.users.api import (
+    from weaklink.workloads.application.users.api import (
         Rejected as Rejected,
         User as User,
         always as always,
         eventually as eventually,
         operation as operation,
     )
-    from weaklink.systems.services.users.json_values import OperationRecord as OperationRecord
-    from weaklink.systems.services.users.property_run import PropertyRun as PropertyRun
+    from weaklink.workloads.application.users.json_values import OperationRecord as OperationRecord
+    from weaklink.workloads.application.users.property_run import PropertyRun as PropertyRun
 
 _HOMES = {
     "checker.api": "check",
@@ -200,9 +200,9 @@ _HOMES = {
     "harness.history.op": "Op fail info invoke ok",
     "harness.history.recorder": "HistoryRecorder",
     "harness.store.history_loader": "load",
-    "systems.services.users.api": "Rejected User always eventually operation",
-    "systems.services.users.json_values": "OperationRecord",
-    "systems.services.users.property_run": "PropertyRun",
+    "workloads.application.users.api": "Rejected User always eventually operation",
+    "workloads.application.users.json_values": "OperationRecord",
+    "workloads.application.users.property_run": "PropertyRun",
 }
 _HOME = {name: module for module, names in _HOMES.items() for name in names.split()}
 __all__ = sorted(_HOME)

@@ -9,7 +9,7 @@ from msgspec import Meta, field
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import OneOrMany, Options, OsString, Period, PositiveDuration
-from weaklink.harness.contracts.requests import CommandArgv, HttpRequest
+from weaklink.harness.client.requests import CommandArgv, HttpRequest
 from weaklink.harness.plan.schema import LogRules
 from weaklink.systems.services.client_config import ClientOptions
 from weaklink.systems.services.program_options import (

@@ -19,6 +19,8 @@ from weaklink.harness.base.options import (
     raise_errors,
 )
 from weaklink.harness.client.request_rendering import check_placeholders, render_text
+from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.client.services import RequestTarget
 from weaklink.harness.contracts.containers import (
     ContainerProject,
     ContainerSpec,
@@ -46,7 +48,6 @@ from weaklink.harness.contracts.nemesis import (
     SlowDisk,
     StrobeClock,
 )
-from weaklink.harness.contracts.requests import ServiceRequest
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.compose import isolation
 from weaklink.systems.compose.loader import (
@@ -61,12 +62,12 @@ from weaklink.systems.compose.naming import group_services, name_nodes, to_servi
 from weaklink.systems.compose.options import ComposeOptions, ContainerService
 from weaklink.systems.compose.servers import Endpoint, find_endpoint
 from weaklink.systems.databases.database_options import EtcdOptions
+from weaklink.systems.services.group import ServiceGroup
+from weaklink.systems.services.placeholders import empty_placeholders
 from weaklink.systems.services.program import ProgramSystem
 from weaklink.systems.services.program_options import CLIENT_PORT, ProgramOptions
 from weaklink.systems.services.service_options import OneshotRequest, StubService
-from weaklink.systems.services.service_request import RequestTarget
 from weaklink.systems.services.stub import StubSystem
-from weaklink.systems.services.system import ServicesSystem, empty_placeholders
 
 DEFAULT_STUB_PORT = 80
 MIN_STARTUP_TIMEOUT = 60 * SECOND
@@ -147,7 +148,7 @@ class EtcdContainers(ContainerProgram):
         )
 
 
-class ComposeSystem(ServicesSystem):
+class ComposeSystem(ServiceGroup):
     """The services of a Compose file.
 
     Args:
@@ -162,7 +163,7 @@ class ComposeSystem(ServicesSystem):
         """Resolve the Compose file, and derive the containers. This needs no engine."""
         layout = _Layout(options, load_compose_model(options))
         self._project_name = layout.model.name
-        self._set_up(
+        super().__init__(
             layout.build_adapters(),
             layout.list_start_groups(),
             layout.jobs,
@@ -170,12 +171,13 @@ class ComposeSystem(ServicesSystem):
             options.timeout,
         )
         self.node_settings = replace(self.node_settings, share_localhost=False)
+        self.capabilities = replace(self.capabilities, unsupported_actions=_UNSUPPORTED_ACTIONS)
         self.container_project = layout.derive_project(self)
 
-    def _assign_clients(self, name: str) -> None:
-        super()._assign_clients(name)
+    def assign_clients(self, service: str = "", *, uses_builtin_clients: bool = True) -> None:
+        """Select the service that clients connect to. The system keeps the project's name."""
+        super().assign_clients(service, uses_builtin_clients=uses_builtin_clients)
         self.name = self._project_name
-        self.capabilities = replace(self.capabilities, unsupported_actions=_UNSUPPORTED_ACTIONS)
 
     def resolve_target(
         self, request: ServiceRequest, addresses: NodeAddresses, node_index: int = 0
@@ -387,7 +389,7 @@ class _Layout:
             depth += 1
         return [[name for name in depths if depths[name] == index] for index in range(depth)]
 
-    def derive_project(self, system: ServicesSystem) -> ContainerProject:
+    def derive_project(self, system: ServiceGroup) -> ContainerProject:
         """Return the containers of `system`, whose adapters came from this layout."""
         addresses = {
             node: NodeAddress(node, node, system.service_of(node).node_settings.ports)

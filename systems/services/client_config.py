@@ -18,6 +18,7 @@ from weaklink.harness.client.request_rendering import (
     example_placeholders,
     pair_with_paths,
 )
+from weaklink.harness.client.requests import CommandArgv, HttpRequest, check_one_of
 from weaklink.harness.client.sql import (
     SqlClientFactory,
     SqlClientOptions,
@@ -29,7 +30,6 @@ from weaklink.harness.client.text_protocol import (
     check_text_requests,
 )
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.requests import CommandArgv, HttpRequest, check_one_of
 from weaklink.systems.services.jsonl_client import JsonlClientFactory
 
 _NOT_EMPTY = Meta(min_length=1)

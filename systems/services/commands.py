@@ -7,37 +7,14 @@ from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Mapping
 from contextlib import suppress
 
-from msgspec import Struct
-
-from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.log import log_command
+from weaklink.harness.client.services import CommandResult
 from weaklink.harness.drivers.live.hosts.child_env import locate_working_directory, start_command
 
 
 def _local_directory_or_none(directory: str) -> str | None:
     """Return `directory` if it exists on this machine, otherwise None."""
     return directory if os.path.isdir(directory) else None
-
-
-class CommandResult(Struct, frozen=True):
-    """The exit status and the output of a command that has ended."""
-
-    program: str
-    exit_status: int
-    stdout: str
-    stderr: str
-
-    def to_error(self) -> InfrastructureError:
-        """Return the error that reports a nonzero exit status."""
-        output = truncate_middle(f"{self.stdout}\n{self.stderr}".strip())
-        return InfrastructureError(
-            f"{self.program} exited with code {self.exit_status}: {output}",
-            code=ErrorCode.COMMAND_FAILED,
-            program=self.program,
-            exit_status=self.exit_status,
-            output=output,
-        )
 
 
 async def run_local_command(

@@ -24,8 +24,8 @@ from weaklink.harness.client.request_rendering import (
     node_placeholders,
     op_placeholders,
 )
+from weaklink.harness.client.requests import CommandArgv
 from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
-from weaklink.harness.contracts.requests import CommandArgv
 from weaklink.harness.drivers.live.hosts.child_env import start_command
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.services.placeholders import render_argv

@@ -1,4 +1,4 @@
-"""Placeholders that describe a program's nodes, and the lookup of nodes by address."""
+"""Placeholders that describe nodes and services, and the lookup of nodes by address."""
 
 from __future__ import annotations
 
@@ -9,8 +9,14 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from weaklink.harness.client.request_rendering import node_placeholders, render_text
-from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
+from weaklink.harness.client.request_rendering import (
+    node_placeholders,
+    render_text,
+)
+from weaklink.harness.contracts.external_system import (
+    NodeAddress,
+    NodeAddresses,
+)
 from weaklink.harness.history.node_state import NodeId
 
 PlaceholderValues = Mapping[str, Any]
@@ -128,3 +134,30 @@ def render_argv(command: Sequence[str | int], placeholders: PlaceholderValues) -
         )
         argv += [render_text(argument, variant) for variant in variants]
     return argv
+
+
+def empty_placeholders(services: Mapping[str, Sequence[NodeId]]) -> dict[str, str]:
+    """Map the name of each placeholder of these services, such as `db_host`, to ""."""
+    return {
+        placeholder: ""
+        for name, nodes in services.items()
+        for placeholder in make_service_placeholders(name, nodes)
+    }
+
+
+def make_service_placeholders(
+    name: str, nodes: Sequence[NodeId], urls: Mapping[NodeId, str] | None = None
+) -> dict[str, str]:
+    """Return the placeholders of one service. Without `urls`, their values are empty.
+
+    >>> make_service_placeholders("db", ["db1"], {"db1": "redis://:pw@127.0.0.1:7000/0"})["db_password"]
+    'pw'
+    """
+    prefix = name.replace("-", "_")
+    node_urls = {node.replace("-", "_"): (urls or {}).get(node, "") for node in nodes}
+    url = next(iter(node_urls.values()), "")
+    parts = urlsplit(url)
+    host, port = (parts.hostname, parts.port) if url else ("", "")
+    url_parts = {"": url, "_host": host, "_port": port, "_user": parts.username}
+    url_parts["_password"] = parts.password
+    return node_urls | {f"{prefix}{suffix}": str(text or "") for suffix, text in url_parts.items()}

@@ -43,6 +43,7 @@ from weaklink.harness.client.request_rendering import (
     pair_with_paths,
     render_text,
 )
+from weaklink.harness.client.requests import CONDITION_KEYS, CommandArgv, HttpRequest
 from weaklink.harness.client.sql import SqlClientFactory
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
@@ -61,7 +62,6 @@ from weaklink.harness.contracts.external_system import (
     SupportsStateDump,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.requests import CONDITION_KEYS, CommandArgv, HttpRequest
 from weaklink.harness.contracts.system import check_node
 from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
 from weaklink.harness.history.node_state import NodeId

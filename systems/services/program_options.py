@@ -19,7 +19,7 @@ from weaklink.harness.base.options import (
     Period,
     ScalarType,
 )
-from weaklink.harness.contracts.requests import CommandArgv, HttpRequest
+from weaklink.harness.client.requests import CommandArgv, HttpRequest
 from weaklink.systems.services.client_config import ClientOptions
 
 CLIENT_PORT = "client"  # The name of the port that clients connect to.

@@ -9,7 +9,7 @@ from msgspec import Meta, field
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import OptionError, Options, Period
-from weaklink.harness.contracts.requests import ServiceRequest
+from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.contracts.system import MAX_NODES
 from weaklink.harness.plan.schema import LogRules
 from weaklink.systems.databases.database_options import (

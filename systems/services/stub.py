@@ -24,6 +24,7 @@ from weaklink.harness.base.literal_braces import protect_doubled_braces, restore
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath, raise_errors
 from weaklink.harness.base.secret_names import is_secret_stub_header
 from weaklink.harness.client.request_rendering import format_text, render_text
+from weaklink.harness.client.requests import QueryResult, StubQuery
 from weaklink.harness.contracts.external_system import (
     ExternalCapabilities,
     ExternalClient,
@@ -34,7 +35,6 @@ from weaklink.harness.contracts.external_system import (
     ObservationCallback,
     SimulationSupport,
 )
-from weaklink.harness.contracts.requests import QueryResult, StubQuery
 from weaklink.harness.contracts.stub_calls import (
     StubCall,
     StubRequest,

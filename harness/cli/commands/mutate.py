@@ -21,7 +21,6 @@ from weaklink.harness.base.exit_codes import (
 from weaklink.harness.cli.progress import show_count_progress
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.mutation import MUTATIONS
 from weaklink.harness.mutation.op_semantics import find_custom_read_ops
@@ -318,10 +317,7 @@ def _execute_task(overrides: PlanOverrides, task: MutationTask) -> MutationOutco
     """Run a plan with the task's anomaly injected, if it has one, without saving any files."""
     plan, hook = task.plan, None
     if task.mutation:
-        system = build.build_plan(plan).system
-        builtin_reads = (
-            system.client_settings.read_operations if isinstance(system, ExternalSystem) else ()
-        )
+        builtin_reads = build.build_plan(plan).read_operations
         custom_reads = find_custom_read_ops(plan.workload.options.get("operations", {}))
         hook = MUTATIONS[task.mutation](plan, custom_reads.union(builtin_reads))
     command = format_repro_command(plan, overrides)

@@ -16,10 +16,10 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, WorkloadCodeError
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.client.outcome import complete_from_exception
+from weaklink.harness.contracts.application import ClientProvider
 from weaklink.harness.contracts.driver import ClientFactory, DriverConfig, InvokeCommand
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
-    ExternalSystem,
     GatewayCancel,
     GatewayObservation,
     GatewayRequest,
@@ -102,7 +102,7 @@ class LiveClientPool:
         self._admin_client_count = 0
         self._admin_completion: asyncio.Future[Op] = self._loop.create_future()
 
-    async def connect_external(self, system: ExternalSystem, addresses: NodeAddresses) -> None:
+    async def connect_external(self, provider: ClientProvider, addresses: NodeAddresses) -> None:
         """Connect the clients to an external system, with one `ExternalClientGateway` per node.
 
         If the system's client library is slow to start, also open its clients in advance and wait
@@ -112,11 +112,11 @@ class LiveClientPool:
             InfrastructureError: If such a client cannot be started.
         """
         gateways = {
-            node: ExternalClientGateway(system, node, addresses, partial(self._on_message, node))
+            node: ExternalClientGateway(provider, node, addresses, partial(self._on_message, node))
             for node in addresses
         }
         self._connections.update(gateways)
-        if system.client_settings.slow_start:
+        if provider.client_settings.slow_start:
             nodes = self._config.system.nodes
             count = self._config.concurrency // self._config.pipeline
             await asyncio.gather(
@@ -308,17 +308,17 @@ class ExternalClientGateway:
 
     def __init__(
         self,
-        system: ExternalSystem,
+        provider: ClientProvider,
         node: NodeId,
         addresses: NodeAddresses,
         on_message: Callable[[NodeId, Message], None],
     ) -> None:
-        """Prepare to run operations on `node` through the client library of `system`.
+        """Prepare to run operations on `node` through the clients of `provider`.
 
         `addresses` says how clients reach each node. Responses are passed to `on_message(client_id,
         message)`.
         """
-        self._system, self._node, self._addresses = system, node, addresses
+        self._provider, self._node, self._addresses = provider, node, addresses
         self._on_message = on_message
         self._sessions: dict[tuple[NodeId, bool], _GatewaySession] = {}
         self._spare_sessions: list[_GatewaySession] = []  # Only for slow-start clients.
@@ -333,7 +333,7 @@ class ExternalClientGateway:
                 task.cancel()
             return
         assert isinstance(message, GatewayRequest)
-        if message.pinned and self._system.client_settings.slow_start:
+        if message.pinned and self._provider.client_settings.slow_start:
             session = self._get_least_busy_session()
         else:
             session = self._get_session(client_id, pinned=message.pinned)
@@ -372,7 +372,7 @@ class ExternalClientGateway:
         """
         for pinned in (False, True):
             session = self._sessions.pop((client_id, pinned), None)
-            if session is not None and self._system.client_settings.slow_start:
+            if session is not None and self._provider.client_settings.slow_start:
                 self._spare_sessions.append(session)
             elif session is not None:
                 self._start_closing(session)
@@ -431,7 +431,7 @@ class ExternalClientGateway:
         def on_observation(op: Op) -> None:
             self._on_message(client_id, GatewayObservation(op))
 
-        return await self._system.open_client(
+        return await self._provider.open_client(
             client_id, self._node, self._addresses, on_observation, pinned=pinned
         )
 
@@ -444,7 +444,7 @@ class ExternalClientGateway:
         except Exception as error:  # Nothing was sent, so the operation definitely failed.
             completion = fail(request.op, ["unavailable", format_client_error(error)])
         else:
-            if self._system.client_settings.slow_start:
+            if self._provider.client_settings.slow_start:
                 async with session.lock:
                     self._on_message(client_id, GatewayStarted(request.request_id))
                     completion = await self._invoke(client, request.op)
@@ -459,7 +459,9 @@ class ExternalClientGateway:
         except WorkloadCodeError:
             raise
         except Exception as error:  # For example, an unexpected response.
-            return complete_from_exception(op, error, self._system.client_settings.read_operations)
+            return complete_from_exception(
+                op, error, self._provider.client_settings.read_operations
+            )
         return check_return_type(completion, client, "invoke", Op)
 
     def _on_op_task_done(

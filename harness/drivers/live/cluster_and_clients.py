@@ -11,11 +11,11 @@ from pathlib import Path
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.request_trace import collect_trace
+from weaklink.harness.contracts.application import PollerPort
 from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
-    SupportsQueries,
 )
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
@@ -35,7 +35,6 @@ from weaklink.harness.drivers.live.clocks_and_timers import ControllerClock
 from weaklink.harness.drivers.live.cluster import LiveCluster
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.options import LiveOptions
-from weaklink.harness.drivers.live.property_queries import PropertyPoller
 from weaklink.harness.drivers.live.state_machine_cluster import StateMachineCluster
 from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
 from weaklink.harness.history.op import Op
@@ -89,10 +88,11 @@ class LiveEnvironment:
         self.clock = ControllerClock()
         self.cluster = _create_cluster(config, directory, self.options)
         self.clients = LiveClientPool(config, self.clock, on_completion, on_observation)
-        self.property_poller: PropertyPoller | None = None
+        self.property_poller: PollerPort | None = None
         self._is_smoke = config.is_smoke
         self.trace: list[str] = []  # The requests of a smoke run that are not recorded yet.
         self._properties, self._on_observation = config.properties, on_observation
+        self._application = config.application
         self._supports = config.system.supports
 
     async def open(self) -> None:
@@ -104,21 +104,14 @@ class LiveEnvironment:
                 self.cluster.failed.result()
             raise
         if isinstance(self.cluster, ExternalCluster):
+            provider = self._application.clients if self._application else self.cluster.system
             with collect_trace(self.trace) if self._is_smoke else nullcontext():
-                await self.clients.connect_external(
-                    self.cluster.system, self.cluster.network.routes[CLIENTS]
-                )
+                await self.clients.connect_external(provider, self.cluster.network.routes[CLIENTS])
             self.cluster.origin = time.monotonic_ns()  # Starting the clients may have been slow.
-            if self._properties:
-                system, direct_addresses = (
-                    self.cluster.system,
-                    self.cluster.network.direct_addresses,
-                )
-                assert isinstance(system, SupportsQueries)  # Checked with the plan.
-                self.property_poller = PropertyPoller(
+            if self._application and self._properties:
+                self.property_poller = self._application.create_poller(
                     self._properties,
-                    system,
-                    direct_addresses,
+                    self.cluster.network.direct_addresses,
                     self.clock,
                     self._on_observation,
                     self.cluster.stubs.calls,

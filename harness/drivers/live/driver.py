@@ -221,7 +221,7 @@ class _LiveRun:
         """Invoke an operation, set the wake-up timer, start a fault, or finish the run."""
         if isinstance(command, InvokeCommand):
             if self._environment.property_poller:
-                self._environment.property_poller.operations.add(command.op)
+                self._environment.property_poller.on_operation(command.op)
             self._environment.clients.invoke(command)
         elif isinstance(command, WakeCommand):
             self._wake_timers.set("wake", max(0, command.time - self._clock.now()))
@@ -237,7 +237,7 @@ class _LiveRun:
         self._record_trace()
         now = self._clock.now()
         if self._environment.property_poller:
-            self._environment.property_poller.operations.add(replace(op, time=now))
+            self._environment.property_poller.on_operation(replace(op, time=now))
         self._execute_commands(self._interpreter.on_completion(op, now))
 
     def _on_observation(self, op: Op) -> None:

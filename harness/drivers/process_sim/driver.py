@@ -39,7 +39,6 @@ from weaklink.harness.contracts.nemesis import (
     DropLinks,
     ShapeLinks,
 )
-from weaklink.harness.contracts.properties import Property
 from weaklink.harness.contracts.request_faults import AffectedRequest
 from weaklink.harness.contracts.steps import StepEvent, StepReached
 from weaklink.harness.contracts.system import System, all_node_ids
@@ -63,6 +62,7 @@ from weaklink.harness.history import antithesis_assertions
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.injection.triggers import CREATES, LOGS, WRITES, TriggerSet
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.properties.syntax import Property
 from weaklink.harness.store.node_logs import NODE_LOG_FILE
 from weaklink.harness.store.run_directory import CHOICES_FILE
 
@@ -86,6 +86,7 @@ PRELOADED_PACKAGES = (
     "weaklink.nemesis.custom",
     "weaklink.checker.run.node_reports",
     "weaklink.systems.services.system",
+    "weaklink.workloads.application.assembly",
     "weaklink.harness.runner.driver_options",
 )
 

@@ -14,13 +14,13 @@ from tests.support.fakes.virtual_time import VirtualTimeSelector
 from weaklink.checker.base.budget import default_budget
 from weaklink.checker.run.properties import PropertyChecker
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.client.requests import QueryResult, ServiceRequest
 from weaklink.harness.contracts.checker import CheckResult
-from weaklink.harness.contracts.properties import QueryProperty, parse_properties
-from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
 from weaklink.harness.drivers.live import clocks_and_timers
-from weaklink.harness.drivers.live.property_queries import PropertyPoller
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F, Op, invoke, ok
+from weaklink.harness.properties.syntax import QueryProperty, parse_properties
+from weaklink.workloads.application.poller import PropertyPoller
 
 ERROR = ConnectionError("refused")
 Timeline = Callable[[float], Any]  # The result of a query, or its error, at a time in seconds.

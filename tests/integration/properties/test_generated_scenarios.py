@@ -28,10 +28,8 @@ from weaklink.checker.base.budget import default_budget
 from weaklink.checker.run.properties import PropertyChecker
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.json_path import parse_body, select_path
-from weaklink.harness.contracts.op_templates import parse_custom_operations
-from weaklink.harness.contracts.properties import QueryProperty, parse_properties
-from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
-from weaklink.harness.drivers.live.property_queries import PropertyPoller
+from weaklink.harness.client.op_templates import parse_custom_operations
+from weaklink.harness.client.requests import QueryResult, ServiceRequest
 from weaklink.harness.history.history import encode_jsonl_line, load_line_by_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.properties import (
@@ -43,6 +41,8 @@ from weaklink.harness.properties import (
     timing,
     values,
 )
+from weaklink.harness.properties.syntax import QueryProperty, parse_properties
+from weaklink.workloads.application.poller import PropertyPoller
 
 # The first five seeds expose mutants that the others miss. If a mutant survives after a change to
 # the generator, widen the range to 10,000 to find a new seed.

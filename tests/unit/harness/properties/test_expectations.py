@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from tests.support.paths import ROOT
 from weaklink.harness.base.json_path import select_path
-from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 from weaklink.harness.history.op import FAIL, INFO, OK, invoke
 from weaklink.harness.properties.assessment import Assessment
 from weaklink.harness.properties.evaluations import (
@@ -24,6 +23,7 @@ from weaklink.harness.properties.evaluations import (
 from weaklink.harness.properties.expectations import assess_evaluation
 from weaklink.harness.properties.operations import OperationLog
 from weaklink.harness.properties.result_shapes import find_matching_path
+from weaklink.harness.properties.syntax import QueryProperty, parse_properties
 
 EACH = {"contains_each": "{order.id}"}
 NOTHING, NOT_FOUND = QueryAnswer(), QueryAnswer(not_found=True)

@@ -1,0 +1,59 @@
+"""Send a one-shot request during start-up, and decide whether a retry could succeed."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from weaklink.harness.client.http_session import HttpSession
+from weaklink.harness.client.outcome import ClassifyingClient
+from weaklink.harness.client.requests import (
+    RequestKind,
+    ServiceRequest,
+)
+from weaklink.harness.client.response import NOT_FOUND_CODE
+from weaklink.harness.client.service_request import (
+    RequestSender,
+)
+from weaklink.harness.client.sql_session import PERMANENT_ERRORS, make_setup_error
+from weaklink.harness.history.op import FAIL, OK, Op, invoke
+
+_TRANSIENT_HTTP_ERRORS = frozenset(f"status-{status}" for status in (408, 412, 423, 424, 425, 429))
+_PERMANENT_REDIS_ERRORS = ("ERR", "WRONG", "NOAUTH", "NOPERM", "NOSCRIPT", "NOGROUP", "BUSYGROUP")
+
+
+class _SetupClient(NamedTuple):
+    request: ServiceRequest
+    sender: RequestSender
+
+    async def invoke(self, op: Op) -> Op:
+        return await self.sender.perform(op, [self.request], HttpSession())
+
+    async def close(self) -> None:
+        await self.sender.close()
+
+
+async def send_setup_request(name: str, request: ServiceRequest, sender: RequestSender) -> None:
+    """Send a request once, and close `sender`. Raise InfrastructureError unless it succeeds."""
+    client = ClassifyingClient(_SetupClient(request, sender), frozenset())
+    try:
+        completion = await client.invoke(invoke(name, {}))
+    finally:
+        await client.close()
+    if completion.type != OK and completion.code != NOT_FOUND_CODE:
+        error = completion.error
+        parts = [str(part) for part in error] if isinstance(error, list) else [str(error)]
+        is_permanent = completion.type == FAIL and _is_permanent(request.kind, *parts[:2])
+        raise make_setup_error(": ".join(parts), is_permanent=is_permanent)
+
+
+def _is_permanent(kind: RequestKind, code: str, detail: str = "") -> bool:
+    """Return whether a request that failed with this error tag and message would fail again.
+
+    >>> _is_permanent(RequestKind.HTTP, "status-422"), _is_permanent(RequestKind.HTTP, "status-429")
+    (True, False)
+    """
+    if kind is RequestKind.HTTP:
+        return code.startswith("status-4") and code not in _TRANSIENT_HTTP_ERRORS
+    if kind is RequestKind.REDIS:
+        return code == "refused" and detail.startswith(_PERMANENT_REDIS_ERRORS)
+    return kind is RequestKind.SQL and code in PERMANENT_ERRORS

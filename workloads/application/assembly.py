@@ -1,0 +1,96 @@
+"""Connect a plan's operations and properties to the services of its system."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from itertools import chain
+from typing import TYPE_CHECKING, Any
+
+from weaklink.harness.base.options import (
+    OptionError,
+    collect_errors,
+    raise_errors,
+)
+from weaklink.harness.client.requests import (
+    RequestKind,
+)
+from weaklink.harness.client.services import MultiServiceSystem
+from weaklink.harness.contracts.application import ClientProvider, RunClock
+from weaklink.harness.contracts.external_system import (
+    NodeAddresses,
+    ObservationCallback,
+)
+from weaklink.harness.contracts.stub_calls import StubCall
+from weaklink.harness.contracts.system import is_user_class
+from weaklink.harness.properties.syntax import Property
+from weaklink.workloads.application.login import LoginStep
+from weaklink.workloads.application.operations import OperationClients, route_operations
+from weaklink.workloads.application.poller import PropertyPoller
+from weaklink.workloads.application.queries import QueryExecutor
+
+if TYPE_CHECKING:
+    from weaklink.workloads.application.users.runtime import PythonRuntime, UserCode
+
+
+def select_client_service(system: MultiServiceSystem, options: Mapping[str, Any]) -> None:
+    """Assign the clients to the service that a workload's `options` name or imply.
+
+    Raises:
+        OptionErrors: With paths relative to the workload.
+    """
+    service = str(options.get("service") or "")
+    errors: list[OptionError] = []
+    with collect_errors(errors):
+        system.assign_clients(service)
+    with collect_errors(errors):
+        requests = [*chain.from_iterable(route_operations(system, options).requests.values())]
+    raise_errors(errors)
+    if requests:
+        receivers = (it.service for it in requests if it.kind is not RequestKind.RUN)
+        system.assign_clients(service or next(receivers, ""), uses_builtin_clients=False)
+    elif is_user_class(options.get("name", "")):
+        system.assign_clients(service or system.find_front_end(), uses_builtin_clients=False)
+
+
+class ApplicationWorkload:
+    """The clients and queries of one run against a system of services.
+
+    Args:
+        system: The services, after `select_client_service`.
+        options: The options of the plan's workload.
+        code: The plan's Python code, if it has any.
+
+    Attributes:
+        clients: Opens the clients. For a built-in workload, this is the system.
+    """
+
+    def __init__(
+        self, system: MultiServiceSystem, options: Mapping[str, Any], code: UserCode | None
+    ) -> None:
+        requests, login_template = route_operations(system, options)
+        login = LoginStep(system, login_template)
+        self.clients: ClientProvider = (
+            OperationClients(system, requests, login) if requests else system
+        )
+        self._queries = QueryExecutor(system, login)
+        self._python: PythonRuntime | None = None
+        if code:
+            from weaklink.workloads.application.users import runtime
+
+            names = [it.name for it in code.operations] or [*requests] or [*system.supports]
+            self._python = runtime.PythonRuntime(system, code, self._queries, frozenset(names))
+            if code.operations:
+                self.clients = self._python
+
+    def create_poller(
+        self,
+        properties: Sequence[Property],
+        addresses: NodeAddresses,
+        clock: RunClock,
+        on_observation: ObservationCallback,
+        stub_calls: Sequence[StubCall],
+    ) -> PropertyPoller:
+        """Create the poller of `properties`. See `ApplicationPort`."""
+        return PropertyPoller(
+            properties, self._queries, addresses, clock, on_observation, stub_calls, self._python
+        )

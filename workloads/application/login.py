@@ -1,0 +1,153 @@
+"""Log a client in before its first request, and again when it has lost its session."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from random import Random
+from typing import Any
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.request_trace import trace_step
+from weaklink.harness.client.http_session import HttpSession
+from weaklink.harness.client.op_templates import (
+    LOGIN_PREFIX,
+    OperationTemplate,
+    find_login_references,
+)
+from weaklink.harness.client.outcome import (
+    DefiniteFailureError,
+    describe_failure,
+)
+from weaklink.harness.client.requests import (
+    RequestKind,
+    ServiceRequest,
+)
+from weaklink.harness.client.service_request import (
+    RequestSender,
+    capture_values,
+    make_sender,
+)
+from weaklink.harness.client.services import MultiServiceSystem
+from weaklink.harness.contracts.external_system import (
+    NodeAddresses,
+)
+from weaklink.workloads.application.sampler import OperationSampler
+
+_LOGIN_PAGE = re.compile(r"(log|sign)[-_]?in", re.IGNORECASE)
+LOGIN_TIMEOUT_S = 10.0  # Of one attempt, unless operations have a longer timeout.
+
+
+class SessionKeeper:
+    """Provides the session of one client, or of the queries of all properties.
+
+    An attempt to log in runs in its own task. It survives an operation that stops waiting for it,
+    so a slow login does not start again from the beginning each time.
+
+    Args:
+        log_in: Performs the login step, and returns the new session. None if the plan has none.
+        timeout_s: The timeout of an operation, in seconds.
+    """
+
+    def __init__(
+        self, log_in: Callable[[], Awaitable[HttpSession]] | None = None, timeout_s: float = 0
+    ) -> None:
+        self._log_in, self._timeout_s = log_in, max(timeout_s, LOGIN_TIMEOUT_S)
+        self._attempt: asyncio.Task[HttpSession | str] | None = None
+        self._anonymous = HttpSession()
+
+    @property
+    def has_login(self) -> bool:
+        """Whether a rejected session can be replaced."""
+        return self._log_in is not None
+
+    async def get_session(
+        self, requests: Sequence[ServiceRequest], wait_s: float | None = None
+    ) -> HttpSession:
+        """Return the session in which to send `requests`, after logging in if they need that.
+
+        Raises:
+            DefiniteFailureError: If the login fails, or is not complete after `wait_s` seconds.
+        """
+        if self._log_in is None or not any(map(_needs_login, requests)):
+            return self._anonymous
+        attempt = self._attempt
+        if attempt is None or (attempt.done() and not _is_usable(attempt.result())):
+            attempt = self._attempt = asyncio.create_task(self._try_login(self._log_in))
+        if not attempt.done():
+            await asyncio.wait([attempt], timeout=wait_s)
+        if not attempt.done():
+            raise DefiniteFailureError("not-asked", "the login is still in progress")
+        if isinstance(result := attempt.result(), str):
+            raise DefiniteFailureError("unavailable", f"the login failed: {result}")
+        return result
+
+    async def _try_login(self, log_in: Callable[[], Awaitable[HttpSession]]) -> HttpSession | str:
+        """Return the new session, or the reason why there is none."""
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                return await log_in()
+        except TimeoutError:
+            return f"no response within {self._timeout_s:g} s"
+        except Exception as error:  # A client library can raise anything.
+            return describe_failure(error)
+
+    def close(self) -> None:
+        """Abandon any attempt that is in progress, and forget the session."""
+        if self._attempt:
+            self._attempt.cancel()
+        self._attempt, self._anonymous = None, HttpSession()
+
+
+def _is_usable(result: HttpSession | str) -> bool:
+    return isinstance(result, HttpSession) and not result.is_rejected
+
+
+def _needs_login(request: ServiceRequest) -> bool:
+    return request.kind is RequestKind.HTTP or bool(find_login_references(request))
+
+
+async def log_in(
+    sender: RequestSender, requests: Sequence[ServiceRequest], values: Mapping[str, Any]
+) -> HttpSession:
+    """Send the requests of the login step, close `sender`, and return the new session.
+
+    `values` are the generated values of the requests. Every captured value is a secret.
+
+    Raises:
+        Exception: If a request or a capture fails.
+    """
+    session = HttpSession()
+    trace_step("login")
+    fields = await capture_values(sender, requests, values, session, are_secret=True)
+    trace_step("logged in")
+    # Another GET may only fetch a CSRF token from a page to which successful writes redirect.
+    paths = [it.post or it.get for it in requests if it.post or _LOGIN_PAGE.search(it.get)]
+    session.complete_login({LOGIN_PREFIX + name: it for name, it in fields.items()}, paths)
+    return session
+
+
+class LoginStep:
+    """The login of a run. Its clients and queries share it, so that `{unique}` differs for each.
+
+    Attributes:
+        template: The routed requests, or None if the plan has no login.
+    """
+
+    def __init__(self, system: MultiServiceSystem, template: OperationTemplate | None) -> None:
+        self._system, self.template = system, template
+        self._sampler = OperationSampler({}, Random(0))
+
+    def make_session_keeper(self, addresses: NodeAddresses, node_index: int = 0) -> SessionKeeper:
+        """Return the keeper of a new session at replica number `node_index`."""
+        template = self.template
+        if template is None:
+            return SessionKeeper()
+
+        async def open_session() -> HttpSession:
+            values = self._sampler.generate_values(template)
+            sender = make_sender(self._system, addresses, node_index)
+            return await log_in(sender, template.requests, values)
+
+        return SessionKeeper(open_session, self._system.client_settings.timeout / SECOND)

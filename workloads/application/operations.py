@@ -1,0 +1,148 @@
+"""Perform the operations that a plan writes as requests."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.options import (
+    OptionError,
+    collect_errors,
+    raise_errors,
+)
+from weaklink.harness.client.op_templates import (
+    LOGIN,
+    OperationOptions,
+    OperationTemplate,
+    parse_custom_operations,
+    parse_login,
+)
+from weaklink.harness.client.outcome import ClassifyingClient
+from weaklink.harness.client.request_rendering import READ_OPERATIONS
+from weaklink.harness.client.requests import (
+    ServiceRequest,
+)
+from weaklink.harness.client.service_request import (
+    RequestSender,
+    make_sender,
+    resolve_request,
+)
+from weaklink.harness.client.services import MultiServiceSystem
+from weaklink.harness.contracts.external_system import (
+    ClientSettings,
+    ExternalClient,
+    NodeAddresses,
+    ObservationCallback,
+)
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.workloads.application.login import LoginStep, SessionKeeper
+
+
+class RoutedOperations(NamedTuple):
+    """The requests of each operation, and the login step, with their `service` filled in."""
+
+    requests: Mapping[str, Sequence[ServiceRequest]]
+    login: OperationTemplate | None
+
+
+def route_operations(system: MultiServiceSystem, options: Mapping[str, Any]) -> RoutedOperations:
+    """Parse and validate the requests in a workload's `options`, and choose their services.
+
+    Raises:
+        OptionErrors: With paths relative to the workload.
+    """
+    templates, login = parse_custom_operations(options), parse_login(options)
+    requests: dict[str, Sequence[ServiceRequest]] = {}
+    errors: list[OptionError] = []
+    if login:
+        with collect_errors(errors, LOGIN):
+            login = replace(login, requests=_route_template(system, login, login))
+    for name, template in templates.items():
+        with collect_errors(errors, "operations", name):
+            requests[name] = _route_template(system, template, login)
+    raise_errors(errors)
+    return RoutedOperations(requests, login)
+
+
+def _route_template(
+    system: MultiServiceSystem, template: OperationTemplate, login: OperationTemplate | None
+) -> tuple[OperationOptions, ...]:
+    known_names = [*template.expressions, *template.composed_fields]
+    resolved, errors = list[OperationOptions](), list[OptionError]()
+    for index, request in enumerate(template.requests):
+        with collect_errors(errors, *([index] if template.is_list else [])):
+            resolved.append(resolve_request(system, request, known_names, login))
+        known_names += request.capture
+    raise_errors(errors)
+    return tuple(resolved)
+
+
+class OperationClients:
+    """The `ClientProvider` of operations that consist of routed `requests`."""
+
+    def __init__(
+        self,
+        system: MultiServiceSystem,
+        requests: Mapping[str, Sequence[ServiceRequest]],
+        login: LoginStep,
+    ) -> None:
+        self._system, self._requests, self._login = system, requests, login
+        self.client_settings = ClientSettings(
+            read_operations=frozenset(requests) & READ_OPERATIONS,
+            timeout=system.client_settings.timeout,
+        )
+
+    async def open_client(
+        self,
+        client_id: str,
+        node: NodeId,
+        addresses: NodeAddresses,
+        on_observation: ObservationCallback,
+        *,
+        pinned: bool,
+    ) -> ExternalClient:
+        """Create a client. The position of `node` selects its replica of every program."""
+        node_index, settings = self._system.nodes.index(node), self.client_settings
+        client = ServiceClient(
+            self._requests,
+            make_sender(self._system, addresses, node_index),
+            self._login.make_session_keeper(addresses, node_index),
+            login_wait_s=settings.timeout / SECOND / 2,  # Leave time for the operation itself.
+        )
+        return ClassifyingClient(client, settings.read_operations)
+
+
+class ServiceClient:
+    """A client that performs custom operations in one session.
+
+    Args:
+        requests: The requests of each operation.
+        sender: Sends the requests.
+        sessions: Provides the session.
+        login_wait_s: How long an operation waits for the login before it fails, in seconds.
+    """
+
+    def __init__(
+        self,
+        requests: Mapping[str, Sequence[ServiceRequest]],
+        sender: RequestSender,
+        sessions: SessionKeeper,
+        login_wait_s: float | None = None,
+    ) -> None:
+        self._requests, self._sender = requests, sender
+        self._sessions, self._login_wait_s = sessions, login_wait_s
+
+    async def invoke(self, op: Op) -> Op:
+        """Log in if necessary, and then perform `op` as `RequestSender.perform` does."""
+        requests = self._requests[op.f]
+        session = await self._sessions.get_session(requests, self._login_wait_s)
+        return await self._sender.perform(op, requests, session)
+
+    async def close(self) -> None:
+        """Close all connections."""
+        self._sessions.close()
+        await self._sender.close()

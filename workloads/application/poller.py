@@ -1,0 +1,319 @@
+"""Run the queries of a plan's properties: before, during and after the workload."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.json_path import PathNotFoundError
+from weaklink.harness.base.request_trace import SMOKE_RESULT_F
+from weaklink.harness.contracts.application import RunClock
+from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.external_system import (
+    NodeAddresses,
+    format_client_error,
+)
+from weaklink.harness.contracts.stub_calls import StubCall
+from weaklink.harness.history.op import Op, observation
+from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
+from weaklink.harness.properties.evaluations import (
+    Evaluation,
+    EvaluationPhase,
+    QueryAnswer,
+    QueryLookup,
+    encode_evaluation,
+)
+from weaklink.harness.properties.evidence import find_missing_evidence
+from weaklink.harness.properties.expectations import assess_evaluation
+from weaklink.harness.properties.functions import EvaluationContext
+from weaklink.harness.properties.operations import OperationLog, get_fields
+from weaklink.harness.properties.syntax import (
+    Property,
+    PropertyKind,
+    PythonProperty,
+    QueryProperty,
+)
+from weaklink.harness.properties.timing import (
+    MIN_POLL_INTERVAL,
+    AlwaysMonitor,
+    EventuallyMonitor,
+    PropertyMonitor,
+)
+from weaklink.workloads.application.queries import QueryExecutor
+
+if TYPE_CHECKING:
+    from weaklink.workloads.application.users.runtime import PythonRuntime
+
+QUERY_TIMEOUT_S = 10.0
+MAX_CONCURRENT_QUERIES = 10  # For each property.
+BASELINE_ATTEMPTS = 3
+_RETRY_INTERVAL_S = MIN_POLL_INTERVAL / SECOND
+SMOKE_RETRY_TIME = 3 * SECOND  # For an evaluation whose verdict is unknown.
+_SMOKE_VERDICTS = {AssessmentStatus.HOLDS: Verdict.VALID, AssessmentStatus.WRONG: Verdict.INVALID}
+
+
+class PropertyPoller:
+    """Polls the properties of a run, and records the evaluations that their verdicts depend on.
+
+    Args:
+        addresses: Node addresses that bypass all injected faults.
+        on_observation: Called with each entry for the history.
+        python: Calls the functions of Python properties.
+
+    Attributes:
+        operations: The client operations so far.
+    """
+
+    def __init__(
+        self,
+        properties: Sequence[Property],
+        queries: QueryExecutor,
+        addresses: NodeAddresses,
+        clock: RunClock,
+        on_observation: Callable[[Op], None],
+        stub_calls: Sequence[StubCall] = (),
+        python: PythonRuntime | None = None,
+    ) -> None:
+        self._properties, self._queries, self._addresses = properties, queries, addresses
+        self._python = python
+        self._clock, self._on_observation = clock, on_observation
+        self.operations = OperationLog()
+        self._stub_calls = stub_calls  # The driver appends to it.
+        self._baselines: dict[str, QueryAnswer] = {}
+        self._always = [
+            (prop, AlwaysMonitor(prop)) for prop in properties if prop.kind is PropertyKind.ALWAYS
+        ]
+
+    def on_operation(self, op: Op) -> None:
+        """Note a client's invocation or completion."""
+        self.operations.add(op)
+
+    async def query_baselines(self) -> None:
+        """Query the initial value of each property that may count operations.
+
+        Call this before the workload starts. Later results are compared with these baselines, which
+        `poll_during` records in the history.
+        """
+
+        async def query_baseline(prop: Property) -> None:
+            answer = await self._run_query(prop, {})
+            for _ in range(BASELINE_ATTEMPTS - 1):
+                if answer.error is not None:
+                    await asyncio.sleep(_RETRY_INTERVAL_S)
+                    answer = await self._run_query(prop, {})
+            self._baselines[prop.name] = answer
+
+        await asyncio.gather(
+            *(
+                query_baseline(prop)
+                for prop in self._properties
+                if isinstance(prop, PythonProperty) or prop.counted_operation
+            )
+        )
+
+    async def poll_during(self, run_workload: Callable[[], Awaitable[None]]) -> None:
+        """Run the workload, and evaluate the plan's properties during and after it.
+
+        `always` properties are polled throughout. After the workload, each `eventually` property is
+        polled until it passes or fails. The `always` properties are then evaluated once more,
+        because a recovering system often repeats work.
+        """
+        for prop in self._properties:
+            if answer := self._baselines.get(prop.name):
+                baseline = Evaluation(EvaluationPhase.BASELINE, 0, 0, answer)
+                self._on_observation(encode_evaluation(prop, baseline))
+        eventual = [prop for prop in self._properties if prop.kind is PropertyKind.EVENTUALLY]
+        polls = [asyncio.create_task(self._poll_always(*pair)) for pair in self._always]
+        tasks = [*polls]
+        try:
+            await run_workload()
+            tasks.append(asyncio.create_task(self._keep_clock_running()))
+            await asyncio.gather(*map(self._poll_eventually, eventual))
+            for task in polls:
+                if not task.cancel():
+                    task.result()  # A poll ends only with an exception.
+            await asyncio.gather(*(self._evaluate_finally(*pair) for pair in self._always))
+        finally:
+            for task in tasks:
+                task.cancel()
+
+    async def evaluate_each_once(self) -> None:
+        """Evaluate one property after another, and record the results for a smoke run.
+
+        An `eventually` property is repeated until it holds, for at most the duration `within`.
+        """
+        for prop in self._properties:
+            started = self._clock.now()
+            name = (
+                (prop.for_each or prop.counted_operation) if isinstance(prop, QueryProperty) else ""
+            )
+            if name and not any(call.is_ok for call in self.operations.calls(name)):
+                result = [prop.name, Verdict.UNKNOWN.value, f"no `{name}` operation succeeded"]
+                self._on_observation(observation(SMOKE_RESULT_F, result))
+                continue
+            while True:
+                evaluation = await self._run_queries(prop, EvaluationPhase.POLL)
+                assessment = self._assess(prop, evaluation)
+                verdict = _SMOKE_VERDICTS.get(assessment.status, Verdict.UNKNOWN)
+                is_final = verdict is Verdict.VALID or prop.kind is PropertyKind.ALWAYS
+                message = assessment.message
+                if verdict is Verdict.VALID and (
+                    gap := find_missing_evidence(
+                        prop, evaluation, self.operations, assessment.compared
+                    )
+                ):  # A worker may still produce something to compare.
+                    verdict, message, is_final = Verdict.UNKNOWN, gap.message, False
+                result = [prop.name, verdict.value, message]
+                self._on_observation(observation(SMOKE_RESULT_F, result))
+                may_improve = verdict is Verdict.INVALID or assessment.if_shape_known
+                limit = prop.within if may_improve else min(prop.within, SMOKE_RETRY_TIME)
+                if is_final or self._clock.now() - started >= limit:
+                    break
+                await asyncio.sleep(_RETRY_INTERVAL_S)
+
+    def close(self) -> None:
+        """Close the connections of the queries."""
+        if self._python:
+            self._python.close_evaluators()
+        self._queries.close()
+
+    async def _keep_clock_running(self) -> None:
+        """Read the controller's clock at regular intervals until this task is cancelled.
+
+        The clock treats a long gap between readings as a stall of the controller, and does not
+        count that time. Regular readings prevent this while the run is merely idle.
+        """
+        while True:
+            self._clock.now()
+            await asyncio.sleep(_RETRY_INTERVAL_S)
+
+    async def _poll_always(self, prop: Property, monitor: AlwaysMonitor) -> None:
+        """Evaluate an `always` property at regular intervals until this task is cancelled.
+
+        `monitor` accumulates the evaluations and decides whether the property holds.
+        """
+        task = asyncio.current_task()
+        while task and not task.cancelling():  # A client library may swallow a cancellation.
+            await self._evaluate(prop, monitor)
+            await asyncio.sleep(prop.every / SECOND)
+
+    async def _evaluate_finally(self, prop: Property, monitor: AlwaysMonitor) -> None:
+        """Evaluate an `always` property one last time, at the end of the run.
+
+        A failed evaluation is retried until the duration `prop.within` has passed. `monitor`
+        receives every evaluation, but only the first and the last are recorded in the history.
+        """
+        deadline = self._clock.now() + prop.within
+        while True:
+            evaluation = await self._run_queries(prop, EvaluationPhase.FINAL)
+            assessment = self._assess(prop, evaluation)
+            is_last = (
+                assessment.status is not AssessmentStatus.FAILED or evaluation.asked >= deadline
+            )
+            if monitor.add(evaluation, assessment) or is_last:
+                self._record(prop, monitor, evaluation)
+            if is_last:
+                return
+            await asyncio.sleep(_RETRY_INTERVAL_S)
+
+    async def _poll_eventually(self, prop: Property) -> None:
+        """Evaluate an `eventually` property repeatedly, until it has passed or failed."""
+        monitor = EventuallyMonitor(prop)
+        last = await self._evaluate(prop, monitor)
+        while monitor.conclusion is None:
+            await asyncio.sleep(monitor.next_poll_delay(self._clock.now()) / SECOND)
+            is_due = monitor.has_reached_deadline(self._clock.now())
+            if is_due or not await self._is_still_wrong(prop, last):
+                last = await self._evaluate(prop, monitor)
+
+    async def _is_still_wrong(self, prop: Property, last: Evaluation) -> bool:
+        """Repeat one lookup that was wrong in `last`, and return whether it is wrong again.
+
+        The newest one is chosen, because a system that is catching up usually corrects it last.
+        """
+
+        def is_wrong(lookup: QueryLookup) -> bool:
+            alone = replace(last, lookups=(lookup,))
+            return self._assess(prop, alone).status is AssessmentStatus.WRONG
+
+        wrong = next(filter(is_wrong, reversed(last.lookups or ())), None)
+        return wrong is not None and is_wrong(
+            QueryLookup(wrong.fields, await self._run_query(prop, wrong.fields))
+        )
+
+    async def _evaluate(self, prop: Property, monitor: PropertyMonitor) -> Evaluation:
+        """Query a property once, and pass the result to `monitor`, which decides the verdict.
+
+        The evaluation is recorded in the history only if the verdict may depend on it.
+        """
+        evaluation = await self._run_queries(prop, EvaluationPhase.POLL)
+        if monitor.add(evaluation, self._assess(prop, evaluation)):
+            self._record(prop, monitor, evaluation)
+        return evaluation
+
+    def _assess(self, prop: Property, evaluation: Evaluation) -> Assessment:
+        """Compare the query results in `evaluation` with what the property expects."""
+        return assess_evaluation(prop, evaluation, self.operations, self._baselines.get(prop.name))
+
+    def _record(self, prop: Property, monitor: PropertyMonitor, evaluation: Evaluation) -> None:
+        """Record one evaluation of a property in the run's history.
+
+        The entry includes the total and failed evaluation counts that `monitor` has accumulated.
+        """
+        counted = replace(evaluation, evaluated=monitor.evaluated, failed=monitor.failed)
+        self._on_observation(encode_evaluation(prop, counted))
+
+    async def _run_queries(self, prop: Property, phase: EvaluationPhase) -> Evaluation:
+        """Query the system for a property, and return the answers with their timing.
+
+        Most properties need one query. A property with `for_each` needs one query for each
+        successful operation of that name. `phase` is the stage of the run, and is stored in the
+        result.
+        """
+        asked = self._clock.now()
+        if isinstance(prop, PythonProperty) or not prop.for_each:
+            answer = await self._run_query(prop, {})
+            return Evaluation(phase, asked, self._clock.now(), answer)
+        semaphore, failures = asyncio.Semaphore(MAX_CONCURRENT_QUERIES), list[QueryAnswer]()
+        give_up_at = asked + QUERY_TIMEOUT_S * SECOND
+
+        async def look_up(fields: Mapping[str, Any]) -> QueryLookup:
+            async with semaphore:
+                # If the service hangs, do not wait for a timeout for every operation.
+                if len(failures) >= MAX_CONCURRENT_QUERIES and self._clock.now() > give_up_at:
+                    return QueryLookup(fields, failures[-1])
+                answer = await self._run_query(prop, fields)
+                failures[:] = [*failures, answer] if answer.error is not None else []
+                return QueryLookup(fields, answer)
+
+        acknowledged = [get_fields(c) for c in self.operations.calls(prop.for_each) if c.is_ok]
+        required = prop.required_fields
+        complete = [f for f in acknowledged if all(f.get(name) is not None for name in required)]
+        lookups = await asyncio.gather(*map(look_up, complete))
+        return Evaluation(phase, asked, self._clock.now(), lookups=tuple(lookups))
+
+    async def _run_query(self, prop: Property, fields: Mapping[str, Any]) -> QueryAnswer:
+        """Send a property's query to the system once, and return the answer.
+
+        `fields` has the values for the query's placeholders. An error or a timeout is returned as
+        part of the answer, and is not raised.
+
+        Raises:
+            WorkloadCodeError: If the function of a Python property has a bug.
+        """
+        if isinstance(prop, PythonProperty):
+            assert self._python is not None
+            context = EvaluationContext(self._clock.now(), self.operations, self._stub_calls)
+            return await self._python.evaluate(prop, self._addresses, context)
+        try:
+            async with asyncio.timeout(QUERY_TIMEOUT_S):
+                result = await self._queries.run_query(prop.query, self._addresses, fields)
+        except PathNotFoundError as error:
+            return QueryAnswer(error.document, path_missing=True)
+        except Exception as error:  # A client library can raise anything.
+            return QueryAnswer(error=format_client_error(error))
+        return QueryAnswer(result.value, result.is_text, result.not_found)

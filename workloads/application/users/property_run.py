@@ -1,0 +1,478 @@
+"""Evaluate a property that is a Python function, and record what it observed and compared."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import re
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from copy import deepcopy
+from traceback import walk_tb
+from typing import Any, NamedTuple, TypeVar
+
+import httpx
+from msgspec import to_builtins
+
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.errors import suggest_spelling, truncate_middle
+from weaklink.harness.base.literal_braces import protect_braces
+from weaklink.harness.base.options import OptionErrors, convert_options
+from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.contracts.external_system import NodeAddresses
+from weaklink.harness.contracts.stub_calls import StubCalls
+from weaklink.harness.history.history import Call
+from weaklink.harness.properties.evaluations import QueryAnswer
+from weaklink.harness.properties.functions import (
+    EvaluationContext,
+    FailedAssertion,
+    FunctionReport,
+    ValueComparison,
+)
+from weaklink.harness.properties.operations import get_fields
+from weaklink.harness.properties.syntax import Occurrence, PythonProperty
+from weaklink.harness.properties.values import format_query_value, unwrap_single
+from weaklink.workloads.application.queries import QueryExecutor
+from weaklink.workloads.application.users.api import ApiMisuseError, User
+from weaklink.workloads.application.users.assertions import HOOKS
+from weaklink.workloads.application.users.client import UserClientFactory, describe_start_failure
+from weaklink.workloads.application.users.json_values import (
+    OperationRecord,
+    is_opaque_object,
+    to_json_data,
+)
+from weaklink.workloads.application.users.outcomes import (
+    describe_user_exception,
+    is_certainly_bug,
+    is_failed_check,
+    make_code_error,
+)
+from weaklink.workloads.application.users.session import (
+    Activity,
+    CallResult,
+    ServiceUrls,
+    UserSession,
+)
+
+T = TypeVar("T")
+MIN_EVALUATION_TIMEOUT_S = 60.0  # A function may send one request for each operation.
+REQUEST_TIMEOUT_S = 10.0
+MAX_RECORDED_OBSERVATIONS, MAX_OFFENDING_VALUES = 20, 100
+
+
+class PropertyQueryError(Exception):
+    """An SQL statement, a Redis command or the login of a property failed."""
+
+
+class PropertyTarget(NamedTuple):
+    """What a property's function can query.
+
+    Attributes:
+        queries: Executes SQL statements and Redis commands.
+        addresses: The addresses of the nodes that faults do not affect.
+        urls: The corresponding URLs.
+        users: The factory of the workload's clients.
+        operation_names: The names of the workload's operations.
+        stub_names: The names of the stub services.
+    """
+
+    queries: QueryExecutor
+    addresses: NodeAddresses
+    urls: ServiceUrls
+    users: UserClientFactory
+    operation_names: frozenset[str]
+    stub_names: frozenset[str]
+
+
+class PropertyRun:
+    """The argument of a property's function: the run, as one evaluation sees it.
+
+    Its connections are not affected by injected faults. Weaklink creates the instances.
+    """
+
+    def __init__(
+        self, target: PropertyTarget, context: EvaluationContext, session: UserSession
+    ) -> None:
+        self._target, self._context, self._session = target, context, session
+        self._loop = asyncio.get_running_loop()
+        self._observed: list[str] = []
+        self._comparisons: list[ValueComparison] = []
+        self._query_error = ""
+
+    def acknowledged(self, operation: str) -> list[OperationRecord]:
+        """Return the operations that succeeded before this evaluation began.
+
+        Args:
+            operation: The name of the operations.
+        """
+        return self._select(operation, lambda call: call.is_ok and self._has_ended(call))
+
+    def rejected(self, operation: str) -> list[OperationRecord]:
+        """Return the operations that failed without effect before this evaluation began.
+
+        Args:
+            operation: The name of the operations.
+        """
+        return self._select(operation, lambda call: call.is_failed and self._has_ended(call))
+
+    def open(self, operation: str) -> list[OperationRecord]:
+        """Return the operations so far that are neither `acknowledged` nor `rejected`.
+
+        They may or may not have taken effect. Call this after reading from the system.
+
+        Args:
+            operation: The name of the operations.
+        """
+        return self._select(operation, lambda call: not self._has_ended(call))
+
+    def operations(self, operation: str) -> list[OperationRecord]:
+        """Return all operations so far, whatever their outcome, in the order of invocation.
+
+        Args:
+            operation: The name of the operations.
+        """
+        return self._select(operation, lambda call: True)
+
+    @property
+    def user(self) -> User:
+        """An instance of the workload's class for this property. First use calls its `on_start`."""
+        session = self._session
+        if not session.is_started:
+            self._start_user()
+        self._observed.append("the user's own clients")
+        return session.user
+
+    @property
+    def http(self) -> httpx.Client:
+        """The HTTP client of `user`, with its login."""
+        if not self._session.is_started:
+            self._start_user()
+        return self._session.user.http
+
+    def url(self, name: str | None = None) -> str:
+        """Return a URL for another client library.
+
+        Args:
+            name: A service or a node. A service stands for its first node. By default, the
+                workload's service.
+        """
+        return self.urls(name)[0]
+
+    def urls(self, service: str | None = None) -> list[str]:
+        """Return the URLs of all nodes of a service.
+
+        Args:
+            service: The service. By default, the workload's service.
+        """
+        self._observed.append(f"another client of {service or 'the service'}")
+        return self._target.urls.resolve(service)
+
+    def sql(
+        self, statement: str, /, *, service: str = "", node: str = "", **parameters: Any
+    ) -> list[tuple[Any, ...]]:
+        """Execute an SQL statement, and return its rows.
+
+        Args:
+            statement: The statement, in which `{name}` is a bound parameter.
+            service: The database. Required if there are several.
+            node: One of its nodes. By default, the first.
+            **parameters: The values of the parameters.
+
+        Raises:
+            Exception: If the statement fails. The evaluation then counts as failed.
+        """
+        query = {"sql": statement, "service": service, "node": node}
+        return [tuple(row) for row in self._query(query, statement, to_json_data(parameters))]
+
+    def redis(self, *command: Any, service: str = "", node: str = "") -> Any:
+        """Send a Redis command, and return its reply. `SCAN` and its variants return all elements.
+
+        Args:
+            *command: The command and its arguments, such as `"LRANGE", "jobs", 0, -1`.
+            service: The server. Required if there are several.
+            node: One of its nodes. By default, the first.
+
+        Raises:
+            Exception: If the command fails. The evaluation then counts as failed.
+        """
+        words = [str(to_json_data(word)) for word in command]
+        if not words or " " in words[0]:
+            raise ApiMisuseError('pass each word separately, as in run.redis("GET", "key")')
+        query = {"redis": [*map(protect_braces, words)], "service": service, "node": node}
+        return self._query(query, " ".join(words), {})
+
+    def stub(self, service: str) -> StubCalls:
+        """Return the calls that a stub service has received so far.
+
+        Args:
+            service: The name of the stub service.
+        """
+        if service not in (known := self._target.stub_names):
+            hint = suggest_spelling(service, known) if known else "the plan has none"
+            raise ApiMisuseError(f"there is no stub service {service!r}: {hint}")
+        calls = deepcopy([it for it in self._context.stub_calls[:] if it.service == service])
+        self._observed.append(f"stub {service}: {len(calls)} calls")
+        return StubCalls(calls, [call for call in calls if call.is_applied])
+
+    def assert_exactly_once(
+        self,
+        field: str,
+        values: Iterable[Any],
+        *,
+        distinct: bool = False,
+        ignore_others: bool = False,
+    ) -> None:
+        """Require one of `values` for each acknowledged operation, and none that no operation sent.
+
+        Open operations may or may not have a value, and values from before the workload are
+        ignored. This does not raise: the comparison is made when the function has ended.
+
+        Args:
+            field: An operation and its field, such as "order.id". "order" alone stands for the
+                value that the operation returned, or for its only field.
+            values: What the system has. A row with one column stands for that column.
+            distinct: Whether operations with the same value share one element, as in a set.
+            ignore_others: Whether there may be values that no successful operation sent.
+        """
+        self._compare(field, values, Occurrence.EXACTLY_ONCE, distinct, ignore_others)
+
+    def assert_at_least_once(
+        self,
+        field: str,
+        values: Iterable[Any],
+        *,
+        distinct: bool = False,
+        ignore_others: bool = False,
+    ) -> None:
+        """Compare like `assert_exactly_once`, but allow duplicates.
+
+        Args:
+            field: An operation and its field, such as "order.id".
+            values: What the system has.
+            distinct: Whether operations with the same value share one element.
+            ignore_others: Whether there may be values that no successful operation sent.
+        """
+        self._compare(field, values, Occurrence.AT_LEAST_ONCE, distinct, ignore_others)
+
+    def assert_at_most_once(
+        self,
+        field: str,
+        values: Iterable[Any],
+        *,
+        distinct: bool = False,
+        ignore_others: bool = False,
+    ) -> None:
+        """Compare like `assert_exactly_once`, but allow missing values.
+
+        Args:
+            field: An operation and its field, such as "order.id".
+            values: What the system has.
+            distinct: Whether operations with the same value share one element.
+            ignore_others: Whether there may be values that no successful operation sent.
+        """
+        self._compare(field, values, Occurrence.AT_MOST_ONCE, distinct, ignore_others)
+
+    def assert_count(self, operation: str, count: float) -> None:
+        """Require that a count has grown by one for each operation that took effect.
+
+        Args:
+            operation: The name of the operations.
+            count: The system's count. A single row with one column stands for that column.
+        """
+        self._require_operation(operation)
+        number = unwrap_single(to_json_data(count))
+        self._comparisons.append(ValueComparison(operation, count=number or 0))
+
+    def _compare(
+        self, field: str, values: Any, occurs: Occurrence, distinct: bool, ignore_others: bool
+    ) -> None:
+        if not isinstance(field, str) or not re.fullmatch(r"[\w-]+(\.\w+)?", field):
+            raise ApiMisuseError('the first argument must name a field, such as "order.id"')
+        operation, _, name = field.partition(".")
+        self._require_operation(operation)
+        if isinstance(values, str | bytes | Mapping):
+            raise TypeError(f"expected a list of values, got {truncate_middle(repr(values), 80)}")
+        if isinstance(values, set | frozenset):
+            values = to_json_data(values)
+        values = [*values]
+        if opaque := next(filter(is_opaque_object, values), None):
+            kind = type(opaque).__name__
+            raise ApiMisuseError(f"cannot compare {field} with a {kind}: pass one of its fields")
+        elements = [unwrap_single(to_json_data(value)) for value in values]
+        self._comparisons.append(
+            ValueComparison(operation, name, elements, None, occurs, distinct, ignore_others)
+        )
+
+    def _require_operation(self, name: str) -> None:
+        if name not in (known := self._target.operation_names):
+            hint = suggest_spelling(str(name), known)
+            raise ApiMisuseError(f"there is no operation {name!r}: {hint}")
+
+    def _has_ended(self, call: Call) -> bool:
+        return not call.is_indeterminate and call.end_time <= self._context.asked
+
+    def _select(self, name: str, is_wanted: Callable[[Call], bool]) -> list[OperationRecord]:
+        self._require_operation(name)
+
+        async def list_records() -> list[OperationRecord]:
+            return [*map(self._to_record, filter(is_wanted, self._context.operations.calls(name)))]
+
+        records = self._wait(list_records)
+        self._observed.append(f"{len(records)} {name} operations")
+        return records
+
+    def _to_record(self, call: Call) -> OperationRecord:
+        running = self._target.users.running.get(call.invoke.index)
+        fields = deepcopy({**get_fields(call), **(running.fields if running else {})})
+        end_time = None if call.is_indeterminate else call.end_time / SECOND
+        times = call.invoke.time / SECOND, end_time
+        return OperationRecord(fields, call.outcome, times, call.invoke.index)
+
+    def _query(self, keys: Mapping[str, Any], text: str, parameters: Mapping[str, Any]) -> Any:
+        queries = self._target.queries
+        try:
+            query = convert_options(ServiceRequest, keys)
+            queries.validate_query(query, parameters)
+        except OptionErrors as error:
+            raise ApiMisuseError(str(error.errors[0])) from None
+
+        async def send() -> Any:
+            async with asyncio.timeout(REQUEST_TIMEOUT_S):
+                return (await queries.run_query(query, self._target.addresses, parameters)).value
+
+        try:
+            value = self._wait(send)
+        except Exception as error:
+            self._query_error = f"{truncate_middle(text, 80)}: {str(error) or 'timed out'}"
+            raise PropertyQueryError(self._query_error) from error
+        self._observed.append(truncate_middle(f"{text}: {format_query_value(value)}"))
+        return value
+
+    def _wait(self, function: Callable[[], Awaitable[T]]) -> T:
+        """Run a coroutine function in the event loop, which owns the connections and the log."""
+
+        async def call() -> T:
+            return await function()
+
+        self._session.activity.require_active()
+        return asyncio.run_coroutine_threadsafe(call(), self._loop).result()
+
+    def _start_user(self) -> None:
+        session, requests = self._session, self._session.activity.requests
+        result, passed = CallResult(), HOOKS.passed
+        try:
+            session.start_user()
+        except Exception as error:
+            if is_certainly_bug(error):
+                raise
+            result = CallResult(error=error)
+        if failure := describe_start_failure(result, session.activity):
+            self._query_error = failure
+            raise PropertyQueryError(failure)
+        session.is_started = True
+        HOOKS.passed = passed  # Those of `on_start` are no evidence for the property.
+        requests.exchanges.clear()
+
+
+class PropertyEvaluator:
+    """Evaluates one property in a dedicated thread, with one user that stays logged in."""
+
+    def __init__(
+        self, prop: PythonProperty, function: Callable[[PropertyRun], Any], target: PropertyTarget
+    ) -> None:
+        self._property, self._function, self._target = prop, function, target
+        self._session: UserSession | None = None
+        self._session_count = 0
+
+    async def evaluate(self, context: EvaluationContext) -> QueryAnswer:
+        """Call the function once, and return a `FunctionReport` as JSON data, or an error.
+
+        Raises:
+            WorkloadCodeError: If the function has a bug.
+        """
+        if self._session is None:
+            population, self._session_count = self._target.users.population, self._session_count + 1
+            self._session = UserSession(population, self._target.urls, 0, REQUEST_TIMEOUT_S)
+            self._session.seed_random(f"property/{self._property.name}/{self._session_count}")
+        session = self._session
+        run = PropertyRun(self._target, context, session)
+        activity = Activity(_evaluation_timeout_s(self._property.within))
+        try:
+            result = await session.call(activity, lambda: self._function(run))
+        finally:
+            if activity.is_abandoned:
+                self.close()
+        self._raise_if_bug(result)
+        problems = (exchange.find_problem() for exchange in activity.requests.exchanges[:])
+        outage = next((problem for problem in problems if problem and problem.is_outage), None)
+        is_library_error = result.error and not isinstance(result.error, AssertionError)
+        if (
+            (outage and outage.needs_login)
+            or (run._query_error and not session.is_started)
+            or (
+                is_library_error and not (outage or run._query_error)
+            )  # Its connection may be dead.
+        ):
+            self.close()
+        if outage or run._query_error:  # The function may have taken the error for data.
+            reason = f"{outage.code}: {outage.detail}" if outage else ""
+            return QueryAnswer(error=run._query_error or reason)
+        if activity.is_abandoned:
+            return QueryAnswer(error=str(result.error))
+        return QueryAnswer(to_builtins(_build_report(run, activity, result)))
+
+    def _raise_if_bug(self, result: CallResult) -> None:
+        where = f"the property {self._property.name}"
+        if result.error and is_certainly_bug(result.error):
+            raise make_code_error(result.error, where)
+        if result.value is not None:
+            code = self._function.__code__
+            message = f"a property must use `assert`, but it returned {result.value!r:.80}"
+            if inspect.iscoroutine(result.value):
+                result.value.close()
+                message = "a property must not use `async def`"
+            error = SyntaxError(message, (code.co_filename, code.co_firstlineno, 0, None))
+            raise make_code_error(error, where)
+
+    def close(self) -> None:
+        """Call the user's `on_stop`, and end the thread, without waiting for either."""
+        if self._session is not None:
+            self._session.close().cancel()
+            self._session = None
+
+
+def _evaluation_timeout_s(within: Nanos) -> float:
+    return max(MIN_EVALUATION_TIMEOUT_S, within / SECOND)
+
+
+def _build_report(run: PropertyRun, activity: Activity, result: CallResult) -> FunctionReport:
+    responses = [
+        f"{exchange.describe()}: {exchange.response.status_code}"
+        for exchange in activity.requests.exchanges
+        if exchange.response
+    ]
+    failure, error = None, ""
+    if result.error and is_failed_check(result.error):
+        trace = result.failed_assertion
+        failure = FailedAssertion(
+            message=result.describe_assertion(),
+            condition=trace.source if trace else "",
+            values=trace.find_offending_values()[:MAX_OFFENDING_VALUES] if trace else [],
+            operations=_find_local_operations(result.error),
+            distance=trace.measure_distance() if trace else 0,
+        )
+    elif result.error:
+        last = activity.requests.exchanges[-1:]
+        problem = last[0].find_problem() if last else None
+        error = describe_user_exception(result.error)
+        error += f"; after {problem.code}: {problem.detail}" if problem else ""
+    observed = [*dict.fromkeys((*run._observed, *responses))][:MAX_RECORDED_OBSERVATIONS]
+    return FunctionReport(observed, run._comparisons, result.passed_assertions, failure, error)
+
+
+def _find_local_operations(error: BaseException) -> list[int]:
+    """Return the history index of each operation in a local variable where `error` was raised."""
+    values = [
+        value for frame, _ in walk_tb(error.__traceback__) for value in frame.f_locals.values()
+    ]
+    indexes = (it._history_index for it in values if type(it) is OperationRecord)
+    return sorted({index for index in indexes if index is not None})
