@@ -19,7 +19,6 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.client.op_templates import OperationTemplate
 from weaklink.harness.client.services import MultiServiceSystem
-from weaklink.harness.contracts import service_time
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.driver import select_driver
@@ -51,6 +50,7 @@ from weaklink.harness.contracts.system import (
     short_name,
 )
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.drivers.sim import message_costs
 from weaklink.harness.injection.triggers import check_triggers
 from weaklink.harness.plan.schema import OPERATIONS, ComponentSpec, Plan, ScheduledOp
 from weaklink.harness.properties.syntax import Property, QueryProperty
@@ -374,7 +374,7 @@ def check_driver(plan: Plan, system: System | None) -> Iterator[OptionError]:
         message = "service times are supported only for simulated state machine systems"
         yield OptionError(("service_times",), message, OptionCode.UNSUPPORTED)
     elif system:
-        yield from service_time.check_service_times(plan.service_times, system)
+        yield from message_costs.check_service_times(plan.service_times, system)
     if isinstance(system, ExternalSystem):
         yield from _check_external_system(plan, system)
     elif system and driver.runs_processes and plan.system.name.startswith("__main__:"):
