@@ -285,18 +285,19 @@ def chaos(
     The plans run unchanged, in rotation. New failures are shrunk and saved; passing runs are only
     counted. To vary the plans as well, use `weaklink fuzz`.
     """
-    from weaklink.harness.cli.commands import fuzz as commands
+    from weaklink.harness.base.durations import parse_duration_option
+    from weaklink.harness.cli.commands.fuzz import run_chaos
     from weaklink.harness.runner.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
+    from weaklink.harness.search.campaign import CampaignOptions
 
-    overrides = PlanOverrides(driver, seed, time_limit, None, set_, results_dir, hosts)
-    return commands.run_chaos(
-        plans,
-        overrides,
-        max_time=max_time,
-        junit_path=junit_xml,
-        executor=ExecutorConfig(jobs, shard, dask_scheduler),
+    options = CampaignOptions(
+        PlanOverrides(driver, seed, time_limit, None, set_, results_dir, hosts),
+        parse_duration_option("--max-time", max_time),
+        ExecutorConfig(jobs, shard, dask_scheduler),
+        junit_xml,
     )
+    return run_chaos(plans, options)
 
 
 @register_command(
@@ -341,18 +342,19 @@ def fuzz(
     size, clocks and clients. New failures are shrunk and saved. Pass a system name to use all its
     plans as base plans.
     """
-    from weaklink.harness.cli.commands import fuzz as commands
+    from weaklink.harness.base.durations import parse_duration_option
+    from weaklink.harness.cli.commands.fuzz import run_fuzz
     from weaklink.harness.runner.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
+    from weaklink.harness.search.campaign import CampaignOptions
 
-    overrides = PlanOverrides(driver, seed, time_limit, None, set_, results_dir, hosts)
-    return commands.run_fuzz(
-        names,
-        overrides,
-        max_time=max_time,
-        junit_path=junit_xml,
-        executor=ExecutorConfig(jobs, shard, dask_scheduler),
+    options = CampaignOptions(
+        PlanOverrides(driver, seed, time_limit, None, set_, results_dir, hosts),
+        parse_duration_option("--max-time", max_time),
+        ExecutorConfig(jobs, shard, dask_scheduler),
+        junit_xml,
     )
+    return run_fuzz(names, options)
 
 
 @register_command(
@@ -400,19 +402,19 @@ def sweep(
     further run injects one fault at one step, the most promising first. The plan's own faults are
     ignored.
     """
+    from weaklink.harness.base.durations import parse_duration_option
     from weaklink.harness.cli.commands.sweep import run_sweep
     from weaklink.harness.runner.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
+    from weaklink.harness.search.campaign import CampaignOptions
 
-    return run_sweep(
-        plan,
+    options = CampaignOptions(
         PlanOverrides(driver, seed, time_limit, None, set_, results_dir),
-        depth=depth,
-        max_time=max_time,
-        resume=resume,
-        junit_path=junit_xml,
-        executor=ExecutorConfig(jobs, shard, dask_scheduler),
+        parse_duration_option("--max-time", max_time),
+        ExecutorConfig(jobs, shard, dask_scheduler),
+        junit_xml,
     )
+    return run_sweep(plan, options, depth=depth, resume=resume)
 
 
 @register_command("weaklink mutate raft-bank --runs-per-mutation 3")

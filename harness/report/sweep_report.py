@@ -36,7 +36,7 @@ class CaseReport(NamedTuple):
         site: The line of code at that fault's step.
         time: When an earlier run performed that step.
         is_second: Whether another fault precedes `fault`.
-        status: A key of SYMBOLS.
+        status: "passed", "failed", "unknown", "error", "not reached" or "not run".
         directory: The saved run, relative to the results directory, or "".
     """
 

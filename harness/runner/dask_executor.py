@@ -13,7 +13,7 @@ import pickle
 import re
 import subprocess
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import suppress
 from datetime import datetime
 from importlib.metadata import requires
@@ -77,7 +77,7 @@ def imap_unordered(
     items: Iterable[T],
     jobs: int,
     timeout_s: Callable[[T], float] = lambda item: NO_TIMEOUT_S,
-) -> Iterator[tuple[int, T, R | InfrastructureError]]:
+) -> Generator[tuple[int, T, R | InfrastructureError]]:
     """Apply `fn` to the items on the workers of the Dask scheduler at `address`.
 
     This works like `process_pool.imap_unordered`. At most `jobs` tasks are in flight; 0 means
@@ -138,7 +138,7 @@ def _distribute_tasks(
     items: Iterable[T],
     jobs: int,
     timeout_s: Callable[[T], float],
-) -> Iterator[tuple[int, T, R | InfrastructureError]]:
+) -> Generator[tuple[int, T, R | InfrastructureError]]:
     """Submit `fn(item)` for each item to Dask, and yield `(index, item, result)` as each ends.
 
     At most `jobs` tasks are in flight; 0 means two for each worker thread.

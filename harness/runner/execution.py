@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
 from itertools import islice
@@ -85,7 +85,7 @@ class ExecutorConfig(Struct, frozen=True):
 
     def imap_unordered(
         self, fn: Callable[[T], R], items: Iterable[T], jobs: int, timeout_s: Callable[[T], float]
-    ) -> Iterator[tuple[int, T, R | InfrastructureError]]:
+    ) -> Generator[tuple[int, T, R | InfrastructureError]]:
         """Apply `fn` to each item in local or Dask workers, and yield results as they complete.
 
         Each result is `(index, item, value)`. The value is an InfrastructureError if the worker

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable
 from contextlib import suppress
 from itertools import islice
 from multiprocessing import get_context, parent_process
@@ -35,7 +35,7 @@ def imap_unordered(
     items: Iterable[T],
     jobs: int,
     timeout_s: Callable[[T], float] = lambda item: NO_TIMEOUT_S,
-) -> Iterator[tuple[int, T, R | InfrastructureError]]:
+) -> Generator[tuple[int, T, R | InfrastructureError]]:
     """Apply `fn` to each item in worker processes, and yield results as they complete.
 
     A worker that crashes or times out is replaced. Closing the iterator stops all workers.

@@ -146,6 +146,25 @@ if TYPE_CHECKING:
         ok as ok,
     )
     from weaklink.harness.history.recorder import HistoryRecorder as HistoryRecorder
+    from weaklink.harness.report.sweep_report import CaseReport as CaseReport
+    from weaklink.harness.search.api import chaos as chaos, fuzz as fuzz, sweep as sweep
+    from weaklink.harness.search.campaign_result import CampaignResult as CampaignResult
+    from weaklink.harness.search.events import (
+        CampaignProgress as CampaignProgress,
+        CampaignStarted as CampaignStarted,
+        FailureFound as FailureFound,
+        RunFinished as RunFinished,
+        SearchEvent as SearchEvent,
+        SearchFinished as SearchFinished,
+        SearchNotice as SearchNotice,
+        ShrinkStarted as ShrinkStarted,
+    )
+    from weaklink.harness.search.failures import FailedRuns as FailedRuns
+    from weaklink.harness.search.sweep import (
+        CaseFinished as CaseFinished,
+        StepsRecorded as StepsRecorded,
+        SweepResult as SweepResult,
+    )
     from weaklink.harness.store.history_loader import load as load
     from weaklink.workloads.application.users.api import (
         Rejected as Rejected,
@@ -199,6 +218,13 @@ _HOMES = {
     "harness.history.history": "History dump_jsonl",
     "harness.history.op": "Op fail info invoke ok",
     "harness.history.recorder": "HistoryRecorder",
+    "harness.report.sweep_report": "CaseReport",
+    "harness.search.api": "chaos fuzz sweep",
+    "harness.search.campaign_result": "CampaignResult",
+    "harness.search.events": "CampaignProgress CampaignStarted FailureFound RunFinished"
+    " SearchEvent SearchFinished SearchNotice ShrinkStarted",
+    "harness.search.failures": "FailedRuns",
+    "harness.search.sweep": "CaseFinished StepsRecorded SweepResult",
     "harness.store.history_loader": "load",
     "workloads.application.users.api": "Rejected User always eventually operation",
     "workloads.application.users.json_values": "OperationRecord",

@@ -2,155 +2,171 @@
 
 from __future__ import annotations
 
-import secrets
-from collections.abc import Sequence
-from itertools import count
-from pathlib import Path
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import UserError, WeaklinkError
-from weaklink.harness.cli.campaign import Campaign
+from weaklink.harness.analysis.state_coverage import NO_ROLES, CoveragePoint
+from weaklink.harness.base.durations import format_duration
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.cli import summary
+from weaklink.harness.cli.layout import format_block, format_exit_counts, format_fields
 from weaklink.harness.cli.terminal import echo_progress
-from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.steps import StepEvent
-from weaklink.harness.contracts.system import System
-from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import plan_info, plan_loader
-from weaklink.harness.runner.execution import ExecutorConfig
-from weaklink.harness.runner.plan_loader import PlanOverrides
-from weaklink.harness.runner.run import run_plan
-from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.runner.subprocess_run import run_timeout
-from weaklink.harness.search.random_plans import (
-    KEEP_BASE_PERIOD,
-    generate_plan,
-    list_fuzzable_settings,
-    select_base_plans,
+from weaklink.harness.history.formatting import join_with_conjunction, pluralize
+from weaklink.harness.search.campaign import CampaignOptions
+from weaklink.harness.search.campaign_result import (
+    CampaignResult,
+    RandomizedSettings,
+    UnknownReason,
 )
-from weaklink.harness.search.random_plans.fault_schedules import get_excluded_faults
-from weaklink.harness.search.sweep_cases import make_recording_plan
+from weaklink.harness.search.chaos import chaos_search
+from weaklink.harness.search.events import (
+    CampaignProgress,
+    CampaignStarted,
+    FailureFound,
+    SearchEvent,
+    SearchFinished,
+    SearchNotice,
+    ShrinkStarted,
+    run_search,
+)
+from weaklink.harness.search.failures import FailedRuns
+from weaklink.harness.search.fuzz import fuzz_search
+from weaklink.harness.store.triage import NOT_RUN, TriageReport
+
+MAX_ITEMS_SHOWN = 3  # Truncates lists in the summary, such as the reasons for unknown verdicts.
 
 
-def run_chaos(
-    names: Sequence[str],
-    overrides: PlanOverrides,
-    *,
-    max_time: str,
-    junit_path: Path | None,
-    executor: ExecutorConfig,
-) -> int:
-    """Run the plans in rotation with fresh seeds, and return the combined exit code.
+def run_chaos(names: Sequence[str], options: CampaignOptions) -> int:
+    """Run the plans in rotation with new seeds, print the findings, and return the exit code."""
+    return run_search(chaos_search(names, options), partial(_print_event, options)).exit_code
 
-    Runs start until `max_time` has passed, so the last one may end later. Passing runs are counted
-    but not saved.
+
+def run_fuzz(names: Sequence[str], options: CampaignOptions) -> int:
+    """Run randomly generated plans, print the findings, and return the exit code."""
+    return run_search(fuzz_search(names, options), partial(_print_event, options)).exit_code
+
+
+def _print_event(options: CampaignOptions, event: SearchEvent) -> None:
+    match event:
+        case SearchNotice(message):
+            echo_progress(message)
+        case CampaignStarted(description, seed) if options.max_time:
+            duration = format_duration(options.max_time)
+            echo_progress(f"{description}, seeds from {seed}, for {duration}")
+        case CampaignStarted(description, seed):
+            echo_progress(f"{description}, seed {seed}")
+        case FailureFound(plan, run, settings):
+            if settings:
+                text = f"random settings of this run: {_format_common_settings([settings])}"
+                run = replace(run, notes=(*run.notes, RunNote(NoteCode.RANDOM_SETTINGS, text)))
+            summary.print_run_summary(run, plan, more_follows=True)
+        case ShrinkStarted(name, time_limit):
+            duration = format_duration(time_limit)
+            echo_progress(f"{name}: shrinking the plan for up to {duration}", err=True)
+        case CampaignProgress(exit_codes):
+            echo_progress(f"runs so far: {format_exit_counts(exit_codes)}", err=True)
+        case SearchFinished(result):
+            _print_result(result)
+
+
+def _print_result(result: CampaignResult) -> None:
+    if result.triage is None:
+        return
+    paragraphs = _format_failure_groups(result.triage, result.failures, result.retried)
+    paragraphs += map(_format_unknown_reason, result.unknown_reasons[:MAX_ITEMS_SHOWN])
+    paragraphs += _format_state_coverage(result.state_coverage, len(result.runs))
+    paragraphs += summary.format_uncovered_assertions(result.assertion_coverage)
+    summary.print_totals(result.runs, paragraphs)
+
+
+def _format_failure_groups(
+    triage: TriageReport, failures: Mapping[str, FailedRuns], retried: Collection[str]
+) -> list[str]:
+    """Format a paragraph for each distinct failure, for the summary of a campaign.
+
+    A campaign is one invocation of `fuzz` or `chaos`. A failure is included if it has just
+    occurred, if its saved plans were rerun, or if its status has just changed. The paths and
+    command of a failure's first run are omitted, because the campaign has already printed them.
+
+    Args:
+        triage: All known failures. The paragraphs follow the order and wording of the triage page.
+        failures: The failed runs of this campaign, by failure signature.
+        retried: The signatures of the failures whose saved plans were rerun.
     """
-    plans = plan_loader.load_runnable_plans(names, overrides)
-    first_seed = _first_seed(overrides)
-    campaign = Campaign(
-        overrides,
-        Retention.FAILURES_AND_UNKNOWNS,
-        max_time,
-        pluralize(len(plans), "plan"),
-        first_seed,
-    )
-    new_plans = (replace(plans[n % len(plans)], seed=first_seed + n) for n in count())
-    return campaign.run("chaos", [executor.select_shard(new_plans)], plans, executor, junit_path)
-
-
-def run_fuzz(
-    names: Sequence[str],
-    overrides: PlanOverrides,
-    *,
-    max_time: str,
-    junit_path: Path | None,
-    executor: ExecutorConfig,
-) -> int:
-    """Run randomly generated plans for `max_time`, and return the combined exit code.
-
-    `names` are the base plans, or systems whose plans are all used as base plans. Unknown runs are
-    counted, but fail the campaign only if every run is unknown.
-    """
-    plans = _load_base_plans(names, overrides)
-    for kind, reason in dict.fromkeys(
-        item for plan in plans for item in get_excluded_faults(plan).items()
-    ):
-        echo_progress(f"no {kind} faults are generated: {reason}")
-    if setting_names := dict.fromkeys(
-        name for plan in plans for name in list_fuzzable_settings(plan)
-    ):
-        echo_progress(
-            "these settings are randomized, unless the plan's `overrides` key sets them: "
-            f"{', '.join(setting_names)}"
+    paragraphs = []
+    for group in triage.groups:
+        failed_runs, states = (
+            failures.get(group.signature),
+            [mark.state for mark in group.statuses[-2:]],
         )
-    first_seed = _first_seed(overrides)
-    if overrides.seed is None:
-        # Align the seeds so that no shard skips a kind of plan that the others run.
-        first_seed -= first_seed % (len(plans) * KEEP_BASE_PERIOD)
-    overrides = replace(overrides, fuzz_targets=tuple(names))
-    description = f"generated from {pluralize(len(plans), 'plan')}"
-    campaign = Campaign(overrides, Retention.FAILURES, max_time, description, first_seed)
-    steps = _record_application_steps(plans, executor)
-    new_plans = (generate_plan(plans, seed, steps) for seed in count(first_seed))
-    return campaign.run("explore", [executor.select_shard(new_plans)], plans, executor, junit_path)
+        state_changed = not group.statuses[-1].runs and group.state not in (states[0], NOT_RUN)
+        if not (failed_runs or state_changed or group.signature in retried):
+            continue
+        fields = {"History": group.explanation, "Issue": group.link}
+        is_printed = failed_runs is not None and group.reproduce == failed_runs.runs[0].reproduce
+        if failed_runs and failed_runs.shrink_result:
+            fields["Shrunk"] = failed_runs.shrink_result.summary
+        if failed_runs and not is_printed:
+            fields |= {
+                "Failure": str(group.failure_report or ""),
+                "Directory": str(group.run_dir or ""),
+                "Reproduce": group.reproduce,
+            }
+        subject = "the failure above" if is_printed and len(failures) == 1 else group.summary
+        heading = f"{group.state}: {subject}"
+        paragraphs.append(format_block(heading, format_fields(fields)) + "\n")
+    return paragraphs
 
 
-def _record_application_steps(
-    plans: Sequence[Plan], executor: ExecutorConfig
-) -> dict[str, Sequence[StepEvent]]:
-    """Run each application briefly without faults, and return its steps by the plan's name.
+def _format_unknown_reason(reason: UnknownReason) -> str:
+    common = _format_common_settings(reason.runs)
+    suffix = f" (random settings: {common})" if common else ""
+    return f"unknown verdict in {pluralize(len(reason.runs), 'run')}: {reason.message}{suffix}"
 
-    An application has custom operations, and no replicas with roles. The seed is fixed, so that
-    the campaign's seed alone reproduces a generated plan. A plan whose steps cannot be recorded is
-    omitted; its generated runs then show the problem.
+
+def _format_common_settings(runs: Sequence[RandomizedSettings]) -> str:
+    """Format the randomized settings that all `runs` have in common, with the values they took.
+
+    >>> runs = [{"--batch": 8, "nodes": 2, "ping": "9ms"}, {"--batch": 2, "nodes": 2}]
+    >>> _format_common_settings(runs)
+    '--batch 8 or 2, nodes 2'
     """
-    recordings = {
-        plan.name: replace(make_recording_plan(plan), seed=0)
-        for plan in plans
-        if plan.has_custom_operations and not _has_elections(plan_info.build_plan_system(plan))
-    }
-    if not recordings:
-        return {}
-    names, jobs = [*recordings], executor.parallelism(plans)
-    results = executor.imap_unordered(_record_steps, recordings.values(), jobs, run_timeout)
-    return {names[index]: steps for index, _, steps in results if isinstance(steps, tuple)}
+    names = [name for name in runs[0] if all(name in run for run in runs)]
+    values = {name: [*dict.fromkeys(str(run[name]) for run in runs)] for name in names}
+    for choices in values.values():
+        if len(choices) > MAX_ITEMS_SHOWN:
+            choices[MAX_ITEMS_SHOWN:] = ["others"]
+    return ", ".join(f"{name} {' or '.join(choices)}" for name, choices in values.items())
 
 
-def _has_elections(system: System) -> bool:
-    replicated = [nodes for nodes in (system.services or {"": system.nodes}).values() if nodes[1:]]
-    assert isinstance(system, ExternalSystem)
-    return any(system.service_of(nodes[0]).roles for nodes in replicated)
+def _format_state_coverage(coverage: Mapping[CoveragePoint, int], run_count: int) -> list[str]:
+    """Return lines that say how many combinations of node roles and faults the runs reached.
 
+    `coverage` maps each combination to the index of the first run that reached it. The result is
+    empty if the nodes do not report their roles.
 
-def _record_steps(plan: Plan) -> tuple[StepEvent, ...]:
-    try:
-        return run_plan(plan, RunOptions(retention=Retention.NONE)).steps
-    except WeaklinkError:
-        return ()
-
-
-def _load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
-    """Load the plans from which `fuzz` generates random variations.
-
-    Each name refers to a plan, or to a system and thus all its plans. Plans that expect a failure
-    are left out.
+    >>> _format_state_coverage({("1 follower, 1 leader", ""): 0, ("1 leader", ""): 0}, 1)[1]
+    '2 cluster states never tested under a fault: "1 follower, 1 leader" and "1 leader"'
     """
-    plans: list[Plan] = []
-    for name in names:
-        system_plans = [
-            str(file)
-            for file in plan_loader.find_plans_for_system(name, plan_loader.plan_search_roots())
-        ]
-        plans += plan_loader.load_runnable_plans(system_plans or [name], overrides)
-    if base_plans := select_base_plans(plans):
-        return base_plans
-    message = (
-        "every plan already expects a failure; fuzzing needs a base plan that is expected to pass"
-    )
-    raise UserError(f"{', '.join(names)}: {message}")
-
-
-def _first_seed(overrides: PlanOverrides) -> int:
-    """Return the value of `--seed`, or a random seed if it was not given."""
-    return overrides.seed if overrides.seed is not None else secrets.randbelow(1_000_000_000)
+    states = {state for state, _ in coverage} - {NO_ROLES}
+    if not states:
+        return []
+    late_count = sum(run_index >= 0.9 * run_count for run_index in coverage.values())
+    unfaulted = sorted(states - {state for state, fault in coverage if fault})
+    shown = [f'"{state}"' for state in unfaulted[:MAX_ITEMS_SHOWN]]
+    if len(unfaulted) > MAX_ITEMS_SHOWN:
+        shown.append(f"{len(unfaulted) - MAX_ITEMS_SHOWN:,} more")
+    return [
+        f"coverage: {len(coverage):,} states, {late_count:,} of them first reached in the last "
+        "10% of runs (a state is the roles of all nodes and the active fault, if any)",
+        *(
+            [
+                f"{pluralize(len(unfaulted), 'cluster state')} never tested under a fault: "
+                + join_with_conjunction(shown, "and")
+            ]
+            if unfaulted
+            else []
+        ),
+    ]

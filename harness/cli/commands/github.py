@@ -17,11 +17,11 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.cli import failure_db
-from weaklink.harness.cli.commands.run import write_index
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.report import github as text
 from weaklink.harness.report.github import GitHubLinks
+from weaklink.harness.runner.reports import write_index
+from weaklink.harness.store import failure_db
 from weaklink.harness.store.campaign_stats import SESSION_GAP
 from weaklink.harness.store.run_directory import safe_read_bytes
 from weaklink.harness.store.triage import (

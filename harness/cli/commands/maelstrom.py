@@ -26,6 +26,7 @@ from weaklink.harness.cli.commands import run
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.harness.runner import build, plan_loader
+from weaklink.harness.runner.reports import write_reports
 from weaklink.harness.runner.repro_command import executable_name
 from weaklink.workloads import WORKLOADS_BY_SYSTEM
 
@@ -93,7 +94,7 @@ def run_maelstrom_test(flags: MaelstromFlags, *, as_json: bool) -> int:
                 )
             )
     finally:
-        run.write_reports(outcomes, flags.results_dir, None)
+        write_reports(outcomes, flags.results_dir, None)
     return combine_run_exit_codes([outcome.exit_code for outcome in outcomes])
 
 

@@ -17,7 +17,7 @@ from weaklink.harness.base.exit_codes import EXIT_OK, combine_check_exit_codes
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli import summary
-from weaklink.harness.cli.commands.run import serialize_run, write_index
+from weaklink.harness.cli.commands.run import serialize_run
 from weaklink.harness.cli.layout import (
     format_fields,
     format_status_line,
@@ -33,6 +33,7 @@ from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.check_suite import LIMIT_HINTS
 from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind, system_name
 from weaklink.harness.runner.recheck import RecheckedRun, recheck_run, saved_error_and_notes
+from weaklink.harness.runner.reports import write_index
 from weaklink.harness.runner.repro_command import format_replay_command
 from weaklink.harness.store.file_ownership import check_report_files
 from weaklink.harness.store.replay_result import ReplayResult

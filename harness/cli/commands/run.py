@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import asdict
 from functools import partial
@@ -42,8 +42,8 @@ from weaklink.harness.runner.execution import (
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.plan_info import build_plan_system, driver_kind
 from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.reports import write_reports
 from weaklink.harness.runner.repro_command import (
-    executable_name,
     format_replay_command,
     format_repro_command,
 )
@@ -246,32 +246,6 @@ def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follow
         )
     else:
         summary.print_run_summary(outcome, plan, more_follows=more_follows)
-
-
-def write_reports(
-    outcomes: Sequence[RunResult],
-    results_dir: Path,
-    junit_path: Path | None,
-    tolerated_exit_codes: Collection[int] = (),
-) -> None:
-    """Write results/index.html, and the JUnit XML file if `junit_path` is given.
-
-    Runs with one of the `tolerated_exit_codes` are not failures in the JUnit file.
-    """
-    if junit_path is not None:
-        junit.write_junit_xml(junit_path, outcomes, tolerated_exit_codes)
-    if outcomes:
-        write_index(results_dir)
-
-
-def write_index(results_dir: Path) -> None:
-    """Write results/index.html. On failure, print a warning instead of raising."""
-    from weaklink.harness import report
-
-    try:
-        report.write_results_index(results_dir, executable_name())
-    except Exception as error:
-        echo(f"{results_dir}/index.html could not be written: {error}", err=True)
 
 
 def replay_run(

@@ -17,11 +17,11 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, describe_exception
-from weaklink.harness.cli import campaign
 from weaklink.harness.cli.main import main
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.execution import error_result, run_catching_errors
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.search import campaign
 from weaklink.harness.search.random_plans import get_generated_values
 from weaklink.harness.store.campaign_stats import load_tallies
 from weaklink.harness.store.run_result import RunResult
@@ -44,7 +44,7 @@ def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_process_runs
     monkeypatch.chdir(tmp_path)
     clock_ticks = count()
     clock = SimpleNamespace(monotonic=lambda: next(clock_ticks) / 10)
-    monkeypatch.setattr("weaklink.harness.cli.campaign.time", clock)
+    monkeypatch.setattr("weaklink.harness.search.campaign.time", clock)
     seeds = count(0, 1000)  # Fixed, because split.yaml passes with a few seeds.
     monkeypatch.setattr("secrets.randbelow", lambda upper_bound: next(seeds))
     Path("good.yaml").write_text(PLAN)
@@ -139,12 +139,14 @@ def test_reproducing_a_single_run_does_not_start_a_new_session() -> None:
         assert "<h1>1 new</h1>" in Path("results/index.html").read_text()
 
 
-def test_failure_is_reported_when_results_cannot_be_saved(capsys: Output) -> None:
+def test_failure_is_reported_when_results_cannot_be_saved(
+    capsys: Output, caplog: pytest.LogCaptureFixture
+) -> None:
     Path("results").touch()
     assert main(["chaos", "split.yaml", "--max-time", "0s"]) == 1
     captured = capsys.readouterr()
     assert "\nnew: " in captured.out and "  Reproduce: weaklink run split.yaml" in captured.out
-    assert "these runs are not counted" in captured.err
+    assert "these runs are not counted" in caplog.text
 
 
 def test_fuzz_exits_2_when_its_only_run_is_unknown(capsys: Output) -> None:
@@ -266,7 +268,7 @@ def test_failure_saved_under_the_former_generated_name_is_still_tracked(
         for path in (Path("split.yaml"), example):
             path.write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}"))
         monkeypatch.setattr(
-            "weaklink.harness.cli.commands.fuzz.generate_plan",
+            "weaklink.harness.search.fuzz.generate_plan",
             lambda plans, seed, steps: replace(plans[0], name="fuzz-split", seed=seed),
         )
     capsys.readouterr()
@@ -278,6 +280,6 @@ def test_failure_saved_under_the_former_generated_name_is_still_tracked(
 def test_progress_line_is_not_printed_just_before_the_totals(
     monkeypatch: pytest.MonkeyPatch, capsys: Output
 ) -> None:
-    monkeypatch.setattr(campaign, "LINE_INTERVAL_S", 0)
+    monkeypatch.setattr(campaign, "PROGRESS_INTERVAL_S", 0)
     assert main(["chaos", "good.yaml", "--max-time", "0.1s"]) == 0
     assert "runs so far" not in capsys.readouterr().err

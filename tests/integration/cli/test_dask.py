@@ -19,8 +19,8 @@ import pytest
 from tests.integration.sweep.test_sweep import write_plan as write_shop_plan
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError, PlanError
-from weaklink.harness.cli.campaign import ShrinkTask
 from weaklink.harness.cli.main import main
+from weaklink.harness.search.campaign import ShrinkTask
 
 pytest.importorskip("distributed", reason="pip install distributed")
 import psutil

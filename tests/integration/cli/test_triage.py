@@ -96,8 +96,8 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
     # A fake clock and fixed seeds give the same runs on every machine.
     clock_ticks, seeds = count(), count(0, 1000)
     clock = SimpleNamespace(monotonic=lambda: next(clock_ticks) / 40)
-    monkeypatch.setattr("weaklink.harness.cli.campaign.time", clock)
-    monkeypatch.setattr("weaklink.harness.cli.commands.fuzz._first_seed", lambda _: next(seeds))
+    monkeypatch.setattr("weaklink.harness.search.campaign.time", clock)
+    monkeypatch.setattr("secrets.randbelow", lambda _: next(seeds))
     for bugs in BUGS_PER_SESSION:
         write_project(tmp_path, bugs)
         try:

@@ -199,7 +199,12 @@ def write_null_duration(path: Path) -> None:
     ],
 )
 def test_hostile_run_file_is_reported_and_skipped_by_later_runs(
-    name: str, make_file: Callable[[Path], None], message: str, saved_run: Path, capsys: Output
+    name: str,
+    make_file: Callable[[Path], None],
+    message: str,
+    saved_run: Path,
+    capsys: Output,
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
     (saved_run / name).unlink()
     make_file(saved_run / name)
@@ -207,7 +212,7 @@ def test_hostile_run_file_is_reported_and_skipped_by_later_runs(
     stderr = capsys.readouterr().err
     assert f"{name}:" in stderr and message in stderr and stderr.count("\n") == 1
     assert main(["run", "own"]) == 0
-    assert "could not be written" not in capsys.readouterr().err
+    assert "could not be written" not in caplog.text
     runs_page = html.unescape(Path("results/runs.html").read_text())
     assert (message in runs_page) == (name == "results.json")
 
@@ -258,14 +263,14 @@ def test_report_replaces_files_instead_of_overwriting_them(project_dir: Path) ->
 
 
 def test_index_runs_and_plots_are_not_written_through_symlinks(
-    saved_run: Path, project_dir: Path, capsys: Output
+    saved_run: Path, project_dir: Path, capsys: Output, caplog: pytest.LogCaptureFixture
 ) -> None:
     user_file = project_dir / "mine"
     user_file.write_text("mine")
     Path("results/index.html").unlink()
     Path("results/index.html").symlink_to(user_file)
     assert main(["report", str(saved_run)]) == 0
-    assert "results/index.html could not be written: " in capsys.readouterr().err
+    assert "results/index.html could not be written: " in caplog.text
     assert user_file.read_text() == "mine"
 
     Path("theirs").mkdir()

@@ -12,7 +12,9 @@ from xml.etree import ElementTree
 
 import pytest
 import yaml
+from msgspec.structs import replace
 
+import weaklink
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
 from weaklink.harness.cli.main import main
@@ -287,6 +289,22 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(json.dumps([id for id in due if due[id] < time.time()]).encode())
 HTTPServer(("", int(sys.argv[1])), Handler).serve_forever()
 """
+
+
+def test_sweep_from_python_passes_only_if_every_case_ran(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    api = {"command": [*SHOP, "provider", "{client}"]}
+    plan = write_plan(tmp_path, system={"services": {"api": api}})
+    events: list[weaklink.SearchEvent] = []
+    result = weaklink.sweep(plan, jobs=1, results_dir=tmp_path / "results", on_event=events.append)
+
+    assert result.passed, result.summary
+    assert [it.case for it in events if isinstance(it, weaklink.CaseFinished)] == result.cases
+    assert capfd.readouterr() == ("", "")
+    incomplete = replace(result, cases=[*result.cases, result.cases[0]._replace(status="not run")])
+    assert incomplete.exit_code == EXIT_OK and not incomplete
+    assert not replace(result, cases=[])
 
 
 def test_recording_without_a_verdict_is_repeated_with_the_time_limit_of_the_plan(

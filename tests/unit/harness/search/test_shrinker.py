@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from bench.bugs.search import run_trial
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.cli.commands import shrink
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind
@@ -27,6 +26,7 @@ from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.execution import run_catching_errors
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.search import shrink
 from weaklink.harness.search.shrinker import (
     FailingRun,
     _make_ops_explicit,

@@ -1,22 +1,17 @@
-"""The failure database, results/failures.json: saved examples, summaries and pruning."""
+"""Choose the failing plans that a campaign saves in the failure database, and those it retries."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from msgspec import Struct
 
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
-from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.cli.commands.shrink import ShrinkResult
-from weaklink.harness.cli.layout import format_block, format_fields
-from weaklink.harness.cli.terminal import echo
+from weaklink.harness.base.log import log_warning
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_saved_plan
 from weaklink.harness.runner.system_config import effective_system
@@ -24,29 +19,13 @@ from weaklink.harness.search.random_plans.cluster_config import (
     FUZZABLE_WORKLOAD_OPTIONS,
     can_resize_cluster,
 )
-from weaklink.harness.store import campaign_stats
-from weaklink.harness.store.file_ownership import FAILURE_DATABASE, check_replaceable
-from weaklink.harness.store.run_directory import (
-    PLAN_FILE,
-    SHRUNK_PLAN_FILE,
-    delete_run_directory,
-    exclusive_lock,
-    safe_read_json,
-    write_json,
-)
+from weaklink.harness.search.shrink import ShrinkResult
+from weaklink.harness.store import failure_db
+from weaklink.harness.store.run_directory import PLAN_FILE, SHRUNK_PLAN_FILE
 from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.store.triage import (
-    FAILURES_FILE,
-    NOT_RUN,
-    RETENTION_PERIOD,
-    FailureExample,
-    FailureRecord,
-    TriageReport,
-    load_triage,
-)
+from weaklink.harness.store.triage import FailureExample, FailureRecord
 
 MAX_EXAMPLES = 5  # Per failure.
-RUN_RETENTION = timedelta(days=7)  # After this, a campaign's runs are deleted unless still needed.
 
 
 class FailedRuns(Struct):
@@ -78,7 +57,7 @@ def load_examples(results_dir: Path, plans: Sequence[Plan]) -> Iterator[SavedExa
 
     Only those that test the same system and guarantees as `plans` are included.
     """
-    records = _load_failures(results_dir / FAILURES_FILE).items()
+    records = failure_db.load_failures(results_dir).items()
     for signature, failure in sorted(records, key=lambda item: item[1].last, reverse=True):
         if failure.system in {effective_system(plan).name for plan in plans}:
             for example in failure.examples:
@@ -94,7 +73,7 @@ def _load_example_plan(path: Path) -> Plan | None:
     try:
         return load_saved_plan(path, ["test_count=1"]).plan
     except PlanError as error:
-        echo(f"{path} is no longer a valid plan: {error}", err=True)
+        log_warning(f"{path} is no longer a valid plan: {error}")
         return None
 
 
@@ -136,12 +115,11 @@ def save_failures(
     """Merge failures, keyed by signature, into results/failures.json under a file lock.
 
     `resolved` has the signatures of failures that no longer reproduce from their saved plans. If
-    the file cannot be written, print a warning.
+    the file cannot be written, log a warning.
     """
     try:
         results_dir.mkdir(parents=True, exist_ok=True)
-        with exclusive_lock(results_dir):
-            records = _load_failures(results_dir / FAILURES_FILE)
+        with failure_db.edit_failures(results_dir) as records:
             for signature, failed_runs in failures.items():
                 records[signature] = _updated_record(
                     failed_runs,
@@ -150,26 +128,8 @@ def save_failures(
                     is_resolved=signature in resolved,
                 )
                 failed_runs.saved_count = len(failed_runs.runs)
-            write_json(results_dir / FAILURES_FILE, records)
     except (OSError, UserError) as error:
-        echo(f"cannot save the failure database: {error}", err=True)
-
-
-def save_issue_link(results_dir: Path, signature: str, url: str) -> None:
-    """Record the URL of the issue that tracks a failure.
-
-    Raises:
-        UserError: If the database cannot be updated.
-    """
-    try:
-        with exclusive_lock(results_dir):
-            records = _load_failures(results_dir / FAILURES_FILE)
-            records.setdefault(signature, FailureRecord()).link = url
-            write_json(results_dir / FAILURES_FILE, records)
-    except OSError as error:
-        raise UserError(
-            f"{results_dir / FAILURES_FILE}: {error.strerror}", code=ErrorCode.RESULTS_UNREADABLE
-        ) from None
+        log_warning(f"cannot save the failure database: {error}")
 
 
 def _updated_record(
@@ -263,107 +223,3 @@ def _has_applicable_example(
     """Return whether any saved example tests the same system and guarantees as `failed_runs`."""
     plans = (_load_example_plan(results_dir / example.plan) for example in examples)
     return any(plan and is_covered_by(plan, [failed_runs.plan]) for plan in plans)
-
-
-def format_failure_groups(
-    triage: TriageReport, failures: Mapping[str, FailedRuns], retried: Collection[str]
-) -> list[str]:
-    """Format a paragraph for each distinct failure, for the summary of a campaign.
-
-    A campaign is one invocation of `fuzz` or `chaos`. A failure is included if it has just
-    occurred, if its saved plans were rerun, or if its status has just changed. The paths and
-    command of a failure's first run are omitted, because the campaign has already printed them.
-
-    Args:
-        triage: All known failures. The paragraphs follow the order and wording of the triage page.
-        failures: The failed runs of this campaign, by failure signature.
-        retried: The signatures of the failures whose saved plans were rerun.
-    """
-    paragraphs = []
-    for group in triage.groups:
-        failed_runs, states = (
-            failures.get(group.signature),
-            [mark.state for mark in group.statuses[-2:]],
-        )
-        state_changed = not group.statuses[-1].runs and group.state not in (states[0], NOT_RUN)
-        if not (failed_runs or state_changed or group.signature in retried):
-            continue
-        fields = {"History": group.explanation, "Issue": group.link}
-        is_printed = failed_runs is not None and group.reproduce == failed_runs.runs[0].reproduce
-        if failed_runs and failed_runs.shrink_result:
-            fields["Shrunk"] = failed_runs.shrink_result.summary
-        if failed_runs and not is_printed:
-            fields |= {
-                "Failure": str(group.failure_report or ""),
-                "Directory": str(group.run_dir or ""),
-                "Reproduce": group.reproduce,
-            }
-        subject = "the failure above" if is_printed and len(failures) == 1 else group.summary
-        heading = f"{group.state}: {subject}"
-        paragraphs.append(format_block(heading, format_fields(fields)) + "\n")
-    return paragraphs
-
-
-def prune_old_results(results_dir: Path, now: datetime) -> None:
-    """Delete old results of campaigns (`fuzz` and `chaos`) from the results directory.
-
-    A campaign's runs are deleted after RUN_RETENTION. A run is kept if a known failure still needs
-    it: as the representative run, for its saved plan, or in its reproduction command.
-
-    Failure records and statistics are deleted after RETENTION_PERIOD. Runs from other commands are
-    never deleted.
-    """
-    try:
-        ensure_inside(results_dir, results_dir / campaign_stats.TALLIES_DIRECTORY)
-        all_stats = campaign_stats.load_tallies(results_dir)
-        expired = {
-            path: entry for path, entry in all_stats.items() if now - entry.ended > RUN_RETENTION
-        }
-        if not expired:
-            return
-        with exclusive_lock(results_dir):
-            records = _load_failures(results_dir / FAILURES_FILE)
-            for signature, failure in [*records.items()]:
-                if now - (campaign_stats.parse_datetime(failure.last) or now) > RETENTION_PERIOD:
-                    del records[signature]
-            write_json(results_dir / FAILURES_FILE, records)
-            triage = load_triage(results_dir)
-            needed = {group.run_dir for group in triage.groups}
-            needed |= {
-                (results_dir / example.plan).parent
-                for entry in records.values()
-                for example in entry.examples
-            }
-            commands = " ".join(group.reproduce for group in triage.groups)
-            existing = {run.directory for run in triage.runs}  # Paths in a tally are untrusted.
-            for path, stats in expired.items():
-                run_dirs = {
-                    results_dir / run_dir for run_dir in existing.intersection(stats.directories)
-                }
-                needed |= {run_dir for run_dir in run_dirs if run_dir.name in commands}
-                for run_dir in run_dirs - needed:
-                    delete_run_directory(run_dir)
-                if now - stats.ended > RETENTION_PERIOD and not run_dirs & needed:
-                    path.unlink()
-    except (OSError, UserError) as error:
-        echo(f"old results cannot be deleted: {error}", err=True)
-
-
-def _load_failures(path: Path) -> dict[str, FailureRecord]:
-    """Load the failure records by signature. A missing or corrupt file gives none.
-
-    A corrupt file is renamed to a backup.
-
-    Raises:
-        ForeignFileError: If Weaklink did not write the file.
-    """
-    if not path.exists():
-        return {}
-    check_replaceable(path, FAILURE_DATABASE)
-    try:
-        return safe_read_json(path, dict[str, FailureRecord])
-    except UserError as error:
-        backup = path.with_name(f"{path.name}.{datetime.now():%Y%m%dT%H%M%S}")
-        echo(f"{error}; moved to {backup}", err=True)
-        path.rename(backup)
-        return {}

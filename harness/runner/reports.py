@@ -1,0 +1,36 @@
+"""Write the reports that cover several runs: the index page and the JUnit XML file."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from pathlib import Path
+
+from weaklink.harness import report
+from weaklink.harness.base.log import log_warning
+from weaklink.harness.report import junit
+from weaklink.harness.runner.repro_command import executable_name
+from weaklink.harness.store.run_result import RunResult
+
+
+def write_reports(
+    outcomes: Sequence[RunResult],
+    results_dir: Path,
+    junit_path: Path | None,
+    tolerated_exit_codes: Collection[int] = (),
+) -> None:
+    """Write results/index.html, and the JUnit XML file if `junit_path` is given.
+
+    Runs with one of the `tolerated_exit_codes` are not failures in the JUnit file.
+    """
+    if junit_path is not None:
+        junit.write_junit_xml(junit_path, outcomes, tolerated_exit_codes)
+    if outcomes:
+        write_index(results_dir)
+
+
+def write_index(results_dir: Path) -> None:
+    """Write results/index.html. On failure, log a warning instead of raising."""
+    try:
+        report.write_results_index(results_dir, executable_name())
+    except Exception as error:
+        log_warning(f"{results_dir}/index.html could not be written: {error}")

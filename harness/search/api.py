@@ -1,0 +1,135 @@
+"""The library entry points `weaklink.chaos`, `weaklink.fuzz` and `weaklink.sweep`.
+
+They run the search to its end, because a test that forgot to consume an iterator would pass.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+from weaklink.harness.base.durations import parse_duration_option
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.runner.execution import ExecutorConfig
+from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.search.campaign import CampaignOptions
+from weaklink.harness.search.campaign_result import CampaignResult
+from weaklink.harness.search.chaos import chaos_search
+from weaklink.harness.search.events import SearchEvent, run_search
+from weaklink.harness.search.fuzz import fuzz_search
+from weaklink.harness.search.sweep import SweepResult, sweep_search
+
+
+def chaos(
+    plan: str | Path,
+    *overrides: str,
+    max_time: str = "60s",
+    seed: int | None = None,
+    jobs: int | None = None,
+    results_dir: str | Path = "results",
+    on_event: Callable[[SearchEvent], object] | None = None,
+) -> CampaignResult:
+    """Run plans repeatedly with new seeds, and shrink and save their failures.
+
+    Example:
+        result = weaklink.chaos("plans/mine.yaml", max_time="30s")
+        assert result.passed, result.summary
+
+    Args:
+        plan: A plan file, a directory of plans, or the name of a bundled plan.
+        *overrides: Overrides in the syntax of `weaklink run --set`, such as "driver=sim".
+        max_time: How long to start new runs. At least one run starts.
+        seed: The first seed. With None, saved failures are retried first, and then random seeds
+            are used.
+        jobs: The number of parallel runs. None means one for each CPU, or one if runs are live.
+        results_dir: The directory in which failures are saved.
+        on_event: Receives each `SearchEvent`. If it raises an exception, the runs are stopped, the
+            results so far are saved, and the exception propagates.
+
+    Returns:
+        The result. A run with an unknown verdict counts as a failure.
+
+    Raises:
+        UserError: If a plan or an argument is invalid.
+    """
+    options = _build_options(overrides, max_time, seed, jobs, results_dir)
+    return run_search(chaos_search([os.fspath(plan)], options), on_event or _ignore_event)
+
+
+def fuzz(
+    plan: str | Path,
+    *overrides: str,
+    max_time: str = "60s",
+    seed: int | None = None,
+    jobs: int | None = None,
+    results_dir: str | Path = "results",
+    on_event: Callable[[SearchEvent], object] | None = None,
+) -> CampaignResult:
+    """Run random variations of plans, and shrink and save their failures.
+
+    The arguments are those of `chaos`. `plan` may also name a system, to vary all its plans.
+
+    Returns:
+        The result. Unknown verdicts are tolerated, unless no run has another verdict.
+
+    Raises:
+        UserError: If a plan or an argument is invalid, or every plan expects a failure.
+    """
+    options = _build_options(overrides, max_time, seed, jobs, results_dir)
+    return run_search(fuzz_search([os.fspath(plan)], options), on_event or _ignore_event)
+
+
+def sweep(
+    plan: str | Path,
+    *overrides: str,
+    depth: int = 1,
+    max_time: str = "1h",
+    seed: int | None = None,
+    jobs: int | None = None,
+    results_dir: str | Path = "results",
+    on_event: Callable[[SearchEvent], object] | None = None,
+) -> SweepResult:
+    """Inject each kind of fault at each step of an application.
+
+    Args:
+        plan: A plan file, or the name of a bundled plan.
+        *overrides: Overrides in the syntax of `weaklink run --set`, such as "driver=sim".
+        depth: With 2, also hold requests to find races, and add a second fault during recovery.
+        max_time: How long to start new runs. A sweep that is cut short has not `passed`.
+        seed: The seed of all runs. None selects the plan's seed.
+        jobs: The number of parallel runs; see `chaos`.
+        results_dir: The directory in which failures and the coverage page are saved.
+        on_event: Receives each `SearchEvent`; see `chaos`.
+
+    Returns:
+        The result of each case.
+
+    Raises:
+        UserError: If the plan or an argument is invalid, or the system has no programs.
+    """
+    options = _build_options(overrides, max_time, seed, jobs, results_dir)
+    search = sweep_search(os.fspath(plan), options, depth=depth)
+    return run_search(search, on_event or _ignore_event)
+
+
+def _build_options(
+    overrides: tuple[str, ...],
+    max_time: str,
+    seed: int | None,
+    jobs: int | None,
+    results_dir: str | Path,
+) -> CampaignOptions:
+    if jobs is not None and jobs < 1:
+        raise UserError(f"jobs: expected at least 1, got {jobs}")
+    if any(override.startswith("seed=") for override in overrides):
+        raise UserError("a search sets the seed of each run: pass `seed` as a keyword argument")
+    return CampaignOptions(
+        PlanOverrides(seed=seed, set_options=overrides, results_dir=Path(results_dir)),
+        parse_duration_option("max_time", str(max_time)),
+        ExecutorConfig(jobs),
+    )
+
+
+def _ignore_event(event: SearchEvent) -> None:
+    pass

@@ -1,0 +1,465 @@
+"""Execute the runs that a source of cases requests, and store and shrink their failures."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections import deque
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from datetime import datetime
+from functools import partial
+from itertools import chain
+from pathlib import Path
+from typing import Generic, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.analysis.state_coverage import CoveragePoint
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.errors import UserError, WeaklinkError
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN, combine_run_exit_codes
+from weaklink.harness.base.log import log_warning
+from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.report import junit
+from weaklink.harness.runner.execution import ExecutorConfig, as_run_result, run_catching_errors
+from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.reports import write_reports
+from weaklink.harness.runner.repro_command import executable_name, format_repro_command
+from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.runner.subprocess_run import run_timeout
+from weaklink.harness.search.campaign_result import (
+    CampaignResult,
+    RandomizedSettings,
+    group_unknown_runs,
+)
+from weaklink.harness.search.case_source import CaseSource, PlannedRun
+from weaklink.harness.search.events import (
+    CampaignProgress,
+    FailureFound,
+    RunFinished,
+    Search,
+    SearchEvent,
+    SearchFinished,
+    ShrinkStarted,
+)
+from weaklink.harness.search.failures import FailedRuns, load_examples, save_failures
+from weaklink.harness.search.shrink import ShrinkResult, shrink_saved_run
+from weaklink.harness.store import campaign_stats, failure_db
+from weaklink.harness.store.run_directory import (
+    format_directory_name,
+    recover_run_result,
+    write_json,
+)
+from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.store.triage import TriageReport, load_triage
+
+R = TypeVar("R")
+
+# The limit for each failure.
+MAX_SHRINK_TIME = {DriverMode.SIM: 60 * SECOND, DriverMode.LIVE: 600 * SECOND}
+# Shrinking is skipped unless this many runs fit in its time. Fewer live runs achieve nothing.
+MIN_SHRINK_RUNS = {DriverMode.SIM: 0, DriverMode.LIVE: 10}
+SHRINK_TIME_FRACTION = 0.25  # The fraction of a campaign's time for all shrinking.
+# A saved example is retried with several seeds, because code changes can shift its timing.
+SEEDS_PER_EXAMPLE = 5
+PROGRESS_INTERVAL_S = 5.0  # How often the statistics are saved and reported.
+
+
+class CampaignOptions(Struct, frozen=True):
+    """The options that all campaigns have.
+
+    Attributes:
+        overrides: The changes to the plans, and the results directory.
+        max_time: Runs start until this time has passed, so the last one may end later.
+        executor: Where the runs execute.
+        junit_path: The JUnit XML file to write, if any.
+    """
+
+    overrides: PlanOverrides
+    max_time: Nanos
+    executor: ExecutorConfig
+    junit_path: Path | None = None
+
+    def choose_first_seed(self) -> int:
+        """Return the seed of the overrides, or a random seed if they have none."""
+        seed = self.overrides.seed
+        return secrets.randbelow(1_000_000_000) if seed is None else seed
+
+
+class RunTask(Struct, frozen=True):
+    """A request for a worker to run a plan.
+
+    Attributes:
+        plan: The plan, including its seed.
+        command: The command that reproduces the run.
+        known_signatures: Failures that were already seen. A recurrence is only counted.
+        retried_signature: The failure of which the plan is a saved example, or "".
+        is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
+    """
+
+    plan: Plan
+    command: str
+    known_signatures: frozenset[str]
+    retried_signature: str = ""
+    is_minimal: bool = False
+
+    @property
+    def is_shrunk_example(self) -> bool:
+        """Whether this task retries the shrunk plan of an earlier failure.
+
+        Such a plan has very few operations. Once the bug is fixed, they may be too few for a check
+        to reach a verdict, so an unknown result is not counted.
+        """
+        return bool(self.retried_signature) and self.plan.ops is not None
+
+
+class ShrinkTask(Struct, frozen=True):
+    """A request for a worker to shrink the plan of a failed run.
+
+    `start` is the `time.monotonic()` at which the task was scheduled.
+    """
+
+    signature: str
+    run_dir: Path
+    time_limit: Nanos
+    start: float = 0.0
+
+
+class Campaign(Generic[R]):
+    """A time-limited series of runs, with its failures and statistics.
+
+    The time counts from its construction.
+
+    Raises:
+        UserError: If the JUnit file cannot be written.
+    """
+
+    def __init__(self, source: CaseSource[R], options: CampaignOptions) -> None:
+        if options.junit_path is not None:
+            junit.write_junit_xml(options.junit_path, [])
+        self._source, self._options = source, options
+        self._results_dir = options.overrides.results_dir
+        self._start = self._last_progress = time.monotonic()
+        self._deadline = self._start + options.max_time / SECOND
+        self._started_at = datetime.now().astimezone()
+        self._in_flight: dict[str, RunTask] = {}  # Keyed by reproduction command.
+        self._outcomes: list[RunResult] = []
+        self._unknown_runs: list[tuple[RunResult, RandomizedSettings]] = []
+        self._failures: dict[str, FailedRuns] = {}  # Keyed by signature.
+        self._stats = campaign_stats.RunTally(self._started_at, self._started_at)
+        file_name = f"{format_directory_name(self._started_at)}-{secrets.token_hex(3)}.json"
+        self._stats_file = self._results_dir / campaign_stats.TALLIES_DIRECTORY / file_name
+        self._shrink_queue: list[RunResult] = []
+        self._shrink_seconds: dict[str, float] = {}  # Time reserved or spent, by signature.
+        self._coverage: dict[CoveragePoint, int] = {}  # Index of the first run to reach it.
+        self._unreported_shrinks: deque[ShrinkStarted] = deque()
+        if options.max_time:  # With no time, this reproduces one run and starts no session.
+            self._stats.campaigns = [f"{source.name} {options.executor.shard}".strip()]
+
+    def run(self) -> Search[R]:
+        """Run plans and shrink failures until the time is up or the source is exhausted.
+
+        However the generator ends, the workers are stopped and the results are saved. An exception
+        such as KeyboardInterrupt propagates after the last event.
+        """
+        is_closed = False
+        try:
+            yield from self._run_batches()
+        except GeneratorExit:
+            is_closed = True
+            raise
+        finally:
+            events = self._recover_interrupted_runs()
+            self._save_failures()
+            try:
+                events.append(SearchFinished(self._source.finish(self._build_result())))
+                if not is_closed:
+                    yield from events
+                failure_db.prune_old_results(self._results_dir, self._stats.ended)
+            finally:
+                write_reports(
+                    self._outcomes,
+                    self._results_dir,
+                    self._options.junit_path,
+                    tolerated_exit_codes=self._tolerated_exit_codes(),
+                )
+
+    def _run_batches(self) -> Iterator[SearchEvent]:
+        jobs = self._options.executor.parallelism(self._source.plans)
+        is_first = True
+        for item in self._source.generate_batches():
+            if isinstance(item, SearchEvent):
+                yield item
+                continue
+            runs = iter(item)
+            opening = self._schedule_opening_runs(runs) if is_first else ()
+            tasks = chain(opening, self._schedule_until_deadline(runs, max(1, jobs)))
+            yield from self._execute_tasks(tasks, jobs)
+            is_first = False
+
+    def _execute_tasks(
+        self, tasks: Iterator[RunTask | ShrinkTask], jobs: int
+    ) -> Iterator[SearchEvent]:
+        scheduled: deque[RunTask | ShrinkTask] = deque()
+
+        def supply_tasks() -> Iterator[RunTask | ShrinkTask]:
+            while task := scheduled.popleft() if scheduled else next(tasks, None):
+                yield task
+
+        execute = partial(_execute_task, self._results_dir, self._source.retention)
+        results = self._options.executor.imap_unordered(
+            execute, supply_tasks(), jobs, _task_timeout
+        )
+        with closing(results):
+            for _, task, result in results:
+                if isinstance(task, RunTask):
+                    assert result is not None and not isinstance(result, ShrinkResult)
+                    if not isinstance(result, RunResult):
+                        result = self._load_saved_outcome(task) or result
+                    yield from self._record_run(
+                        task, as_run_result(result, task.plan, task.command)
+                    )
+                    yield from self._report_progress()
+                else:
+                    self._shrink_seconds[task.signature] = time.monotonic() - task.start
+                    if isinstance(result, ShrinkResult):
+                        self._record_shrink(task.signature, result)
+                # Choose the free worker's task here. Once the executor has asked for it, no event
+                # can be yielded until another task ends.
+                if next_task := next(tasks, None):
+                    scheduled.append(next_task)
+                while self._unreported_shrinks:
+                    yield self._unreported_shrinks.popleft()
+
+    def _schedule_opening_runs(self, runs: Iterator[PlannedRun]) -> Iterator[RunTask]:
+        """Yield the runs that precede all shrinking.
+
+        1. Retry saved examples of earlier failures, for at most half of the time.
+        2. Start one run for each of the source's plans, for at most half of the remaining time. At
+           least one always starts.
+        """
+        source = self._source
+        has_seed = source.overrides.seed is not None
+        overrides = PlanOverrides(results_dir=self._results_dir)
+        for example in () if has_seed else load_examples(self._results_dir, source.plans):
+            for seed in range(example.plan.seed, example.plan.seed + SEEDS_PER_EXAMPLE):
+                is_late = time.monotonic() > (self._start + self._deadline) / 2
+                if not is_late and example.signature not in self._failures:
+                    retry = PlannedRun(replace(example.plan, seed=seed), example.is_minimal)
+                    task = self._make_run_task(retry, overrides)
+                    yield replace(task, retried_signature=example.signature)
+        halfway = (time.monotonic() + self._deadline) / 2
+        for i in range(len(source.plans)):
+            if (i and time.monotonic() >= halfway) or not (run := next(runs, None)):
+                break
+            yield self._make_run_task(run, source.overrides)
+
+    def _schedule_until_deadline(
+        self, runs: Iterator[PlannedRun], jobs: int
+    ) -> Iterator[RunTask | ShrinkTask]:
+        """Yield the next task whenever a worker is free.
+
+        Shrinking a new failure takes priority while shrinking has used at most SHRINK_TIME_FRACTION
+        of the elapsed time of all workers.
+        """
+        while (remaining_s := self._deadline - time.monotonic()) > 0:
+            used_s, now = sum(self._shrink_seconds.values()), time.monotonic()
+            if self._shrink_queue and used_s <= SHRINK_TIME_FRACTION * jobs * (now - self._start):
+                allowance_s = SHRINK_TIME_FRACTION * jobs * (self._deadline - self._start) - used_s
+                # Leave time to rerun and plot the shrunk plan, and for the next failure.
+                allotted_s = min(remaining_s / 2, allowance_s / max(1.5, len(self._shrink_queue)))
+                failed = self._shrink_queue.pop(0)
+                mode = failed.driver.capabilities.mode
+                time_limit = min(MAX_SHRINK_TIME[mode], round(allotted_s * SECOND))
+                if time_limit < MIN_SHRINK_RUNS[mode] * failed.duration_s * SECOND:
+                    continue
+                self._shrink_seconds[failed.signature] = time_limit / SECOND
+                assert failed.directory is not None
+                self._unreported_shrinks.append(ShrinkStarted(failed.plan, time_limit))
+                yield ShrinkTask(failed.signature, failed.directory, time_limit, now)
+            elif run := next(runs, None):
+                yield self._make_run_task(run, self._source.overrides)
+            else:
+                return
+
+    def _make_run_task(self, run: PlannedRun, overrides: PlanOverrides) -> RunTask:
+        """Create the task for a run, and record it as in progress."""
+        command = format_repro_command(run.plan, overrides)
+        known = frozenset(() if run.saves_known_failure else self._failures)
+        task = RunTask(run.plan, command, known, is_minimal=run.is_minimal)
+        self._in_flight[command] = task
+        return task
+
+    def _record_run(self, task: RunTask, outcome: RunResult) -> list[SearchEvent]:
+        """Add a finished run to the statistics. Save a new failure, and queue it for shrinking.
+
+        This is not a generator, so that closing the search cannot leave a run half recorded.
+        """
+        self._in_flight.pop(task.command, None)
+        assessment = self._source.assess(task.plan, outcome)
+        outcome = assessment.result
+        if task.is_shrunk_example and outcome.exit_code == EXIT_UNKNOWN:
+            return []
+        events = [RunFinished(task.plan, outcome), *assessment.events]
+        for point in outcome.state_coverage:
+            self._coverage.setdefault(point, len(self._outcomes))
+        outcome = replace(outcome, state_coverage=frozenset(), steps=())
+        self._outcomes.append(replace(outcome, assertion_coverage={}))  # `_stats` has the totals.
+        if task.retried_signature:
+            self._stats.retried.setdefault(task.retried_signature, []).append(outcome.exit_code)
+        is_failure = (
+            outcome.signature in self._failures
+            or outcome.exit_code not in self._source.retention.passing_exit_codes
+        )
+        started_at, run_dir = (
+            datetime.fromisoformat(outcome.started),
+            self._register_run_dir(outcome.directory),
+        )
+        self._stats.add_run(outcome, started_at, run_dir, outcome.signature if is_failure else "")
+        if outcome.signature in self._failures:
+            self._failures[outcome.signature].runs.append(outcome)
+        elif is_failure:
+            self._failures[outcome.signature] = FailedRuns(task.plan, [outcome])
+            self._save_failures()
+            if outcome.exit_code == EXIT_FAILED and outcome.directory and not task.is_minimal:
+                self._shrink_queue.append(outcome)
+            events.append(FailureFound(task.plan, outcome, assessment.settings))
+        elif outcome.exit_code == EXIT_UNKNOWN:
+            self._unknown_runs.append((self._outcomes[-1], assessment.settings))
+        return events
+
+    def _report_progress(self) -> Iterator[CampaignProgress]:
+        if time.monotonic() - self._last_progress > PROGRESS_INTERVAL_S:
+            self._last_progress = time.monotonic()
+            self._save_stats()
+            if self._last_progress < self._deadline:  # Otherwise the result follows.
+                yield CampaignProgress([run.exit_code for run in self._outcomes])
+
+    def _record_shrink(self, signature: str, shrink_result: ShrinkResult) -> None:
+        """Save a shrunk plan as the way to reproduce the failure with this signature."""
+        self._failures[signature].shrink_result = shrink_result
+        run_dir = self._register_run_dir(shrink_result.outcome.directory)
+        if shrink_result.reproductions:
+            failure_stats, run = self._stats.failures[signature], shrink_result.outcome
+            failure_stats.summary, failure_stats.reproduce, failure_stats.directory = (
+                run.summary,
+                run.reproduce,
+                run_dir,
+            )
+        self._save_failures()
+
+    def _register_run_dir(self, run_dir: Path | None) -> str:
+        """Add a run directory to the statistics, so that it can be pruned later.
+
+        Return its path relative to the results directory, or "" if `run_dir` is None.
+        """
+        if run_dir is None:
+            return ""
+        self._stats.directories.append(f"{run_dir.parent.name}/{run_dir.name}")
+        return self._stats.directories[-1]
+
+    def _recover_interrupted_runs(self) -> list[SearchEvent]:
+        events = []
+        for task in [*self._in_flight.values()]:
+            if outcome := self._load_saved_outcome(task):
+                events += self._record_run(task, outcome)
+        return events
+
+    def _load_saved_outcome(self, task: RunTask) -> RunResult | None:
+        """Load the saved result of a task whose worker was killed after the checks had finished.
+
+        Return None if the run did not get as far as saving a result.
+        """
+        return recover_run_result(self._results_dir, task.plan.name, task.command, self._started_at)
+
+    def _save_failures(self) -> None:
+        """Write the failures found so far to the failure database, and save the run statistics."""
+        if self._failures:
+            save_failures(self._failures, self._results_dir, self._resolved_signatures())
+        self._save_stats()
+
+    def _save_stats(self) -> None:
+        """Write the run statistics to disk, so that they survive if this process is killed."""
+        self._stats.ended = datetime.now().astimezone()
+        if self._outcomes:
+            with suppress(OSError, UserError):  # `_load_triage` reports this failure.
+                ensure_inside(self._results_dir, self._stats_file)
+                self._stats_file.parent.mkdir(parents=True, exist_ok=True)
+                write_json(self._stats_file, self._stats)
+
+    def _build_result(self) -> CampaignResult:
+        tolerated = self._tolerated_exit_codes()
+        exit_codes = [run.exit_code for run in self._outcomes if run.exit_code not in tolerated]
+        return CampaignResult(
+            exit_code=combine_run_exit_codes(exit_codes or [EXIT_UNKNOWN]),
+            runs=self._outcomes,
+            failures=self._failures,
+            unknown_reasons=group_unknown_runs(self._unknown_runs),
+            retried=frozenset(self._stats.retried),
+            triage=self._load_triage() if self._outcomes else None,
+            state_coverage=self._coverage,
+            assertion_coverage=self._stats.assertion_coverage,
+        )
+
+    def _load_triage(self) -> TriageReport:
+        unsaved_stats = None if self._stats_file.is_file() else self._stats
+        if unsaved_stats:
+            log_warning(f"{self._stats_file} cannot be written: these runs are not counted")
+        return load_triage(self._results_dir, executable_name(), unsaved_stats)
+
+    def _tolerated_exit_codes(self) -> tuple[int, ...]:
+        """Return the nonzero exit codes that single runs may have without failing the command.
+
+        `fuzz` tolerates runs with an unknown verdict, unless every run is unknown.
+        """
+        may_be_unknown = EXIT_UNKNOWN in self._source.retention.passing_exit_codes
+        has_verdict = any(outcome.exit_code != EXIT_UNKNOWN for outcome in self._outcomes)
+        return (EXIT_UNKNOWN,) if may_be_unknown and has_verdict else ()
+
+    def _resolved_signatures(self) -> set[str]:
+        """Return the signatures of earlier failures whose saved plans now pass."""
+        return {
+            signature
+            for signature, exit_codes in self._stats.retried.items()
+            if not any(exit_codes)
+        }
+
+
+def _execute_task(
+    results_dir: Path, retention: Retention, task: RunTask | ShrinkTask
+) -> RunResult | ShrinkResult | None:
+    """Run or shrink a plan in a worker process, and return the result.
+
+    `retention` selects which runs keep their files. Return None if shrinking found no smaller plan
+    or ended in an error.
+    """
+    if isinstance(task, RunTask):
+        retention = Retention.FAILURES if task.is_shrunk_example else retention
+        return run_catching_errors(
+            task.plan,
+            RunOptions(
+                results_dir=results_dir,
+                command=task.command,
+                retention=retention,
+                known_failures=task.known_signatures,
+                replay_failure=True,
+            ),
+        )
+    try:
+        return shrink_saved_run(task.run_dir, task.time_limit, results_dir)
+    except WeaklinkError:
+        return None
+    except OSError as error:  # The disk is full, or the directory was deleted.
+        log_warning(f"{task.run_dir}: cannot shrink the plan: {error}")
+        return None
+
+
+def _task_timeout(task: RunTask | ShrinkTask) -> float:
+    """Return the seconds after which the worker that executes `task` is killed."""
+    return (
+        run_timeout(task.plan) if isinstance(task, RunTask) else 600 + 2 * task.time_limit / SECOND
+    )

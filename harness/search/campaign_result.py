@@ -1,0 +1,85 @@
+"""What a campaign found."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+from msgspec import Struct
+
+from weaklink.harness.analysis.state_coverage import CoveragePoint
+from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.history.antithesis_assertions import AssertionCoverage
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.plan.tunables import SettingValue
+from weaklink.harness.search.failures import FailedRuns
+from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.store.signature import FailureSignature
+from weaklink.harness.store.triage import TriageReport
+
+RandomizedSettings = Mapping[str, SettingValue]  # Includes the node count, as "nodes".
+
+
+class UnknownReason(Struct, frozen=True):
+    """A reason for unknown verdicts, and the randomized settings of each run that it affected."""
+
+    message: str
+    runs: list[RandomizedSettings]
+
+
+class CampaignResult(Struct, frozen=True):
+    """The result of a chaos or fuzzing campaign. Its truth value is `passed`.
+
+    Attributes:
+        exit_code: 0 if the runs passed, 1 if one failed, 2 if the verdict is unknown or nothing
+            ran, and 255 after an error. The highest applies.
+        runs: The result of each run, in the order in which they finished.
+        failures: The failed runs, by failure signature.
+        unknown_reasons: Why other runs had no verdict, the most frequent reason first.
+        retried: The signatures of the earlier failures whose saved plans were run again.
+        triage: All failures in the results directory, or None if nothing ran.
+        state_coverage: The index of the first run to reach each combination of roles and fault.
+        assertion_coverage: The coverage of each of the nodes' assertions, over all runs.
+    """
+
+    exit_code: int
+    runs: Sequence[RunResult]
+    failures: Mapping[str, FailedRuns]
+    unknown_reasons: Sequence[UnknownReason]
+    retried: Collection[str]
+    triage: TriageReport | None
+    state_coverage: Mapping[CoveragePoint, int]
+    assertion_coverage: Mapping[str, AssertionCoverage]
+
+    @property
+    def passed(self) -> bool:
+        """Whether at least one run passed, and there are no `failures`."""
+        return self.exit_code == EXIT_OK
+
+    @property
+    def summary(self) -> str:
+        """The totals, and each failure with the command that reproduces it."""
+        lines = [f"{pluralize(len(self.runs), 'run')}, {pluralize(len(self.failures), 'failure')}"]
+        for failure in self.failures.values():
+            shrunk = failure.shrink_result
+            run = shrunk.outcome if shrunk and shrunk.reproductions else failure.runs[0]
+            lines += [f"{run.plan}: {run.summary}", f"  Reproduce: {run.reproduce}"]
+        lines += [f"unknown verdict: {reason.message}" for reason in self.unknown_reasons]
+        return "\n".join(lines)
+
+    def __bool__(self) -> bool:
+        return self.passed
+
+    def __repr__(self) -> str:
+        return f"<CampaignResult: exit code {self.exit_code}, {pluralize(len(self.runs), 'run')}>"
+
+
+def group_unknown_runs(runs: Iterable[tuple[RunResult, RandomizedSettings]]) -> list[UnknownReason]:
+    """Group runs by the reasons for their unknown verdicts, the most frequent reason first."""
+    reasons: dict[FailureSignature, UnknownReason] = {}
+    for run, settings in runs:
+        for name, check in run.results.items():
+            if check.exit_code == EXIT_UNKNOWN:
+                signature = FailureSignature.from_finding(name, check.verdict, check.findings[0])
+                reason = UnknownReason(f"{name}: {check.message}", [])
+                reasons.setdefault(signature, reason).runs.append(settings)
+    return sorted(reasons.values(), key=lambda reason: -len(reason.runs))

@@ -1,0 +1,77 @@
+"""The interface through which `chaos`, `fuzz` and `sweep` tell a campaign what to run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Protocol, TypeAlias, TypeVar
+
+from msgspec import Struct
+
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.run_options import Retention
+from weaklink.harness.search.campaign_result import CampaignResult, RandomizedSettings
+from weaklink.harness.search.events import SearchEvent
+from weaklink.harness.store.run_result import RunResult
+
+R_co = TypeVar("R_co", covariant=True)
+
+
+class PlannedRun(Struct, frozen=True):
+    """A run that a source requests.
+
+    Attributes:
+        plan: The plan, including its seed.
+        is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
+        saves_known_failure: Whether to save the run even if its failure has been seen before.
+    """
+
+    plan: Plan
+    is_minimal: bool = False
+    saves_known_failure: bool = False
+
+
+RunBatch: TypeAlias = Iterable[PlannedRun]  # It is consumed lazily, and may be endless.
+
+
+class RunAssessment(Struct, frozen=True):
+    """What a source concludes from a run.
+
+    Attributes:
+        result: The result that the campaign counts.
+        events: The source's own events, such as one for each case that the run tried.
+        settings: The values that the source chose at random for the system's settings.
+    """
+
+    result: RunResult
+    events: Sequence[SearchEvent] = ()
+    settings: RandomizedSettings = {}
+
+
+class CaseSource(Protocol[R_co]):
+    """Turns cases into runs, and the results of runs into the result of a search.
+
+    A campaign sees only runs, each of which has its own cluster. The source decides how many cases
+    a run tries, and how many runs a case needs.
+
+    Attributes:
+        name: The name of the search in the saved statistics.
+        plans: The plans from which the cases are derived.
+        overrides: The flags that reproduce a run from its plan. Unless they have a seed, the
+            campaign first retries the saved failures of `plans`.
+        retention: Which runs count as failures, and keep their files.
+    """
+
+    name: str
+    plans: Sequence[Plan]
+    overrides: PlanOverrides
+    retention: Retention
+
+    def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
+        """Yield batches and events. Each is requested when all earlier runs have been assessed."""
+
+    def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
+        """Interpret the result of a run."""
+
+    def finish(self, campaign: CampaignResult) -> R_co:
+        """Return the result of the search. This is called once, even after an interrupt."""

@@ -1,0 +1,51 @@
+"""Chaos testing: run unchanged plans in rotation, with new seeds."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import count
+
+from msgspec.structs import replace
+
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner import plan_loader
+from weaklink.harness.runner.run_options import Retention
+from weaklink.harness.search.campaign import Campaign, CampaignOptions
+from weaklink.harness.search.campaign_result import CampaignResult
+from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
+from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent
+from weaklink.harness.store.run_result import RunResult
+
+
+def chaos_search(names: Sequence[str], options: CampaignOptions) -> Search[CampaignResult]:
+    """Create a search that runs the named plans. Passing runs are counted but not saved.
+
+    Raises:
+        UserError: If a plan or an option is invalid.
+    """
+    return Campaign(_ChaosSource(names, options), options).run()
+
+
+class _ChaosSource(CaseSource[CampaignResult]):
+    name = "chaos"
+    retention = Retention.FAILURES_AND_UNKNOWNS
+
+    def __init__(self, names: Sequence[str], options: CampaignOptions) -> None:
+        self.plans = plan_loader.load_runnable_plans(names, options.overrides)
+        self.overrides = options.overrides
+        self._first_seed = options.choose_first_seed()
+        self._indices = options.executor.select_shard(count())
+
+    def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
+        yield CampaignStarted(pluralize(len(self.plans), "plan"), self._first_seed)
+        yield (
+            PlannedRun(replace(self.plans[n % len(self.plans)], seed=self._first_seed + n))
+            for n in self._indices
+        )
+
+    def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
+        return RunAssessment(result)
+
+    def finish(self, campaign: CampaignResult) -> CampaignResult:
+        return campaign

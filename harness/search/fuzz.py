@@ -1,0 +1,176 @@
+"""Fuzzing: run random variations of base plans."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import count
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import UserError, WeaklinkError
+from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
+from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.steps import StepEvent
+from weaklink.harness.contracts.system import System
+from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner import plan_info, plan_loader
+from weaklink.harness.runner.execution import ExecutorConfig
+from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.runner.subprocess_run import run_timeout
+from weaklink.harness.search.campaign import Campaign, CampaignOptions
+from weaklink.harness.search.campaign_result import CampaignResult, RandomizedSettings
+from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
+from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent, SearchNotice
+from weaklink.harness.search.random_plans import (
+    KEEP_BASE_PERIOD,
+    generate_plan,
+    get_generated_values,
+    list_fuzzable_settings,
+    select_base_plans,
+)
+from weaklink.harness.search.random_plans.fault_schedules import get_excluded_faults
+from weaklink.harness.search.sweep_cases import make_recording_plan
+from weaklink.harness.store.error_findings import error_to_finding
+from weaklink.harness.store.run_result import RunResult, compare_with_expected, first_clause
+
+
+def fuzz_search(names: Sequence[str], options: CampaignOptions) -> Search[CampaignResult]:
+    """Create a search that runs randomly generated plans.
+
+    `names` are the base plans, or systems whose plans are all used as base plans. Unknown runs are
+    counted, but fail the campaign only if every run is unknown.
+
+    Raises:
+        UserError: If a plan or an option is invalid, or every plan expects a failure.
+    """
+    return Campaign(_FuzzSource(names, options), options).run()
+
+
+class _FuzzSource(CaseSource[CampaignResult]):
+    name = "explore"
+    retention = Retention.FAILURES
+
+    def __init__(self, names: Sequence[str], options: CampaignOptions) -> None:
+        self.plans = _load_base_plans(names, options.overrides)
+        self.overrides = replace(options.overrides, fuzz_targets=tuple(names))
+        self._executor = options.executor
+        self._first_seed = options.choose_first_seed()
+        if self.overrides.seed is None:
+            # Align the seeds so that no shard skips a kind of plan that the others run.
+            self._first_seed -= self._first_seed % (len(self.plans) * KEEP_BASE_PERIOD)
+        self._seeds = options.executor.select_shard(count(self._first_seed))
+
+    def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
+        plans = self.plans
+        yield from _describe_search_space(plans)
+        yield CampaignStarted(f"generated from {pluralize(len(plans), 'plan')}", self._first_seed)
+        steps = _record_application_steps(plans, self._executor)
+        yield (PlannedRun(generate_plan(plans, seed, steps)) for seed in self._seeds)
+
+    def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
+        settings = get_generated_values(plan, self.plans)
+        return RunAssessment(_excuse_rejected_settings(plan, settings, result), settings=settings)
+
+    def finish(self, campaign: CampaignResult) -> CampaignResult:
+        return campaign
+
+
+def _describe_search_space(plans: Sequence[Plan]) -> Iterator[SearchNotice]:
+    for kind, reason in dict.fromkeys(
+        item for plan in plans for item in get_excluded_faults(plan).items()
+    ):
+        yield SearchNotice(f"no {kind} faults are generated: {reason}")
+    if setting_names := dict.fromkeys(
+        name for plan in plans for name in list_fuzzable_settings(plan)
+    ):
+        yield SearchNotice(
+            "these settings are randomized, unless the plan's `overrides` key sets them: "
+            f"{', '.join(setting_names)}"
+        )
+
+
+def _record_application_steps(
+    plans: Sequence[Plan], executor: ExecutorConfig
+) -> dict[str, Sequence[StepEvent]]:
+    """Run each application briefly without faults, and return its steps by the plan's name.
+
+    An application has custom operations, and no replicas with roles. The seed is fixed, so that
+    the campaign's seed alone reproduces a generated plan. A plan whose steps cannot be recorded is
+    omitted; its generated runs then show the problem.
+    """
+    recordings = {
+        plan.name: replace(make_recording_plan(plan), seed=0)
+        for plan in plans
+        if plan.has_custom_operations and not _has_elections(plan_info.build_plan_system(plan))
+    }
+    if not recordings:
+        return {}
+    names, jobs = [*recordings], executor.parallelism(plans)
+    results = executor.imap_unordered(_record_steps, recordings.values(), jobs, run_timeout)
+    return {names[index]: steps for index, _, steps in results if isinstance(steps, tuple)}
+
+
+def _has_elections(system: System) -> bool:
+    replicated = [nodes for nodes in (system.services or {"": system.nodes}).values() if nodes[1:]]
+    assert isinstance(system, ExternalSystem)
+    return any(system.service_of(nodes[0]).roles for nodes in replicated)
+
+
+def _record_steps(plan: Plan) -> tuple[StepEvent, ...]:
+    try:
+        return run_plan(plan, RunOptions(retention=Retention.NONE)).steps
+    except WeaklinkError:
+        return ()
+
+
+def _load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
+    """Load the plans from which `fuzz` generates random variations.
+
+    Each name refers to a plan, or to a system and thus all its plans. Plans that expect a failure
+    are left out.
+    """
+    plans: list[Plan] = []
+    for name in names:
+        system_plans = [
+            str(file)
+            for file in plan_loader.find_plans_for_system(name, plan_loader.plan_search_roots())
+        ]
+        plans += plan_loader.load_runnable_plans(system_plans or [name], overrides)
+    if base_plans := select_base_plans(plans):
+        return base_plans
+    message = (
+        "every plan already expects a failure; fuzzing needs a base plan that is expected to pass"
+    )
+    raise UserError(f"{', '.join(names)}: {message}")
+
+
+def _excuse_rejected_settings(
+    plan: Plan, settings: RandomizedSettings, outcome: RunResult
+) -> RunResult:
+    """Return `outcome`, with an error changed to unknown if random settings caused it.
+
+    `settings` are the values that the fuzzer chose for an external program's settings. A program
+    that fails to start or to serve requests with unusual settings does not have a bug. Runs with
+    the base plan's values show whether the program works at all.
+    """
+    if (
+        outcome.error is None
+        or not settings
+        or not isinstance(plan_info.build_plan_system(plan), ExternalSystem)
+    ):
+        return outcome
+    error = outcome.error
+    if outcome.ops and error.code != ErrorCode.OPERATION_NEVER_SUCCEEDED:  # Something else failed.
+        return outcome
+    last_log_line = error.fields.get("log_tail", "").splitlines()[-1:]
+    message = sanitize_line(": ".join([first_clause(error.message), *last_log_line]))
+    finding = replace(error_to_finding(error), message=message)
+    check_results = {
+        "node-crashes": compare_with_expected("node-crashes", CheckResult.unknown(finding), {})
+    }
+    return replace(outcome, exit_code=EXIT_UNKNOWN, signature="", results=check_results)

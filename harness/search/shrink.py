@@ -1,0 +1,496 @@
+"""Find the smallest plan that reproduces the failure of a saved run."""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, NoReturn
+
+from msgspec import Struct, convert
+from msgspec.json import decode
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
+from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.history.history import History
+from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.report.failure_report import ShrinkSummary, save_shrink_summary
+from weaklink.harness.runner import build, plan_info, plan_loader
+from weaklink.harness.runner.check_suite import CheckSuite
+from weaklink.harness.runner.execution import as_run_result, run_catching_errors
+from weaklink.harness.runner.process_pool import imap_unordered
+from weaklink.harness.runner.repro_command import format_repro_command
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.runner.subprocess_run import run_timeout
+from weaklink.harness.search.events import Search, SearchFinished, ShrinkStarted
+from weaklink.harness.search.shrinker import (
+    FailingRun,
+    describe_removals,
+    extract_applied_faults,
+    make_failing_run,
+    shrink_run,
+    shrink_schedule_choices,
+)
+from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
+from weaklink.harness.store.run_directory import (
+    CHOICES_FILE,
+    SHRUNK_PLAN_FILE,
+    StoredRun,
+    delete_run_directory,
+    load_results,
+    load_run,
+    safe_read_bytes,
+    update_symlink,
+    write_atomic,
+)
+from weaklink.harness.store.run_result import (
+    CheckOutcome,
+    RunResult,
+    failure_signatures,
+    get_expected_verdict,
+)
+from weaklink.harness.store.signature import FailureSignature
+
+# A simulated trial times out after this multiple of the original run's duration, or the minimum.
+MIN_TRIAL_TIMEOUT_S, TRIAL_TIMEOUT_FACTOR = (10.0, 20)
+CONFIRMATION_RUNS = 5  # How often a shrunk live plan is run to measure its failure rate.
+# The fraction of the time that is reserved for shrinking the schedule of simulated programs.
+SCHEDULE_TIME_FRACTION = 0.4
+# The elapsed time that shrinking may take on a busy machine, as a multiple of its CPU time limit.
+# A campaign has a deadline, and gives the shrinker at most half of the remaining time.
+MAX_SLOWDOWN, MAX_CAMPAIGN_SLOWDOWN = 10, 2
+
+
+class _TrialTimeout(BaseException):
+    """A trial timed out. Derived from BaseException so that a run's handlers do not catch it."""
+
+
+@contextmanager
+def _alarm_timeout(timeout_s: float) -> Iterator[None]:
+    """Raise _TrialTimeout in the block after `timeout_s` seconds.
+
+    A shrunk plan may never finish; for example, a client with a single node may retry forever.
+    """
+
+    def on_alarm(*_: object) -> NoReturn:
+        raise _TrialTimeout
+
+    old_handler = signal.signal(signal.SIGALRM, on_alarm)
+    # Repeat every second, in case the exception is swallowed.
+    old_timer = signal.setitimer(signal.ITIMER_REAL, timeout_s, 1.0)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, old_handler)
+        signal.setitimer(signal.ITIMER_REAL, *old_timer)  # The caller's timer, such as a test's.
+
+
+class ShrinkResult(Struct, frozen=True):
+    """The result of shrinking a failed run.
+
+    Attributes:
+        plan: The smallest plan that was found.
+        is_minimal: Whether the search finished before time ran out.
+        outcome: The result of running that plan.
+        reproductions: The number of confirmation runs that reproduced the failure.
+        summary: One line that says how much smaller the plan is.
+    """
+
+    plan: Plan
+    is_minimal: bool
+    outcome: RunResult
+    reproductions: int
+    summary: str
+
+
+class ShrinkOutcome(Struct, frozen=True):
+    """The result of `shrink_search`.
+
+    Attributes:
+        exit_code: The exit code of the shrunk run, or else of the original run.
+        shrunk: None if no smaller failing plan was found.
+    """
+
+    exit_code: int
+    shrunk: ShrinkResult | None = None
+
+
+def shrink_search(run_dir: Path, time_limit: Nanos, results_dir: Path) -> Search[ShrinkOutcome]:
+    """Shrink a saved run in this process.
+
+    Raises:
+        UserError: During the search, if no check of the run is invalid.
+    """
+    yield ShrinkStarted(str(run_dir), time_limit)
+    if shrunk := shrink_saved_run(run_dir, time_limit, results_dir, max_slowdown=MAX_SLOWDOWN):
+        yield SearchFinished(ShrinkOutcome(shrunk.outcome.exit_code, shrunk))
+    else:
+        exit_code = int(load_results(run_dir).get("exit_code", EXIT_FAILED))
+        yield SearchFinished(ShrinkOutcome(exit_code))
+
+
+def _start_stopwatch(driver: DriverKind, max_slowdown: float) -> Callable[[], float]:
+    """Return a function that gives the seconds which count against the time limit so far.
+
+    The `sim` driver runs in this process, so its CPU time counts, or the elapsed time divided by
+    `max_slowdown` if that is more. Other drivers wait for processes, so elapsed time counts.
+    """
+    start, cpu_start = time.monotonic(), time.process_time()
+    if driver is not DriverKind.SIM:
+        return lambda: time.monotonic() - start
+    return lambda: max(time.process_time() - cpu_start, (time.monotonic() - start) / max_slowdown)
+
+
+def shrink_saved_run(
+    run_dir: Path,
+    time_limit: Nanos,
+    results_dir: Path,
+    *,
+    max_slowdown: float = MAX_CAMPAIGN_SLOWDOWN,
+) -> ShrinkResult | None:
+    """Find the smallest plan that reproduces a run's failure, and save it in `run_dir`.
+
+    The shrunk run has no more faults and no more operations than the original. Return None if no
+    such plan is found within `time_limit`. On KeyboardInterrupt, the best plan so far is saved, and
+    a note on the exception gives its path. `_start_stopwatch` explains how time is counted.
+    """
+    search_time_s = time_limit / SECOND
+    stored = load_run(run_dir)
+    plan = build.load_saved_plan(run_dir / "plan.yaml").plan
+    seconds_spent = _start_stopwatch(plan_info.driver_kind(plan), max_slowdown)
+    target_plan, signature = _select_target_failure(
+        run_dir, plan, convert(stored.results.get("results", {}), dict[str, CheckOutcome])
+    )
+    run_duration_s = stored.results.get("duration_s", 0.0)
+    if not plan.driver.deterministic:  # Reserve time for the confirmation runs.
+        search_time_s -= min(search_time_s / 2, CONFIRMATION_RUNS * run_duration_s)
+    has_schedule = plan_info.driver_kind(plan).capabilities.controls_schedule
+    original = _load_original_failure(target_plan, stored, signature)
+    trials = _TrialRunner(
+        signature,
+        original,
+        timeout_s=max(MIN_TRIAL_TIMEOUT_S, TRIAL_TIMEOUT_FACTOR * run_duration_s),
+    )
+    path, overrides = run_dir / SHRUNK_PLAN_FILE, plan_loader.PlanOverrides(results_dir=results_dir)
+
+    def fraction_spent(budget_fraction: float = 1 - SCHEDULE_TIME_FRACTION * has_schedule) -> float:
+        return seconds_spent() / max(search_time_s * budget_fraction, 1e-9)
+
+    def save_plan(best: Plan) -> tuple[Plan, str]:
+        shrunk_plan = replace(best, name=plan.name, path=path, expect=plan.expect)
+        repro_command = format_repro_command(shrunk_plan, overrides)
+        write_atomic(path, dump_plan(shrunk_plan, repro_command).encode())
+        return shrunk_plan, repro_command
+
+    try:
+        best = shrink_run(original, trials, fraction_spent).plan
+        is_minimal = fraction_spent() < 1
+        if has_schedule:
+            best = shrink_schedule_choices(
+                best, _record_schedule_choices(best), trials, lambda: fraction_spent(1) < 1
+            )
+    except KeyboardInterrupt as interrupt:
+        if trials.best is not original:
+            save_plan(trials.best.plan)
+            interrupt.add_note(f"the smallest plan so far is saved in {path}")
+        raise
+    if best == target_plan:
+        return None
+    is_minimal = is_minimal and fraction_spent(1) < 1
+    shrunk_plan, repro_command = save_plan(best)
+    outcome, reproductions = _confirm_shrunk_plan(shrunk_plan, repro_command, results_dir, trials)
+    fault_count = _count_faults(shrunk_plan, outcome)
+    # Live runs vary, so the confirmation run may be larger than the original.
+    if fault_count > original.fault_count or outcome.ops > original.op_count:
+        _discard_shrunk_plan(path, outcome, results_dir)
+        return None
+    choices = shrunk_plan.driver_options.get("schedule_choices")
+    original_size = _format_size(original.fault_count, original.op_count)
+    summary_text = f"from {original_size} to {_format_size(fault_count, outcome.ops)}"
+    summary_text += f", in {pluralize(trials.run_count, 'run')}"
+    if (fault_count, outcome.ops) == (original.fault_count, original.op_count) and choices is None:
+        summary_text = f"no smaller failing plan was found in {pluralize(trials.run_count, 'run')}"
+    if not is_minimal:
+        summary_text += ", before time ran out"
+    if choices is not None:
+        original_choices = (
+            len(decode(safe_read_bytes(run_dir / CHOICES_FILE)))
+            if (run_dir / CHOICES_FILE).exists()
+            else 0
+        )
+        summary_text += (
+            f"; {len(choices) or 'none'} of {original_choices:,} random scheduling choices remain"
+        )
+    if not shrunk_plan.driver.deterministic:  # A live run may not fail every time.
+        summary_text += f"; fails in {reproductions} of {CONFIRMATION_RUNS} runs"
+    elif not reproductions and outcome.exit_code != EXIT_ERROR:
+        reason = "state leaks between runs, or the code depends on the iteration order of a set"
+        summary_text += f"; in a new process the shrunk plan DOES NOT fail: {reason}"
+    if reproductions and outcome.directory:
+        explicit_plan = replace(plan, nemesis=extract_applied_faults(plan, stored.history))
+        note = ShrinkSummary(
+            summary_text,
+            describe_removals(explicit_plan, shrunk_plan),
+            run_dir.resolve().name,
+            outcome.directory.name,
+        )
+        with suppress(OSError, UserError):  # The shrunk plan is already saved.
+            save_shrink_summary(outcome.directory, note)
+            save_shrink_summary(run_dir, note)
+    return ShrinkResult(shrunk_plan, is_minimal, outcome, reproductions, f"{summary_text}: {path}")
+
+
+def _load_original_failure(
+    plan: Plan, stored: StoredRun, signature: FailureSignature
+) -> FailingRun:
+    """Load a saved run as the starting point for shrinking.
+
+    The failed check is repeated, because the saved files do not identify the operations in the
+    counterexample.
+    """
+    all_checkers = build.assemble_test(replace(plan, stop_on="")).checkers
+    checkers = {name: checker for name, checker in all_checkers.items() if name == signature.check}
+    results = CheckSuite(checkers, stored.history).explain(findings_only=True)
+    return _make_failing_run(
+        plan, stored.history, results, stored.results.get("metrics", {}), signature
+    )
+
+
+def _make_failing_run(
+    plan: Plan,
+    history: History,
+    results: Mapping[str, CheckResult],
+    metrics: Mapping[str, Any],
+    signature: FailureSignature,
+) -> FailingRun:
+    """Convert a run's history and check results into the form that the shrinker works with.
+
+    `signature` identifies the failure that shrinking must preserve.
+    """
+    result = results.get(signature.check)
+    stop_time = metrics.get("simulated_end") if signature.check == "invariants" else None
+    return make_failing_run(plan, history, result, stop_time)
+
+
+def _select_target_failure(
+    run_dir: Path, plan: Plan, outcomes: Mapping[str, CheckOutcome]
+) -> tuple[Plan, FailureSignature]:
+    """Choose which failure of a saved run the shrinker must preserve.
+
+    An unexpected failure is preferred over one that the plan's `expect` key lists.
+
+    Returns:
+        The plan to shrink, and the signature of the chosen failure. If every failure was expected,
+            the returned plan has an empty `expect`, so that the chosen one counts as a failure.
+
+    Raises:
+        UserError: If no check is invalid.
+    """
+    invalid = {
+        name: outcome for name, outcome in outcomes.items() if outcome.verdict == Verdict.INVALID
+    }
+    for target_plan in (plan, replace(plan, expect={})):
+        if signatures := _unexpected_signatures(invalid, target_plan.expect):
+            return target_plan, signatures[0]
+    raise UserError(f"{run_dir}: no check of this run is invalid, so there is no failure to shrink")
+
+
+def _unexpected_signatures(
+    results: Mapping[str, CheckOutcome], expect: Mapping[str, str]
+) -> tuple[FailureSignature, ...]:
+    """Return an identifying signature for each unexpected failure in `results`.
+
+    `results` has a run's check outcomes by name. `expect` has the verdicts that a plan expects, by
+    check name. A failure is unexpected if the check's verdict differs from the expected one.
+    """
+    return failure_signatures(
+        {
+            name: replace(outcome, expected=get_expected_verdict(name, expect))
+            for name, outcome in results.items()
+        }
+    )
+
+
+def _confirm_shrunk_plan(
+    plan: Plan, repro_command: str, results_dir: Path, trials: _TrialRunner
+) -> tuple[RunResult, int]:
+    """Rerun a shrunk plan to confirm that it still shows the original failure.
+
+    The first run is in a new process, so that no state left by the shrinker affects it. A live plan
+    runs CONFIRMATION_RUNS times.
+
+    Returns:
+        The result of the first run that reproduced the failure (or else of the last run), and the
+            number of runs that reproduced it.
+    """
+    execute = partial(
+        run_catching_errors, options=RunOptions(results_dir=results_dir, command=repro_command)
+    )
+    ((_, _, result),) = imap_unordered(execute, [plan], 1, run_timeout)
+    outcome = as_run_result(result, plan, repro_command)
+    reproductions = int(trials.reproduces_failure(outcome))
+    for _ in range(0 if plan.driver.deterministic else CONFIRMATION_RUNS - 1):
+        if reproductions:
+            reproductions += trials.run_once(plan) is not None
+        else:
+            if outcome.directory:
+                delete_run_directory(outcome.directory)
+            outcome = execute(plan)
+            reproductions = int(trials.reproduces_failure(outcome))
+    return outcome, reproductions
+
+
+def _discard_shrunk_plan(path: Path, outcome: RunResult, results_dir: Path) -> None:
+    """Delete a shrunk plan and its run, and point `latest` back at the original run."""
+    path.unlink()
+    if outcome.directory:
+        delete_run_directory(outcome.directory)
+        if RUN_DIRECTORY_NAME.fullmatch(path.parent.name):  # Not a renamed copy.
+            with suppress(OSError):
+                update_symlink(results_dir / "latest", os.path.relpath(path.parent, results_dir))
+
+
+def _record_schedule_choices(plan: Plan) -> dict[str, int]:
+    """Run a simulated plan, and return the random delays and thread switches that it chose.
+
+    The result has the format of the driver option `schedule_choices`, which replays them.
+    """
+    test = build.assemble_test(plan)
+    with ScratchDirectory() as scratch_dir:
+        interpreter = Interpreter(test.generator, plan.concurrency, lambda op: None)
+        test.driver.drive(
+            replace(test.driver_config, directory=scratch_dir), interpreter, lambda status: None
+        )
+        return decode((scratch_dir / CHOICES_FILE).read_bytes(), type=dict[str, int])
+
+
+def _count_faults(plan: Plan, outcome: RunResult) -> int:
+    """Count the faults that a run applied. One entry of a plan can apply many."""
+    try:
+        history = load_run(outcome.directory).history if outcome.directory else None
+    except UserError:
+        history = None
+    return len(extract_applied_faults(plan, history) if history else plan.nemesis)
+
+
+def _format_size(fault_count: int, op_count: int) -> str:
+    return f"{pluralize(fault_count, 'fault')} and {pluralize(op_count, 'operation')}"
+
+
+class _TrialRunner:
+    """The shrinker's test function: runs candidate plans and looks for the original failure.
+
+    A run with more faults or operations than the original is rejected. This can happen because
+    clients complete more operations when a fault is removed.
+
+    Attributes:
+        best: The smallest failing run so far.
+        run_count: The number of runs so far.
+    """
+
+    def __init__(
+        self, signature: FailureSignature, original: FailingRun, *, timeout_s: float
+    ) -> None:
+        """Create a runner that tests whether smaller plans still show the failure `signature`.
+
+        `original` is the failing run that is being shrunk. `timeout_s` limits the wall-clock time
+        of each trial run.
+        """
+        self._signature, self._timeout_s = signature, timeout_s
+        self._original = self.best = original
+        self.run_count = 0
+
+    def __call__(self, plan: Plan) -> FailingRun | None:
+        """Run a candidate plan, and return the run if it reproduces the failure being shrunk.
+
+        Return None otherwise, or if the run is larger than the original. A live plan must fail in
+        its first run and in one of the next two, to rule out a fluke.
+        """
+        run = (
+            self._run_skipping_recovery(plan)
+            if self._fails_before_recovery()
+            else self.run_once(plan)
+        )
+        if run and not plan.driver.deterministic:
+            run = self.run_once(plan) or self.run_once(plan)
+        if (
+            run is None
+            or run.fault_count > self._original.fault_count
+            or run.op_count > self._original.op_count
+        ):
+            return None
+        self.best = min(run, self.best, key=lambda run: run.size)
+        return run
+
+    def _fails_before_recovery(self) -> bool:
+        """Return whether the smallest failing run so far fails before its recovery phase.
+
+        The recovery phase follows the plan's time limit, and heals all faults. The result is always
+        False for a run that is not simulated.
+        """
+        best = self.best
+        is_early = best.failure_time is not None and best.failure_time <= best.plan.time_limit
+        return is_early and plan_info.driver_kind(best.plan) is DriverKind.SIM
+
+    def _run_skipping_recovery(self, plan: Plan) -> FailingRun | None:
+        """Run a candidate plan, and return the run if it shows the failure being shrunk.
+
+        Return None if it does not. To save time, the plan first runs without its final recovery
+        phase. If the failure appears, the plan runs again in full. That second run is unnecessary
+        if an invariant violation stopped the first run before the recovery phase.
+        """
+        run = self.run_once(
+            replace(plan, recovery_time=0, driver_options={**plan.driver_options, "cooldown": 0})
+        )
+        if (
+            run
+            and self._signature.check == "invariants"
+            and (run.failure_time or 0) < plan.time_limit
+        ):
+            return replace(run, plan=plan)
+        return run and self.run_once(plan)
+
+    def run_once(self, plan: Plan) -> FailingRun | None:
+        """Run a plan without saving files. Return None unless it shows the failure being shrunk."""
+        self.run_count += 1
+        captured: list[tuple[History, Mapping[str, CheckResult]]] = []
+        try:
+            is_live = not plan.driver.deterministic
+            with ScratchDirectory() if is_live else _alarm_timeout(self._timeout_s) as scratch_dir:
+                outcome = run_plan(
+                    plan,
+                    RunOptions(
+                        results_dir=scratch_dir,
+                        retention=Retention.NONE,
+                        findings_only=True,
+                        on_checked=lambda history, results: captured.append((history, results)),
+                    ),
+                )
+        except (Exception, SystemExit, _TrialTimeout):
+            return None  # The candidate is invalid, or the system cannot run it.
+        if not self.reproduces_failure(outcome):
+            return None
+        return _make_failing_run(plan, *captured[0], outcome.metrics, self._signature)
+
+    def reproduces_failure(self, outcome: RunResult) -> bool:
+        """Return whether the run `outcome` shows the failure that is being shrunk.
+
+        Verdicts are compared with the expectations of the original plan. The expectations of the
+        run's own plan are ignored.
+        """
+        return self._signature in _unexpected_signatures(
+            outcome.results, self._original.plan.expect
+        )
