@@ -1,9 +1,8 @@
-"""The `check` function, and the lookup of models by name."""
+"""The library entry point `weaklink.check`."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from inspect import signature
 from pathlib import Path
 from typing import Any
 
@@ -18,16 +17,11 @@ from weaklink.checker.base.budget import (
 )
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.linearizability.initial_state import (
-    MODELS_WITH_INITIAL_VALUE,
-    create_model_with_initial,
     match_initial_value,
-    parse_user_value,
 )
-from weaklink.checker.models import MODELS
-from weaklink.checker.models.base import Model, as_model
+from weaklink.checker.lookup import coerce_model, resolve_model
 from weaklink.harness.base.durations import parse_duration
-from weaklink.harness.base.errors import HistoryError, UserError, suggest_spelling
-from weaklink.harness.base.plugins import import_object
+from weaklink.harness.base.errors import HistoryError, UserError
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.history.history import History, validate_op_types
 from weaklink.harness.history.op import Op
@@ -88,7 +82,7 @@ def check(
     checker = LinearizabilityChecker(
         resolve_model(match_initial_value(model, history), value_format=history.value_format)
         if isinstance(model, str)
-        else _coerce_model(model),
+        else coerce_model(model),
         split=split,
         memory_limit=memory_limit_bytes,
         cas_mismatch=cas_mismatch,
@@ -136,117 +130,3 @@ def _history_from_ops(ops: list[Op]) -> History:
     if len(ops) < 3 or len({op.time for op in ops}) > 1:
         return History(ops)
     return History([replace(op, time=i) for i, op in enumerate(ops)], is_timed=False)
-
-
-def _coerce_model(model: Any) -> Model:
-    """Convert a user's model object or class to a Model, or raise UserError."""
-    if not _find_missing_methods(model):
-        return _adapt_model(model() if isinstance(model, type) else model)
-    raise UserError(
-        f"a model must define `initial()` and `step(state, f, value, result)`, but {model!r} does "
-        "not"
-    )
-
-
-# Model lookup by name.
-
-
-def resolve_model(
-    spec: str, other_names: frozenset[str] = frozenset(), value_format: str = "json"
-) -> Model:
-    """Create the model that `spec` names.
-
-    Args:
-        spec: A name in MODELS with an optional argument, as JSON or a plain string.
-            "cas-register:0" starts at 0, "stack:[1, 2]" starts with two elements, and "semaphore:3"
-            has three permits. For a custom model, use "module:Class" or "module:function"; it is
-            called without arguments.
-        other_names: Other names that the caller accepts, for spelling suggestions.
-        value_format: How the history's values were parsed ("json", "cells" or "text"). An initial
-            value is parsed in the same way.
-
-    Raises:
-        UserError: If the model is unknown or rejects the argument.
-
-    >>> type(resolve_model("register")).__name__, resolve_model("semaphore:3").initial()
-    ('RegisterModel', 0)
-    >>> resolve_model("register:[1]").initial(), resolve_model("register:x").initial()
-    (((1,),), ('x',))
-    """
-    name, has_argument, argument_text = spec.partition(":")
-    if name in MODELS:
-        model: Model = (
-            _create_bundled_model(name, argument_text, value_format)
-            if has_argument
-            else MODELS[name]()
-        )
-        return model
-    if not has_argument:
-        known_names = {*MODELS, *other_names}
-        hint = suggest_spelling(spec, known_names)
-        raise UserError(f"unknown model {spec!r}: {hint} (or module:Class for a custom model)")
-    return _import_custom_model(spec)
-
-
-def _create_bundled_model(name: str, argument_text: str, value_format: str) -> Any:
-    """Create the built-in model `name` with the argument from a "name:argument" spec.
-
-    If the argument is an initial value, it is parsed like the history's values, according to
-    `value_format` ("json", "cells" or "text").
-    """
-    argument = parse_user_value(
-        argument_text,
-        value_format if name in MODELS_WITH_INITIAL_VALUE and name != "kv-append" else "json",
-    )
-    if name == "kv-append" and not isinstance(argument, str):  # For example, a string of digits.
-        argument = argument_text
-    if name not in MODELS_WITH_INITIAL_VALUE and not signature(MODELS[name]).parameters:
-        raise UserError(f"model {name!r} takes no argument, but got {argument_text!r}")
-    try:
-        return (
-            create_model_with_initial(name, argument)
-            if name in MODELS_WITH_INITIAL_VALUE
-            else MODELS[name](argument)
-        )
-    except (TypeError, ValueError, AttributeError) as error:
-        raise UserError(f"model {name!r} does not accept {argument_text!r}: {error}") from error
-
-
-def _import_custom_model(import_path: str) -> Model:
-    """Import "module:name", call it if it is callable, and return the result as a Model."""
-    try:
-        factory = import_object(import_path)
-    except UserError as error:
-        raise UserError(f"model {import_path!r}: {error}") from error
-    try:
-        model = factory() if callable(factory) else factory
-    except TypeError as error:
-        raise UserError(
-            f"model {import_path!r} must be callable without arguments: {error}"
-        ) from error
-    if missing := _find_missing_methods(model):
-        raise UserError(
-            f"{import_path!r} is not a model: it does not define {' or '.join(missing)}"
-        )
-    return _adapt_model(model)
-
-
-def _find_missing_methods(candidate: object) -> list[str]:
-    """Return which of the required model methods, `initial` and `step`, `candidate` lacks.
-
-    The stubs that it inherits from `Model` count as missing.
-    """
-    methods = {name: getattr(candidate, name, None) for name in ("initial", "step")}
-    return [
-        name
-        for name, method in methods.items()
-        if not callable(method) or getattr(method, "__func__", method) is vars(Model)[name]
-    ]
-
-
-def _adapt_model(model: object) -> Model:
-    """Wrap a user's object as a Model, raising UserError if it is not a valid model."""
-    try:
-        return as_model(model)
-    except TypeError as error:
-        raise UserError(str(error)) from None

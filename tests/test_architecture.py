@@ -43,6 +43,7 @@ IO_BOUNDARY = (
     "weaklink.harness.drivers.process_sim",
     "weaklink.harness.history.recorder",
     "weaklink.harness.runner.descendants",
+    "weaklink.harness.runner.history_check",
     "weaklink.harness.runner.limited_process",
     "weaklink.harness.runner.dask_executor",
     "weaklink.harness.runner.process_pool",

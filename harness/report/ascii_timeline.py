@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, Struct
 
-from weaklink.harness.contracts.checker import OTHER_VALUE, Anomaly, FoldedChain
+from weaklink.harness.contracts.checker import OTHER_VALUE, Anomaly, CheckResult, FoldedChain
 from weaklink.harness.history.formatting import (
     format_call_interval,
     format_call_label,
@@ -17,11 +17,13 @@ from weaklink.harness.history.formatting import (
     join_with_conjunction,
     sanitize_line,
 )
-from weaklink.harness.history.history import Call
+from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, OK
 from weaklink.harness.report.plots.dependency_graph import EDGE_STYLES, VALUE_LABELED_KINDS
-from weaklink.harness.report.plots.swimlanes import get_return_time
+from weaklink.harness.report.plots.swimlanes import get_return_time, index_calls
 
+# Only this many anomalies get a timeline. The verdict line has the total.
+MAX_ANOMALIES_SHOWN = 3
 MAX_TIMELINE_OPS = 20  # Of a larger counterexample, the last operations are shown.
 MAX_START_STATES = 6  # More possible start states than this are not listed.
 
@@ -247,3 +249,25 @@ def _to_json_value(value: Any) -> Any:
     except (TypeError, ValueError):
         pass
     return format_unquoted(value, 200)
+
+
+def format_anomalies(history: History, result: CheckResult) -> list[str]:
+    """Format the first few anomalies as text timelines of their conflicting operations."""
+    anomalies = result.anomalies[:MAX_ANOMALIES_SHOWN]
+    calls = index_calls(
+        history, {i for a in anomalies for i in (*a.counterexample, a.violating_op)}
+    )
+    text_lines: list[str] = []
+    for index, anomaly in enumerate(anomalies):
+        if index:
+            text_lines += ["", sanitize_line(anomaly.description)]
+        text_lines += format_timeline(anomaly, calls, timed=history.is_timed)
+    return text_lines
+
+
+def serialize_anomalies(history: History, result: CheckResult) -> tuple[dict[str, object], ...]:
+    """Convert all anomalies to JSON-compatible dictionaries."""
+    calls = index_calls(
+        history, {i for a in result.anomalies for i in (*a.counterexample, a.violating_op)}
+    )
+    return tuple(anomaly_to_dict(anomaly, calls) for anomaly in result.anomalies)

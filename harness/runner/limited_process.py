@@ -19,7 +19,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, BinaryIO, Generic, NamedTuple, NoReturn, TypeVar
 
-from weaklink.checker.base.budget import TIME_MARGIN, time_limit_reached, wall_clock_limit
+from weaklink.checker.base.budget import (
+    TIME_MARGIN,
+    LimitExceeded,
+    time_limit_reached,
+    wall_clock_limit,
+)
 from weaklink.checker.base.limited_check import OUT_OF_MEMORY
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.findings import Finding, FindingCode
@@ -41,12 +46,21 @@ class LimitedTask(NamedTuple, Generic[S]):
 
     Attributes:
         run: Does the work and returns an exit code. Its argument saves a picklable state.
-        on_killed: Returns the exit code if the process was killed. Its arguments are the reason,
-            the last saved state, and the `time.perf_counter()` at which the task started.
+        on_stopped: Returns the exit code if `run` raised LimitExceeded or its process was killed.
+            Its arguments are the reason, the last state saved before a kill, and the
+            `time.perf_counter()` at which the task started.
     """
 
     run: Callable[[Callable[[S], None]], int]
-    on_killed: Callable[[Finding, S | None, float], int]
+    on_stopped: Callable[[Finding, S | None, float], int]
+
+    def call(self, save_state: Callable[[S], None]) -> int:
+        """Run the task in this process, and return its exit code."""
+        start = time.perf_counter()
+        try:
+            return self.run(save_state)
+        except LimitExceeded as error:
+            return self.on_stopped(error.finding, None, start)
 
 
 def call_in_limited_process(tasks: Sequence[LimitedTask[S]], time_limit: Nanos) -> list[int]:
@@ -59,6 +73,8 @@ def call_in_limited_process(tasks: Sequence[LimitedTask[S]], time_limit: Nanos) 
         tasks: The work.
         time_limit: The CPU time limit of each task, which the task enforces as far as it can.
     """
+    if sys.stdout is not sys.__stdout__:  # A child process cannot write to a replaced stream.
+        return [task.call(lambda _: None) for task in tasks]
     exit_codes: list[int] = []
     while remaining := tasks[len(exit_codes) :]:
         exit_codes += _run_until_killed(remaining, time_limit)
@@ -87,7 +103,7 @@ def _run_until_killed(tasks: Sequence[LimitedTask[S]], time_limit: Nanos) -> lis
             raise
         finally:
             child.close()
-    return [*exit_codes, tasks[len(exit_codes)].on_killed(child.explain_exit(), state, start)]
+    return [*exit_codes, tasks[len(exit_codes)].on_stopped(child.explain_exit(), state, start)]
 
 
 class _CheckProcess:
@@ -191,7 +207,7 @@ def _run_child(
         for task in tasks:
             # The kernel ends this process even without /proc, or if the parent has been killed.
             signal.setitimer(signal.ITIMER_VIRTUAL, min(kill_after_s, _MAX_TIMER_S))
-            exit_code = task.run(partial(send, _STATE))
+            exit_code = task.call(partial(send, _STATE))
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
             sys.stdout.flush()
             send(_RETURNED, exit_code)

@@ -7,11 +7,6 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.cli.commands.check import (
-    STALENESS_MODEL,
-    ZOOKEEPER_MODEL,
-    jepsen_workload_names as jepsen,
-)
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.system import is_import_path
@@ -19,8 +14,6 @@ from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
-
-SPECIAL_MODELS = (ZOOKEEPER_MODEL, STALENESS_MODEL)  # `check --model` also accepts these.
 
 
 def list_all(directory: Path | None) -> None:
@@ -71,7 +64,7 @@ def _format_expectations(plan: Plan) -> str:
 def _component_names() -> Iterable[tuple[str, list[str]]]:
     """Yield a category, such as "systems" or "faults", with the names available in it."""
     from weaklink import checker, nemesis, systems, workloads
-    from weaklink.checker.models import MODELS
+    from weaklink.checker.lookup import list_model_names
 
     yield "systems", list(systems.REGISTRY)
     yield "databases (`weaklink doctor` shows which are installed)", list(systems.EXTERNAL_SYSTEMS)
@@ -83,7 +76,7 @@ def _component_names() -> Iterable[tuple[str, list[str]]]:
         )
     yield "faults", list(nemesis.REGISTRY)
     yield "checkers", ["linearizable", *checker.REGISTRY]
-    yield "models", [*MODELS, *SPECIAL_MODELS, *jepsen()]
+    yield "models", list_model_names()
 
 
 def validate_plans(names: Sequence[str], overrides: plan_loader.PlanOverrides) -> None:

@@ -12,7 +12,7 @@ from runpy import run_path
 import pytest
 
 from tests.support.paths import DATA, ROOT
-from weaklink.checker.api import resolve_model
+from weaklink.checker.lookup import resolve_model
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.plugins import LEGACY_PACKAGE_NAMES
 from weaklink.harness.contracts.driver import SystemSpec

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from tests.support.builders.histories import build_history, fault_op, keyed_op, ok_op, pending_op
-from weaklink.checker.api import resolve_model
 from weaklink.checker.base.budget import default_budget
 from weaklink.checker.linearizability.checker import LinearizabilityChecker
+from weaklink.checker.lookup import resolve_model
 from weaklink.checker.run.lost_writes import LostWritesChecker
 from weaklink.checker.workloads import WORKLOAD_CHECKERS
 from weaklink.harness.base.plugins import import_object
