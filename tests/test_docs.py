@@ -21,9 +21,10 @@ from typing import Any, NamedTuple
 import pytest
 
 from weaklink.harness.cli.app import app
-from weaklink.harness.cli.commands import check, maelstrom
+from weaklink.harness.cli.commands import check
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.build import find_plan_errors
+from weaklink.harness.scaffold.maelstrom_plan import MaelstromFlags, plan_from_flags
 
 ROOT = Path(__file__).parents[1]
 PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
@@ -188,7 +189,7 @@ def validate_cli_args(argv: list[str]) -> None:
         )
     elif command.name == "test":
         flags = {key: value for key, value in params.items() if key not in ("json", "args")}
-        find_plan_errors(maelstrom.plan_from_flags(maelstrom.MaelstromFlags(**flags)))
+        find_plan_errors(plan_from_flags(MaelstromFlags(**flags)))
 
 
 def test_inline_commands_and_flags_exist() -> None:

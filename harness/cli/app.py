@@ -817,12 +817,10 @@ def shell(system: str, nodes: int | None, set_: tuple[str, ...], hosts: str | No
     Read and write data, kill nodes, and partition the network. Commands can also be piped to
     standard input. The cluster and its data are removed when the shell exits.
     """
-    from weaklink.harness.drivers.live.hosts import unshare
+    from weaklink.harness.cli.terminal import ShellTerminal
+    from weaklink.harness.cluster.shell import run_shell
 
-    unshare.enter_user_namespace()  # This must happen before any thread starts.
-    from weaklink.harness.cli.commands import shell as commands
-
-    return commands.run_shell(system, node_count=nodes, set_options=set_, hosts=hosts)
+    return run_shell(system, ShellTerminal, node_count=nodes, set_options=set_, hosts=hosts)
 
 
 @register_command("weaklink doctor", "weaklink doctor ssh://admin@db1 ssh://admin@db2")
@@ -989,8 +987,9 @@ def maelstrom_test(
     """
     flags = {name: value for name, value in locals().items() if name != "json"}
     from weaklink.harness.cli.commands import maelstrom as commands
+    from weaklink.harness.scaffold.maelstrom_plan import MaelstromFlags
 
-    return commands.run_maelstrom_test(commands.MaelstromFlags(**flags), as_json=json)
+    return commands.run_maelstrom_test(MaelstromFlags(**flags), as_json=json)
 
 
 @register_command("weaklink list", name="list")

@@ -1,4 +1,4 @@
-"""A plan's system, controlled from an ordinary test: `weaklink.start`.
+"""A plan's system, controlled from `weaklink shell` or, as below, from a test: `weaklink.start`.
 
     test process        server process            cluster's event loop
     Cluster  <------->  Gateway  <------------->  ClusterSession  <-->  nodes

@@ -1,7 +1,9 @@
-"""Derive facts about a plan's system for commands, reports and the fuzzer."""
+"""Derive facts about plans and their components for commands, reports and the fuzzer."""
 
 from __future__ import annotations
 
+import shutil
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 
@@ -104,3 +106,31 @@ def describe_system(plan: Plan, driver: DriverKind | None = None) -> SystemInfo:
     `driver` is the driver that ran the plan, if that is known.
     """
     return SystemInfo(system_name(plan), driver or guess_driver_kind(plan), bugs_in_plan(plan))
+
+
+def list_validation_notes(plan: Plan) -> Iterator[str]:
+    """Yield the reasons why a plan that was loaded without errors may still fail to start."""
+    for executable in plan.system.options.get("command", ())[:1]:
+        if shutil.which(str(executable)) is None:
+            yield f"a run needs the program {executable}, which was not found"
+    names = [component.name for component in (plan.system, plan.workload, *plan.nemesis)]
+    for name in filter(is_import_path, (*names, *plan.checkers)):
+        yield f"{name} and its options are validated only when the plan runs"
+
+
+def list_component_names() -> Iterable[tuple[str, list[str]]]:
+    """Yield a category, such as "systems" or "faults", with the names available in it."""
+    from weaklink import checker, nemesis, systems, workloads
+    from weaklink.checker.lookup import list_model_names
+
+    yield "systems", list(systems.REGISTRY)
+    yield "databases (`weaklink doctor` shows which are installed)", list(systems.EXTERNAL_SYSTEMS)
+    yield "workloads", list(workloads.REGISTRY)
+    for system, factories in workloads.WORKLOADS_BY_SYSTEM.items():
+        yield (
+            f"workloads of {system}",
+            [name for name in factories if factories[name] is not workloads.REGISTRY.get(name)],
+        )
+    yield "faults", list(nemesis.REGISTRY)
+    yield "checkers", ["linearizable", *checker.REGISTRY]
+    yield "models", list_model_names()

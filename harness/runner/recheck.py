@@ -1,4 +1,4 @@
-"""Run the checkers again on the history in a run directory."""
+"""Run the checkers again on the history in a run directory, and render its report again."""
 
 from __future__ import annotations
 
@@ -8,19 +8,30 @@ from pathlib import Path
 
 from msgspec import Struct, convert
 
-from weaklink.checker.base.budget import TimeBudget
-from weaklink.checker.base.limited_check import load_within_limit
+from weaklink.checker.base.budget import LimitExceeded, TimeBudget, run_within_limits
+from weaklink.checker.base.limited_check import describe_omission, load_within_limit
+from weaklink.harness import report
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorInfo, PlanError
-from weaklink.harness.base.exit_codes import EXIT_ERROR
+from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError
+from weaklink.harness.base.exit_codes import EXIT_ERROR, combine_check_exit_codes
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.server_settings import DatabaseSettings
+from weaklink.harness.report.evidence import collect_evidence
+from weaklink.harness.report.html.anomaly_index import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.runner import build
-from weaklink.harness.runner.check_suite import CheckSuite, note_omissions
+from weaklink.harness.runner.check_suite import LIMIT_HINTS, CheckSuite, note_omissions
+from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind
+from weaklink.harness.runner.repro_command import format_replay_command
 from weaklink.harness.runner.run import checkers_for_partial_run
+from weaklink.harness.store.file_ownership import check_report_files
+from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_directory import StoredRun, load_run
+from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import (
     EVIDENCE_CHECK,
     CheckOutcome,
@@ -39,6 +50,25 @@ class RecheckedRun(Struct, frozen=True):
     outcomes: Mapping[str, CheckOutcome]
     notes: tuple[str, ...] = ()
     budget: TimeBudget | None = None
+
+    @property
+    def exit_code(self) -> int:
+        """The exit code for the fresh results."""
+        return combine_check_exit_codes([outcome.exit_code for outcome in self.outcomes.values()])
+
+    @property
+    def driver(self) -> DriverKind:
+        """The driver of the run. For an unfinished run, it is inferred from the plan."""
+        saved = self.run.results.get("driver")
+        return DriverKind(saved) if saved in list(DriverKind) else guess_driver_kind(self.run.plan)
+
+    def collect_evidence(self) -> tuple[RunEvidence, tuple[str, ...]]:
+        """Return the evidence, and a note if it is empty because the time limit was reached."""
+        collect = partial(collect_evidence, self.run.plan, self.run.history, self.outcomes)
+        try:
+            return collect() if self.budget is None else run_within_limits(self.budget, collect), ()
+        except LimitExceeded as error:
+            return RunEvidence(), (describe_omission("the evidence", error.finding, *LIMIT_HINTS),)
 
 
 def recheck_run(
@@ -112,6 +142,63 @@ def recheck_run(
     if "convergence" not in results and not run.history.node_states:
         notes += ("convergence was not checked, because the nodes' final states were not saved",)
     return RecheckedRun(run, results, compare_all_with_expected(results, run.plan), notes, budget)
+
+
+def rewrite_report(run_dir: Path) -> list[str]:
+    """Check a saved run again, write its report and plots, and return notes for the user.
+
+    Raises:
+        UserError: If the run cannot be read, or the report cannot be written safely.
+    """
+    _ensure_report_writable(run_dir)
+    rechecked = recheck_run(run_dir)
+    saved_results = rechecked.run.results
+    plan = rechecked.run.plan
+    error, saved_notes = saved_error_and_notes(rechecked.run)
+    notes = report.write_report(
+        run_dir,
+        plan,
+        rechecked.run.history,
+        rechecked.results,
+        system=describe_system(plan, rechecked.driver),
+        outcomes=rechecked.outcomes,
+        duration_s=float(saved_results.get("duration_s", rechecked.run.history.end_time / 1e9)),
+        warning="; ".join(rechecked.notes),
+        run_notes=saved_notes,
+        error=error,
+        replay=convert(saved_results.get("replay"), ReplayResult | None),
+        changed_settings=convert(
+            saved_results.get("changed_settings", ()), tuple[DatabaseSettings, ...]
+        ),
+        # The saved command is untrusted input, so build a new one.
+        command=format_replay_command(run_dir),
+    )
+    return [*dict.fromkeys((*rechecked.notes, *map(str, notes)))]
+
+
+def _ensure_report_writable(run_dir: Path) -> None:
+    """Check that the report can be written safely.
+
+    Raises:
+        UserError: If it is not writable, would be written outside the directory, or would replace a
+            user's file.
+    """
+    report_files = [
+        path
+        for path in run_dir.iterdir()
+        if path.suffix in OUTPUT_SUFFIXES or path.name == ANOMALIES_DIR
+    ]
+    ensure_inside(run_dir, *report_files)
+    check_report_files(run_dir)
+    page = run_dir / "report.html"
+    is_new = not page.exists()
+    try:
+        page.open("a").close()
+        if is_new:
+            page.unlink()
+    except OSError as error:
+        reason = error.strerror or str(error)
+        raise UserError(f"{run_dir}: the report cannot be written: {reason}") from error
 
 
 def _early_end_notes(run: StoredRun) -> tuple[str, ...]:

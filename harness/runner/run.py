@@ -7,7 +7,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from datetime import datetime
 from functools import partial
+from importlib import import_module
 from pathlib import Path
+from threading import Thread
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -755,3 +757,8 @@ def _save_results(run_dir: RunDirectory, outcome: RunResult) -> RunResult:
             f"{reason}: these files in the run directory are missing or incomplete: {names}",
         ),
     )
+
+
+def preload_plotting() -> None:
+    """Import Matplotlib in the background, so that its slow import overlaps with a live run."""
+    Thread(target=import_module, args=["matplotlib.figure"], daemon=True).start()

@@ -92,6 +92,31 @@ class SmokeResult(Struct, frozen=True):
         return EXIT_OK if all(step.is_ok for step in self.steps) else EXIT_FAILED
 
 
+def find_steps_to_correct(steps: Sequence[SmokeStep]) -> Iterator[list[SmokeStep]]:
+    """Yield each step that failed, followed by its dependents, if only a part of the plan works.
+
+    A violated property is not listed, because it may have found a bug in the system. After a
+    failed check, such as a node's crash, nothing is listed: correct requests may have failed too.
+    """
+    has_success = any(it.kind == "operation" and it.outcome == "ok" for it in steps)
+    if not has_success or any(it.kind == "check" for it in steps):
+        return
+    remaining = [*steps]
+    while cause := next(filter(_needs_correction, remaining), None):
+        group = [cause]
+        for step in group:  # The list grows, so that indirect dependents are included.
+            remaining.remove(step)
+            if step.kind == "operation":
+                group += [
+                    it for it in remaining if step.name in it.dependencies and it not in group
+                ]
+        yield group
+
+
+def _needs_correction(step: SmokeStep) -> bool:
+    return not step.is_ok and step.outcome != Verdict.INVALID
+
+
 def make_smoke_plan(built: BuiltPlan) -> Plan:
     """Return a plan without its faults, for `run_smoke`.
 

@@ -2,39 +2,14 @@
 
 from __future__ import annotations
 
-import os
-import shlex
-import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
-from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, UserError, suggest_spelling
-from weaklink.harness.base.log import log_command
 from weaklink.harness.cli.commands import run
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import host_capabilities, plan_loader
+from weaklink.harness.runner import demos, plan_loader
 from weaklink.harness.runner.repro_command import executable_name
-
-DEMO_PLAN_DIR = "databases"
-POWER_FAILURE_FEATURE = "power failures (databases)"
-NETWORK_FEATURE = "network isolation"
-ETCD_ADMIN_FEATURE = "etcd upgrades and backups"
-FEATURE_BY_FAULT = {
-    "partition": NETWORK_FEATURE,
-    "packet": NETWORK_FEATURE,
-    "lose-unsynced": POWER_FAILURE_FEATURE,
-    "torn-write": POWER_FAILURE_FEATURE,
-    "slow-disk": "disk faults (databases)",
-    "fill-disk": "disk faults (databases)",
-    "bump-clock": "clock faults (databases)",
-    "strobe-clock": "clock faults (databases)",
-    "upgrade": ETCD_ADMIN_FEATURE,
-    "restore": ETCD_ADMIN_FEATURE,
-}
 
 
 def run_demo(name: str, overrides: plan_loader.PlanOverrides) -> int:
@@ -42,50 +17,24 @@ def run_demo(name: str, overrides: plan_loader.PlanOverrides) -> int:
 
     `name` is the name of a demo or of its database. If it is empty, list all demos instead.
     """
-    paths = {
-        path.stem: path
-        for root in plan_loader.plan_search_roots()
-        for path in plan_loader.list_plans_in(root / DEMO_PLAN_DIR)
-    }
-    plans = {
-        stem: plan_loader.load_plans([str(path)], plan_loader.PlanOverrides())[0]
-        for stem, path in paths.items()
-    }
+    plans = demos.load_demos()
     if not name:
         _list_demos(plans)
         return 0
-    matches = [stem for stem, plan in plans.items() if name in (stem, plan.system.name)]
-    if not matches:
-        systems = {plan.system.name for plan in plans.values()}
-        raise UserError(
-            f"there is no demo named {name!r}: {suggest_spelling(name, {*systems, *plans})}"
-        )
-    # Prefer a demo that shows an anomaly to one with the settings that prevent it.
-    chosen = min(matches, key=lambda stem: Verdict.INVALID not in plans[stem].expect.values())
-    required = _required_features(plans[chosen], _probe_features())
-    for command in dict.fromkeys(
-        command for feature in required for command in feature.install_commands
-    ):
-        _run_install_command(command)
-    if missing := _missing_dependency_hints(plans[chosen], _probe_features()):
-        raise InfrastructureError(
-            f"{chosen} needs dependencies that this machine lacks: {'; '.join(missing)}",
-            code=ErrorCode.DEPENDENCY_MISSING,
-        )
-    echo(
-        f"{sanitize_line(plans[chosen].title)}\n{sanitize_line(plans[chosen].description).strip()}\n"
-    )
-    exit_code = run.run_plans([str(paths[chosen])], overrides, as_json=False, junit_path=None)
-    others = [stem for stem in matches if stem != chosen]
+    chosen, others = demos.select_demo(name, plans)
+    plan = plans[chosen]
+    demos.install_dependencies(chosen, plan, lambda command: echo(f"installing: {command}"))
+    echo(f"{sanitize_line(plan.title)}\n{sanitize_line(plan.description).strip()}\n")
+    exit_code = run.run_plans([str(plan.path)], overrides, as_json=False, junit_path=None)
     if others:
-        echo(f"other demos for {plans[chosen].system.name}: {', '.join(others)}")
+        echo(f"other demos for {plan.system.name}: {', '.join(others)}")
     return exit_code
 
 
 def _list_demos(plans: Mapping[str, Plan]) -> None:
-    features, width = _probe_features(), max(map(len, plans))
+    features, width = demos.probe_features(), max(map(len, plans))
     for stem, plan in plans.items():
-        hints = _missing_dependency_hints(plan, features)
+        hints = demos.list_missing_dependencies(plan, features)
         echo(f"{'no ' if hints else 'yes'}  {stem:<{width}}  {sanitize_line(plan.title)}")
         for hint in hints:
             echo(f"{'':{width + 7}}needs: {hint}")
@@ -93,51 +42,3 @@ def _list_demos(plans: Mapping[str, Plan]) -> None:
         f"`{executable_name()} demo NAME` installs a demo's dependencies and runs it (demos "
         "marked `yes` are ready to run)"
     )
-
-
-def _probe_features() -> Mapping[str, host_capabilities.FeatureStatus]:
-    """Return the status of each optional Weaklink feature on this machine, by feature name."""
-    return {feature.name: feature for feature in host_capabilities.evaluate_features(probe_host())}
-
-
-def _missing_dependency_hints(
-    plan: Plan, features: Mapping[str, host_capabilities.FeatureStatus]
-) -> Sequence[str]:
-    """Return installation hints for the plan's dependencies that this machine lacks."""
-    return list(
-        dict.fromkeys(
-            hint for feature in _required_features(plan, features) for hint in feature.install_hints
-        )
-    )
-
-
-def _required_features(
-    plan: Plan, features: Mapping[str, host_capabilities.FeatureStatus]
-) -> list[host_capabilities.FeatureStatus]:
-    """Return the host features that the plan's system, hosts and faults need."""
-    names = [f"system: {plan.system.name}"]
-    names += [f"hosts: {plan.hosts}"] if plan.hosts == "namespaces" else []
-    names += [FEATURE_BY_FAULT.get(fault.name, "") for fault in plan.nemesis]
-    return [features[name] for name in dict.fromkeys(names) if name in features]
-
-
-def _run_install_command(command_line: str) -> None:
-    """Print and run a command that installs a dependency.
-
-    An `apt-get` command is skipped unless this process runs as root.
-    """
-    argv = shlex.split(command_line)
-    if argv[0] == "apt-get":
-        if os.geteuid():
-            return
-        argv[1:2] = ["install", "-y", "-qq", "--no-install-recommends"]
-    echo(f"installing: {shlex.join(argv)}")
-    log_command("local", argv)
-    process = subprocess.run(argv, capture_output=True, text=True, check=False)
-    if process.returncode:
-        last_line = (process.stderr or process.stdout).strip().splitlines()[-1:]
-        raise InfrastructureError(
-            f"{command_line} failed: {' '.join(last_line)}",
-            code=ErrorCode.INSTALL_FAILED,
-            exit_status=process.returncode,
-        )

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import shutil
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
+from weaklink.harness.runner.plan_info import list_component_names, list_validation_notes
 
 
 def list_all(directory: Path | None) -> None:
@@ -29,7 +28,7 @@ def list_all(directory: Path | None) -> None:
         ]
         for plan_dir in plan_dirs or [root]:
             _list_plans(plan_dir)
-    for kind, names in _component_names():
+    for kind, names in list_component_names():
         echo(f"{kind}: {', '.join(names)}")
     echo("descriptions and options: docs/reference/")
 
@@ -61,24 +60,6 @@ def _format_expectations(plan: Plan) -> str:
     return f" (expects {', '.join(non_valid)})" if non_valid else ""
 
 
-def _component_names() -> Iterable[tuple[str, list[str]]]:
-    """Yield a category, such as "systems" or "faults", with the names available in it."""
-    from weaklink import checker, nemesis, systems, workloads
-    from weaklink.checker.lookup import list_model_names
-
-    yield "systems", list(systems.REGISTRY)
-    yield "databases (`weaklink doctor` shows which are installed)", list(systems.EXTERNAL_SYSTEMS)
-    yield "workloads", list(workloads.REGISTRY)
-    for system, factories in workloads.WORKLOADS_BY_SYSTEM.items():
-        yield (
-            f"workloads of {system}",
-            [name for name in factories if factories[name] is not workloads.REGISTRY.get(name)],
-        )
-    yield "faults", list(nemesis.REGISTRY)
-    yield "checkers", ["linearizable", *checker.REGISTRY]
-    yield "models", list_model_names()
-
-
 def validate_plans(names: Sequence[str], overrides: plan_loader.PlanOverrides) -> None:
     """Validate the plans, and print a confirmation for each.
 
@@ -88,11 +69,5 @@ def validate_plans(names: Sequence[str], overrides: plan_loader.PlanOverrides) -
     for plan in plan_loader.load_plans(names, overrides):
         expected = _format_expectations(plan) or " (expects every check valid)"
         echo(f"{plan.path}: ok: {sanitize_line(plan.title) or plan.name}{expected}")
-        for executable in plan.system.options.get("command", ())[:1]:
-            if shutil.which(str(executable)) is None:
-                echo(f"  Note: a run needs the program {executable}, which was not found")
-        components = (plan.system, plan.workload, *plan.nemesis)
-        for name in filter(
-            is_import_path, (*(component.name for component in components), *plan.checkers)
-        ):
-            echo(f"  Note: {name} and its options are validated only when the plan runs")
+        for note in list_validation_notes(plan):
+            echo(f"  Note: {note}")

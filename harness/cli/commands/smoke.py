@@ -16,12 +16,17 @@ from weaklink.harness.cli.layout import (
     print_status_line,
 )
 from weaklink.harness.cli.terminal import echo, echo_json
-from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.plan_loader import PlanOverrides
-from weaklink.harness.runner.smoke import SmokeResult, SmokeStep, make_smoke_plan, run_smoke
+from weaklink.harness.runner.smoke import (
+    SmokeResult,
+    SmokeStep,
+    find_steps_to_correct,
+    make_smoke_plan,
+    run_smoke,
+)
 from weaklink.harness.runner.subprocess_run import run_in_user_namespace
 
 MAX_LINE_LENGTH, MAX_TRACE_LINES = 400, 60
@@ -63,32 +68,12 @@ def _print_result(plan: Plan, result: SmokeResult) -> None:
 
 
 def format_advice(steps: Sequence[SmokeStep]) -> Iterator[str]:
-    """Yield lines that say what to correct or remove, if only a part of the plan works.
-
-    A violated property is not listed, because it may have found a bug in the system. After a
-    failed check, such as a node's crash, there is no advice: correct requests may have failed too.
-    """
-    if any(it.kind == "check" for it in steps):
-        return
-    has_success = any(it.kind == "operation" and it.outcome == "ok" for it in steps)
-    remaining, entries = [*steps], []
-    while cause := next(filter(_needs_correction, remaining), None):
-        group = [cause]
-        for step in group:  # The list grows, so that indirect dependents are included.
-            remaining.remove(step)
-            if step.kind == "operation":
-                group += [
-                    it for it in remaining if step.name in it.dependencies and it not in group
-                ]
-        entries += [f"  {cause.kind} `{cause.name}`"]
-        entries += [f"    if you remove it, also remove {it.kind} `{it.name}`" for it in group[1:]]
-    if has_success and entries:
+    """Yield lines that say what to correct or remove, if only a part of the plan works."""
+    if groups := [*find_steps_to_correct(steps)]:
         yield "Other requests worked. Correct these parts of the plan, or remove them:"
-        yield from entries
-
-
-def _needs_correction(step: SmokeStep) -> bool:
-    return not step.is_ok and step.outcome != Verdict.INVALID
+    for cause, *dependents in groups:
+        yield f"  {cause.kind} `{cause.name}`"
+        yield from (f"    if you remove it, also remove {it.kind} `{it.name}`" for it in dependents)
 
 
 def _format_step(step: SmokeStep) -> Iterator[str]:

@@ -10,6 +10,7 @@ import pytest
 
 from weaklink.harness.cli.commands import demo
 from weaklink.harness.cli.main import main
+from weaklink.harness.runner import demos
 
 Output = pytest.CaptureFixture[str]
 PYTHON = ("yes", sys.version)
@@ -19,7 +20,7 @@ PYTHON = ("yes", sys.version)
 def probe_results(monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[str, str]]:
     """Fake the host probe. Initially it finds only Python, and the user is not root."""
     results = {"python": PYTHON, "root": ("no", "an ordinary user")}
-    monkeypatch.setattr(demo, "probe_host", lambda: results)
+    monkeypatch.setattr(demos, "probe_host", lambda: results)
     monkeypatch.setattr("os.geteuid", lambda: 1000)
     return results
 
@@ -40,7 +41,7 @@ def executed_commands(
         commands.append(("run", *plans))
         return 0
 
-    monkeypatch.setattr(demo.subprocess, "run", install)
+    monkeypatch.setattr(demos.subprocess, "run", install)
     monkeypatch.setattr(demo.run, "run_plans", run)
     return commands
 

@@ -13,15 +13,15 @@ from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.commands import maelstrom
-from weaklink.harness.cli.commands.maelstrom import (
-    MaelstromFlags,
-    format_maelstrom_command,
-    plan_from_flags,
-)
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.build import find_plan_errors
+from weaklink.harness.scaffold.maelstrom_plan import (
+    MaelstromFlags,
+    format_maelstrom_command,
+    plan_from_flags,
+)
 
 
 def test_flags_become_a_plan() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
-from typing import Any
+from typing import Any, Protocol
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE
 from weaklink.harness.base.log import redacting
-from weaklink.harness.cli.terminal import ShellTerminal
 from weaklink.harness.contracts.driver import DriverConfig, SystemSpec
 from weaklink.harness.contracts.nemesis import (
     COUNT_TARGETS,
@@ -24,6 +23,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.contracts.system import System
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
+from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
@@ -49,8 +49,25 @@ USAGE_BY_SYSTEM = {  # Usage hints for systems that need a program to run.
 }
 
 
+class LineTerminal(Protocol):
+    """The shell's input and output."""
+
+    is_interactive: bool
+
+    def read_line(self, prompt: str) -> str | None:
+        """Return the next line, or None at the end of the input."""
+
+    def write_line(self, text: str) -> None:
+        """Show text. This may be called from another thread during `read_line`."""
+
+
 def run_shell(
-    system_or_plan: str, *, node_count: int | None, set_options: Sequence[str], hosts: str | None
+    system_or_plan: str,
+    open_terminal: Callable[[Sequence[str]], LineTerminal],
+    *,
+    node_count: int | None,
+    set_options: Sequence[str],
+    hosts: str | None,
 ) -> int:
     """Start a cluster of the named system or plan, and execute commands until end of input.
 
@@ -58,7 +75,9 @@ def run_shell(
     otherwise.
 
     `set_options` are the `--set KEY=VALUE` assignments, and `hosts` is the value of `--hosts`.
+    `open_terminal` gets the command names, for completion.
     """
+    unshare.enter_user_namespace()  # This must happen before any thread starts.
     target = (
         _target_from_plan(system_or_plan, node_count, set_options, hosts)
         if _is_plan_path(system_or_plan)
@@ -69,7 +88,7 @@ def run_shell(
     command_set = shell_commands.select_command_set(target.spec.name)
     spec = replace(target.spec, options={**command_set.options, **target.spec.options})
     system = command_set.prepare(components.build_system(spec))
-    terminal = ShellTerminal(parser.command_names(command_set))
+    terminal = open_terminal(parser.command_names(command_set))
     no_partition_reason = (
         ""
         if target.hosts != "local" or system.capabilities.supports_relays
@@ -155,7 +174,7 @@ class InteractiveShell:
         name: str,
         command_set: CommandSet,
         system: System,
-        terminal: ShellTerminal,
+        terminal: LineTerminal,
         no_partition_reason: str,
     ) -> None:
         """Create a shell for `system`, without connecting to its nodes yet.

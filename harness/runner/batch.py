@@ -1,0 +1,94 @@
+"""Run several plans, or one plan with several seeds, as `weaklink run` does."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.execution import (
+    ExecutorConfig,
+    as_run_result,
+    run_catching_errors,
+)
+from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.repro_command import (
+    format_repro_command,
+)
+from weaklink.harness.runner.run_options import Retention, RunOptions, StatusCallback
+from weaklink.harness.runner.subprocess_run import run_timeout
+from weaklink.harness.store.run_result import RunResult
+
+
+def list_runs(built: Sequence[BuiltPlan]) -> list[Plan | BuiltPlan]:
+    """Repeat each plan `test_count` times with consecutive seeds.
+
+    The first run of each plan uses the components that were built to validate it.
+    """
+    return [
+        replace(entry.plan, seed=entry.plan.seed + n) if n else entry
+        for entry in built
+        for n in range(entry.plan.test_count)
+    ]
+
+
+def run_with_overrides(
+    overrides: PlanOverrides,
+    runnable: Plan | BuiltPlan,
+    command: str | None = None,
+    on_status: StatusCallback | None = None,
+    on_verdict: Callable[[RunResult], None] | None = None,
+    *,
+    replay_failure: bool = True,
+) -> RunResult:
+    """Run a plan once, and save it as `overrides` say. An error becomes part of the result.
+
+    `command` is the reproduction command to record; None derives it from the plan. `on_status` and
+    `on_verdict` are as in `RunOptions`.
+    """
+    plan = as_plan(runnable)
+    reports_all = plan.test_count == 1 or overrides.plot
+    return run_catching_errors(
+        runnable,
+        RunOptions(
+            results_dir=overrides.results_dir,
+            command=command or format_repro_command(plan, overrides),
+            retention=Retention.ALL if reports_all else Retention.HISTORIES,
+            plot=overrides.plot,
+            on_status=on_status,
+            on_verdict=on_verdict,
+            replay_failure=replay_failure,
+        ),
+    )
+
+
+def run_in_parallel(
+    plans: Sequence[Plan],
+    overrides: PlanOverrides,
+    executor: ExecutorConfig,
+    jobs: int,
+    *,
+    on_result: Callable[[RunResult, Plan], None],
+    on_progress: Callable[[int, int], None],
+) -> None:
+    """Run each plan once in `jobs` workers.
+
+    `on_result` is called in the order of `plans`. After an interrupt, it is also called for the
+    runs that finished out of order. `on_progress` gets the number of finished runs and the total.
+    """
+    finished: dict[int, RunResult] = {}
+    reported = 0
+    execute = partial(run_with_overrides, overrides)
+    try:
+        for index, plan, outcome in executor.imap_unordered(execute, plans, jobs, run_timeout):
+            finished[index] = as_run_result(outcome, plan, format_repro_command(plan, overrides))
+            while reported in finished:
+                on_result(finished[reported], plans[reported])
+                reported += 1
+            on_progress(len(finished), len(plans))
+    finally:
+        for index in sorted(finished)[reported:]:
+            on_result(finished[index], plans[index])
