@@ -1,4 +1,4 @@
-"""Select the hosts and the network fabric of a live run."""
+"""Select the hosts, their addressing and the network fabric of a live run."""
 
 from __future__ import annotations
 
@@ -10,15 +10,19 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import CUT, LINK_EFFECTS, LOSS, FillDisk, has_request_faults
+from weaklink.harness.contracts.nemesis import CUT, LINK_EFFECTS, LOSS, FillDisk
 from weaklink.harness.contracts.system import System, all_node_ids
+from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.hosts.local import LocalHosts, RunReaper
+from weaklink.harness.drivers.live.hosts.local_network import LocalNetwork
+from weaklink.harness.drivers.live.hosts.namespace_network import NamespaceNetwork
 from weaklink.harness.drivers.live.hosts.namespaces import (
     NamespaceHosts,
     loopback_nat_unavailable_reason,
 )
-from weaklink.harness.drivers.live.hosts.simulated import SimulatedFabric, SimulatedHosts
+from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
+from weaklink.harness.drivers.live.hosts.simulated_network import SimulatedFabric, SimulatedNetwork
 from weaklink.harness.drivers.live.network.fabric import DirectFabric, NetworkFabric
 from weaklink.harness.drivers.live.network.nftables_fabric import (
     NftablesFabric,
@@ -70,6 +74,23 @@ def select_hosts(
     return SshHosts(requested, names, directory, reaper, config.spec.name, options, failed)
 
 
+def select_network_class(hosts: HostGroup) -> type[ExternalNetwork]:
+    """Return the class that assigns addresses to external programs on these hosts."""
+    match hosts.kind:
+        case "local":
+            return LocalNetwork
+        case "namespaces":
+            return NamespaceNetwork
+        case "simulated":
+            return SimulatedNetwork
+        case "containers":
+            from weaklink.harness.drivers.live.containers.network import ContainerNetwork
+
+            return ContainerNetwork
+        case _:
+            return ExternalNetwork
+
+
 def replicas_share_addresses(system: System) -> bool:
     """Return whether the replicas of some service must agree on each other's addresses."""
     return isinstance(system, ExternalSystem) and any(
@@ -105,8 +126,9 @@ async def select_fabric(
     can_relay = (
         is_external and config.system.capabilities.supports_relays and backend != NetworkBackend.NFT
     )
-    intercepts = has_request_faults(config.nemesis) or config.step_tracking is not None
-    if can_relay and (hosts.kind == "local" or (intercepts and hosts.kind != "containers")):
+    # Containers intercept requests in relays of their own, which work with any fabric.
+    needs_relays = config.intercepts_requests and hosts.kind != "containers"
+    if can_relay and (hosts.kind == "local" or needs_relays):
         return TcpRelayFabric(str(config.seed), hosts.controller_host.address)
     if backend == NetworkBackend.AUTO:
         backend = (

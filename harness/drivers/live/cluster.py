@@ -145,7 +145,7 @@ class LiveCluster(ABC):
 
     # Observation
 
-    def poll_triggers(self) -> None:
+    def watch_triggers(self) -> None:
         """Start watching the nodes' logs and files, if the plan triggers a fault on such events."""
         for member in self._nodes.values() if self.triggers.has_verb(*PROGRAM_VERBS) else ():
             if self.is_stub(member.name):  # It reports each line of its log itself.
@@ -251,7 +251,7 @@ class LiveCluster(ABC):
     async def kill(self, node: NodeId) -> ActionResult:
         """Send SIGKILL to all processes of a node."""
         evidence = await self._supervisor.kill(self._nodes[node])
-        await self.fabric.detach(node)
+        await self._disconnect(node)
         return ActionResult(True, "", evidence)
 
     async def pause(self, node: NodeId) -> ActionResult:
@@ -338,11 +338,14 @@ class LiveCluster(ABC):
         is_external = error.code == ErrorCode.PORT_IN_USE
         (self.infrastructure_errors if is_external else self.node_failures).append(error.info)
 
+    async def _disconnect(self, node: NodeId) -> None:  # noqa: B027
+        """Stop routing traffic to a node that is down."""
+
     async def _on_exit(self, member: ClusterMember, error: InfrastructureError | None) -> None:
         """Disconnect a node that exited unexpectedly, and record `error` unless it is None."""
         if error is not None:
             await self.record_node_failure(member.name, error)
-        await self.fabric.detach(member.name)
+        await self._disconnect(member.name)
 
 
 async def _exits_for_lack_of_space(member: ClusterMember) -> bool:

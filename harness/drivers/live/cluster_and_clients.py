@@ -119,8 +119,9 @@ class LiveEnvironment:
         elif isinstance(self.cluster, StdioCluster):
             self.clients.connect_stdio(self.cluster)
         else:
+            assert isinstance(self.cluster, StateMachineCluster)
             await self.clients.connect_state_machines(
-                self.cluster.fabric.client_addresses(), self.cluster.secret
+                self.cluster.routing.client_addresses(), self.cluster.secret
             )
 
     async def query_baselines(self) -> None:

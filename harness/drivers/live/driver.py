@@ -183,8 +183,7 @@ class _LiveRun:
     async def _run_until_stop(self) -> None:
         """Run the workload and the faults until they end, and report progress periodically."""
         self._cluster.roles.start_reporting(self._on_observation)
-        self._cluster.poll_triggers()
-        self._cluster.fabric.start_counting_steps()
+        self._cluster.watch_triggers()
         self._execute_commands(self._interpreter.start(self._clock.now()))
         while not self._finished.done():
             self._report_status()

@@ -55,19 +55,17 @@ from weaklink.harness.contracts.steps import DISK, StepEvent, StepReached, encod
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
-from weaklink.harness.drivers.live.backend_selection import select_fabric
+from weaklink.harness.drivers.live.backend_selection import select_fabric, select_network_class
 from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, LiveCluster
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.crash_loops import MAX_UNEXPLAINED_EXITS, CrashLoopDetector
 from weaklink.harness.drivers.live.disks.backends import SIMULATED_BACKEND, ExternalDisks
 from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
-from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.external_probes import ReadinessProbe, poll_role
 from weaklink.harness.drivers.live.external_startup import StartupSequence
 from weaklink.harness.drivers.live.faketime import ExternalClocks
 from weaklink.harness.drivers.live.hosts.host import Host, distinct_hosts
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.prerequisites import (
     check_client_libraries,
@@ -95,7 +93,7 @@ RELAY_WARNING = (
 class ExternalCluster(LiveCluster):
     """A cluster whose nodes are external programs."""
 
-    _network_class, _disks_class, _startup_class = ExternalNetwork, ExternalDisks, StartupSequence
+    _disks_class, _startup_class = ExternalDisks, StartupSequence
 
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
         """Prepare the network, disks and clocks for external programs, without starting them.
@@ -106,14 +104,7 @@ class ExternalCluster(LiveCluster):
         system = config.system
         assert isinstance(system, ExternalSystem)
         self.system = system
-        self.network = self._network_class(
-            system,
-            self.hosts,
-            self._nodes,
-            base_port=options.base_port,
-            is_local=config.hosts == "local",
-            ports=config.ports,
-        )
+        self.network = select_network_class(self.hosts)(config, self.hosts, self._nodes)
         capabilities = self.hosts.capabilities
         self._clocks = ExternalClocks(config.nemesis, capabilities)
         self._disks = self._disks_class(
@@ -139,6 +130,7 @@ class ExternalCluster(LiveCluster):
         self._restarter = AutoRestarter(self._supervisor, self.start)
         self._crash_loops = CrashLoopDetector()
         self._working_directories = WorkingDirectories(directory)
+        self._request_fault_tags: set[str] = set()  # A subset of `link_fault_tags`.
         self._step_reached = asyncio.Event()  # Set while a step fault waits for the nemesis.
 
     async def open(self) -> None:
@@ -160,15 +152,15 @@ class ExternalCluster(LiveCluster):
         await check_upgrades(self.hosts, config)
         await check_fault_programs(self.hosts.controller_host, config.fault_programs)
         await self._disks.select_backend(distinct_hosts(self.hosts))
-        self.fabric = await self._select_fabric()
+        self.fabric = await select_fabric(
+            config, self.hosts, self._options, self.secret, self.failed
+        )
         await self.fabric.open()
         await network.open(self.fabric)
         if config.step_tracking:
-            network.separate_client_routes()
-            self.fabric.track_steps(config.step_tracking, self._on_step_report)
+            network.interception.track_steps(config.step_tracking, self._on_step_report)
         elif has_request_faults(config.nemesis):
-            network.separate_client_routes()
-            self.fabric.intercept_http(
+            network.interception.intercept_http(
                 lambda request: self.roles.on_observation(encode_affected_request(request))
             )
         self._launcher.operator.check_upgrade_commands(self._nodes)
@@ -191,14 +183,14 @@ class ExternalCluster(LiveCluster):
                 )
             )
 
-    async def _select_fabric(self) -> NetworkFabric:
-        return await select_fabric(
-            self._config, self.hosts, self._options, self.secret, self.failed
-        )
-
     @property
     def _job_host(self) -> Host:
         return self.hosts.controller_host
+
+    def watch_triggers(self) -> None:
+        super().watch_triggers()
+        if self._config.step_tracking:
+            self.network.interception.start_counting_steps()
 
     def _on_step_report(self, report: StepEvent | StepReached) -> None:
         if isinstance(report, StepReached):
@@ -219,14 +211,13 @@ class ExternalCluster(LiveCluster):
 
     async def close(self) -> None:
         """Stop all processes, and release the hosts and the reserved ports."""
-        try:
+        async with contextlib.AsyncExitStack() as cleanup:  # In reverse order, even after an error.
+            cleanup.callback(self._working_directories.close)
+            cleanup.callback(self.network.release_ports)
+            cleanup.push_async_callback(super().close)
+            cleanup.push_async_callback(self.network.close)
             self._supervisor.close()  # A stub that stops now has not crashed.
             await self.stubs.close()
-            await self.network.close()
-            await super().close()
-        finally:
-            self.network.release_ports()
-            self._working_directories.close()
 
     async def start(self, node: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
         """Restart a node, and wait until it accepts connections.
@@ -429,6 +420,17 @@ class ExternalCluster(LiveCluster):
         self.network.hold_ports(node)
         return await super().kill(node)
 
+    async def _disconnect(self, node: NodeId) -> None:
+        self.network.close_relays(node)
+
+    async def heal_link_fault(self, tag: str) -> ActionResult:
+        """Heal a link fault or a request-level fault. The result counts what it affected."""
+        if tag not in self._request_fault_tags:
+            return await super().heal_link_fault(tag)
+        self._request_fault_tags.remove(tag)
+        self.link_fault_tags.discard(tag)
+        return ActionResult(True, "", dict(self.network.interception.heal_requests(tag)))
+
     async def wipe(self, node: NodeId) -> ActionResult:
         """Delete the data directory of a node that is down. The result counts the deleted files."""
         member = self._nodes[node]
@@ -468,13 +470,14 @@ class ExternalCluster(LiveCluster):
     async def run_admin_action(self, action: ExternalSystemAction) -> ActionResult:
         """Apply an action that only external systems support, or raise InfrastructureError."""
         if isinstance(action, DisruptRequests):
-            self.fabric.disrupt_requests(action)
+            self.network.interception.disrupt_requests(action)
+            self._request_fault_tags.add(action.tag)
             self.link_fault_tags.add(action.tag)
             return ActionResult(True)
         if isinstance(action, MarkStepFault):
             self._step_reached.clear()
             if not action.is_active or action.fault.effect.is_crash:  # The node is already down.
-                self.fabric.end_step_fault(action.fault)
+                self.network.interception.end_step_fault(action.fault)
             if action.is_active:
                 self.link_fault_tags.add(action.fault.trigger)
             else:

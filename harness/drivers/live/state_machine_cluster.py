@@ -24,7 +24,7 @@ from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, LiveCluste
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks import wal
 from weaklink.harness.drivers.live.hosts.host import ControlPipe, ProcessHandle
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.network.fabric import StateMachineRouting
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.supervisor import READY_TIMEOUT_S
 from weaklink.harness.history.node_state import NodeId, NodeState
@@ -42,7 +42,8 @@ class StateMachineCluster(LiveCluster):
         `directory` is the run directory, and `options` are the plan's `driver_options`.
         """
         super().__init__(config, directory, options)
-        self._launcher: StateMachineLauncher  # Needs the fabric, so `open` creates it.
+        self.routing: StateMachineRouting  # Both depend on the fabric, which `open` selects.
+        self._launcher: StateMachineLauncher
         self._rejected_connections = 0  # Connections to nodes from outside this run.
 
     async def open(self) -> None:
@@ -51,8 +52,10 @@ class StateMachineCluster(LiveCluster):
         self.fabric = await select_fabric(
             self._config, self.hosts, self._options, self.secret, self.failed
         )
+        assert isinstance(self.fabric, StateMachineRouting)
+        self.routing = self.fabric
         self._launcher = StateMachineLauncher(
-            self._config, self.fabric, self.secret, self.node_faults, self._on_message
+            self._config, self.routing, self.secret, self.node_faults, self._on_message
         )
         await self._start_all(self._launcher)
 
@@ -60,6 +63,9 @@ class StateMachineCluster(LiveCluster):
         """Restart a node from its write-ahead log. This always waits until the node is ready."""
         await self._supervisor.restart(self._nodes[node], self._launcher, self.origin)
         return ActionResult(True)
+
+    async def _disconnect(self, node: NodeId) -> None:
+        await self.routing.detach(node)
 
     async def wipe(self, node: NodeId) -> ActionResult:
         """Delete the write-ahead log of a node that is down. The result counts its records."""
@@ -131,19 +137,19 @@ class StateMachineLauncher:
     def __init__(
         self,
         config: DriverConfig,
-        fabric: NetworkFabric,
+        routing: StateMachineRouting,
         secret: bytes,
         active_faults: NodeFaults,
         on_message: Callable[[ClusterMember, control_channel.FromNode], None],
     ) -> None:
         """Create a launcher for processes that each run one node's state machine.
 
-        `fabric` is the network layer that connects the nodes, and `secret` authenticates their
+        `routing` connects the nodes, and `secret` authenticates their
         connections. `active_faults` tracks their current clock and disk faults. `on_message`
         receives each control message from a node.
         """
         self._setup = config
-        self._fabric = fabric
+        self._routing = routing
         self._secret = secret
         self._active_faults = active_faults
         self._on_message = on_message
@@ -168,14 +174,14 @@ class StateMachineLauncher:
             str(self._setup.seed),
             member.incarnation,
             member.wal_path,
-            dict(self._fabric.peer_addresses(member.name)),
+            dict(self._routing.peer_addresses(member.name)),
             member.host.address,
-            self._fabric.listen_ports(member.name),
+            self._routing.listen_ports(member.name),
             self._secret,
             tuple(self._setup.triggers),
         )
         listening = await _request(member, request, READY_TIMEOUT_S)
-        await self._fabric.attach(member.name, (listening.peer_port, listening.client_port))
+        await self._routing.attach(member.name, (listening.peer_port, listening.client_port))
 
     async def activate(self, member: ClusterMember, origin: Nanos) -> None:
         """Tell a configured node to start its state machine, and wait until it has.

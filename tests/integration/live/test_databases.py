@@ -40,9 +40,10 @@ from weaklink.harness.contracts.state_machine import (
     Send,
     SetTimer,
 )
-from weaklink.harness.drivers.live import backend_selection, external_cluster, external_network
+from weaklink.harness.drivers.live import backend_selection, external_cluster
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
 from weaklink.harness.drivers.live.cluster import LiveCluster
+from weaklink.harness.drivers.live.hosts import local_network
 from weaklink.harness.drivers.live.port_reservation import PortReservation
 from weaklink.harness.history.op import fail, info, invoke, observation, ok
 from weaklink.harness.plan.schema import ComponentSpec, Plan
@@ -136,7 +137,7 @@ def test_port_taken_during_restart_gives_unknown_verdict(
     tiny_plan: Plan, tmp_path: Path, ports: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Imitate a program that ignores LD_PRELOAD.
-    monkeypatch.setattr(external_network, "add_reuseport_preload", dict)
+    monkeypatch.setattr(local_network, "add_reuseport_preload", dict)
     open_ports, open_calls = PortReservation.set_bindable, []
 
     def open_and_take(self: PortReservation, is_open: bool) -> None:

@@ -127,7 +127,7 @@ def test_relay_refuses_connections_while_node_is_down() -> None:
         async with start_relays(echo) as fabric:
             with pytest.raises(ConnectionRefusedError):
                 await connect_through_relay(fabric, CLIENTS, "n2")
-            await fabric.detach("n1")
+            fabric.refuse_connections("n1")
             with pytest.raises(ConnectionRefusedError):
                 await connect_through_relay(fabric, CLIENTS)
             fabric.admit_connections("n1", for_clients=True)

@@ -6,6 +6,7 @@ import os
 import re
 from collections import Counter
 from collections.abc import Sequence
+from typing import Any
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
@@ -20,19 +21,17 @@ from weaklink.harness.contracts.nemesis import (
     FillDisk,
     HealDisk,
     StartNode,
-    has_request_faults,
 )
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.engine import run_in_thread
 from weaklink.harness.drivers.live.containers.hosts import ContainerHosts
-from weaklink.harness.drivers.live.containers.network import ContainerFabric, ContainerNetwork
+from weaklink.harness.drivers.live.containers.network import ContainerNetwork
 from weaklink.harness.drivers.live.containers.startup import ONESHOT_HINT, ContainerStartup
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts.host import Host
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.history.node_state import NodeId
 
 # How programs report ENOSPC. The kernel does not count the writes that a full disk rejects.
@@ -57,24 +56,13 @@ class ContainerCluster(ExternalCluster):
 
     hosts: ContainerHosts
     network: ContainerNetwork
-    _network_class, _disks_class, _startup_class = (
-        ContainerNetwork,
-        ContainerDisks,
-        ContainerStartup,
-    )
+    _disks_class, _startup_class = ContainerDisks, ContainerStartup
 
     async def open(self) -> None:
         """Create the project's containers, and start them."""
-        config = self._config
-        self.network.intercepts_requests = bool(config.step_tracking) or has_request_faults(
-            config.nemesis
-        )
         self._log_sizes: dict[NodeId, int] = {}  # Of the nodes with full disks, when those filled.
         self._restarts = Counter[NodeId]()
         await super().open()
-
-    async def _select_fabric(self) -> NetworkFabric:
-        return ContainerFabric(str(self._config.seed), self.hosts, await super()._select_fabric())
 
     @property
     def _job_host(self) -> Host:
@@ -150,6 +138,9 @@ class ContainerCluster(ExternalCluster):
         self._log_sizes[action.node] = await member.host.call(os.path.getsize, member.log_path)
         sizes = [await run_in_thread(helper.call, helper_main.fill, path) for path in paths]
         return ActionResult(True, "", {"filled_mb": sum(sizes) // 1_000_000})
+
+    async def collect_metrics(self) -> dict[str, Any]:
+        return {**await super().collect_metrics(), "passed": self.network.forwarded_chunks}
 
     async def collect_notes(self) -> Sequence[RunNote]:
         """Return the usual notes, and one about variables that the Compose file did not get."""

@@ -22,18 +22,19 @@ from functools import partial
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink, DropLinks, ShapeLinks
+from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.containers import helper_main, nft_rules
 from weaklink.harness.drivers.live.containers.engine import run_in_thread
 from weaklink.harness.drivers.live.containers.hosts import ContainerHost, ContainerHosts
 from weaklink.harness.drivers.live.external_network import ExternalNetwork, run_nft
-from weaklink.harness.drivers.live.hosts.host import Host
+from weaklink.harness.drivers.live.hosts.host import Host, HostGroup
 from weaklink.harness.drivers.live.network import loopback_nat, peer_identity
 from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
-from weaklink.harness.drivers.live.network.tcp_relay_fabric import Streams, TcpRelay, TcpRelayFabric
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric, RequestInterception
+from weaklink.harness.drivers.live.network.tcp_relay import RelayGroup, Streams, TcpRelay
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.node_state import NodeId
 
@@ -42,11 +43,11 @@ MAX_LISTED_ADDRESSES = 3
 DOCKER_RESOLVER = "127.0.0.11"
 
 
-class ContainerRelays(TcpRelayFabric):
+class ContainerRelays(RelayGroup):
     """Relays that connect from the holder of each link's source."""
 
     def __init__(self, seed: str, hosts: ContainerHosts) -> None:
-        super().__init__(seed, LOOPBACK)
+        super().__init__(seed)
         self._hosts = hosts
 
     def add_relay(
@@ -81,96 +82,31 @@ async def connect_from(host: ContainerHost, target: SocketAddress) -> socket.soc
     return sock
 
 
-class ContainerFabric(ContainerRelays):
-    """A fabric in which relays intercept requests, and the fabric `packets` injects link faults."""
-
-    def __init__(self, seed: str, hosts: ContainerHosts, packets: NetworkFabric) -> None:
-        super().__init__(seed, hosts)
-        self._packets, self.kind = packets, packets.kind
-        self._direct = ContainerRelays(seed, hosts)  # It never intercepts.
-        self._relays_by_port: dict[NodeId, dict[int, list[TcpRelay]]] = {}
-        self._watchers: dict[NodeId, asyncio.Future[list[None]]] = {}
-
-    def create_relay(self, source: NodeId, node: NodeId, port: int) -> SocketAddress:
-        """Return a new address at which `source` reaches a node's port.
-
-        If `source` is the node itself, the address is the controller's, and faults do not apply.
-        """
-        relays, link = self._direct if source == node else self, (source, node)
-        if source in (CLIENTS, node):
-            address = LOOPBACK
-            relay = relays.add_relay(link, port, address, peer_identity.bind_shared_socket)
-        else:
-            holder = self._hosts.containers[source].holder
-            address = holder.address
-            relay = relays.add_relay(link, port, address, holder.open_socket)
-        self._relays_by_port.setdefault(node, {}).setdefault(port, []).append(relay)
-        return address, relay.port
-
-    def watch_ports(self, node: NodeId) -> None:
-        """Open the relays to each port of a node that has started, as soon as the port is open."""
-        self._close_relays(node)
-        ports = self._relays_by_port.get(node, {})
-        self._watchers[node] = asyncio.gather(*map(partial(self._watch_port, node), ports))
-
-    async def _watch_port(self, node: NodeId, port: int) -> None:
-        host, (interval_s, max_interval_s) = self._hosts.containers[node], PROBE_INTERVAL_RANGE_S
-        while True:
-            with suppress(OSError), await connect_from(host, (host.address, port)):
-                break
-            await asyncio.sleep(interval_s := min(1.1 * interval_s, max_interval_s))
-        for relay in self._relays_by_port[node][port]:
-            relay.listen(())
-
-    def _close_relays(self, node: NodeId) -> None:
-        if watcher := self._watchers.pop(node, None):
-            watcher.cancel()
-            watcher.add_done_callback(lambda it: it.cancelled() or it.exception())
-        for relays in self._relays_by_port.get(node, {}).values():
-            for relay in relays:
-                relay.refuse_connections()
-
-    async def open(self) -> None:
-        """Prepare to inject link faults."""
-        await self._packets.open()
-
-    async def detach(self, node: NodeId) -> None:
-        """Refuse connections to a node that is down."""
-        self._close_relays(node)
-
-    def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
-        """Return why the holders cannot apply this link fault, or "" if they can."""
-        return self._packets.unsupported_reason(action)
-
-    async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
-        """Drop or disturb the packets on the action's links, or raise InfrastructureError."""
-        await self._packets.apply_fault(action)
-
-    async def heal_fault(self, tag: str) -> dict[str, int]:
-        """Heal a fault, and return how many packets or requests it affected."""
-        if self._request_faults is not None and tag in self._request_faults.active:
-            return self._request_faults.heal(tag)
-        return await self._packets.heal_fault(tag)
-
-    async def close(self) -> None:
-        """Close all relays and their connections."""
-        watchers = [*self._watchers.values()]
-        for watcher in watchers:
-            watcher.cancel()
-        await asyncio.gather(*watchers, return_exceptions=True)
-        await asyncio.gather(super().close(), self._direct.close(), self._packets.close())
-
-
 class ContainerNetwork(ExternalNetwork):
     """The addresses of containers. Nodes use their own ports, and find each other by name."""
 
     _hosts: ContainerHosts
-    intercepts_requests = False  # Must be set before `open`.
+
+    def __init__(
+        self, config: DriverConfig, hosts: HostGroup, nodes: Mapping[NodeId, ClusterMember]
+    ) -> None:
+        super().__init__(config, hosts, nodes)
+        self._link_relays = ContainerRelays(str(config.seed), self._hosts)
+        self._direct_relays = ContainerRelays(str(config.seed), self._hosts)  # Never intercepted.
+        self._relays_by_port: dict[NodeId, dict[int, list[TcpRelay]]] = {}
+        self._watchers: dict[NodeId, asyncio.Future[list[None]]] = {}
+
+    @property
+    def interception(self) -> RequestInterception:
+        return self._link_relays.interception
+
+    @property
+    def forwarded_chunks(self) -> int:
+        return self._link_relays.forwarded_chunks
 
     async def open(self, fabric: NetworkFabric) -> None:
         """Create the relays, and keep the containers from connecting to anything else."""
-        assert isinstance(fabric, ContainerFabric)
-        self._fabric, hosts = fabric, self._hosts
+        hosts = self._hosts
         self.direct_addresses = self.addresses = {it: self._relay_to(it, it) for it in self._nodes}
         clients = {node: self._relay_to(CLIENTS, node) for node in self._nodes}
         self.routes = dict.fromkeys((*self._nodes, CLIENTS), clients)
@@ -187,9 +123,16 @@ class ContainerNetwork(ExternalNetwork):
             )
         )
 
+    async def close(self) -> None:
+        watchers = [*self._watchers.values()]
+        for watcher in watchers:
+            watcher.cancel()
+        await asyncio.gather(*watchers, return_exceptions=True)
+        await asyncio.gather(self._link_relays.close(), self._direct_relays.close())
+
     def _relay_to(self, source: NodeId, node: NodeId) -> NodeAddress:
         ports = {
-            name: self._fabric.create_relay(source, node, port)[1]
+            name: self._create_relay(source, node, port)[1]
             for name, port in self._hosts.model.ports[node].items()
         }
         is_container = node in self._hosts.model.containers
@@ -197,19 +140,55 @@ class ContainerNetwork(ExternalNetwork):
         return NodeAddress(node, LOOPBACK, ports, exec_prefix=prefix)
 
     def _create_redirects(self, source: NodeId) -> Mapping[SocketAddress, SocketAddress]:
-        if not self.intercepts_requests or source == CLIENTS:
+        if not self._config.intercepts_requests or source == CLIENTS:
             return {}
         return {
-            (self._hosts.by_node[node].address, port): self._fabric.create_relay(source, node, port)
+            (self._hosts.by_node[node].address, port): self._create_relay(source, node, port)
             for node, ports in self._hosts.model.ports.items()
             if node != source
             for port in ports.values()
         }
 
+    def _create_relay(self, source: NodeId, node: NodeId, port: int) -> SocketAddress:
+        """Return a new address at which `source` reaches a node's port.
+
+        If `source` is the node itself, the address is the controller's, and faults do not apply.
+        """
+        relays = self._direct_relays if source == node else self._link_relays
+        link = (source, node)
+        if source in (CLIENTS, node):
+            address = LOOPBACK
+            relay = relays.add_relay(link, port, address, peer_identity.bind_shared_socket)
+        else:
+            holder = self._hosts.containers[source].holder
+            address = holder.address
+            relay = relays.add_relay(link, port, address, holder.open_socket)
+        self._relays_by_port.setdefault(node, {}).setdefault(port, []).append(relay)
+        return address, relay.port
+
     def open_relays(self, node: NodeId, *, for_clients: bool) -> None:
-        """Let connections reach a node that has just started. Clients are not held back."""
+        """Open each relay to a node as soon as its port is open. Clients are not held back."""
         if not for_clients:
-            self._fabric.watch_ports(node)
+            self.close_relays(node)
+            ports = self._relays_by_port.get(node, {})
+            self._watchers[node] = asyncio.gather(*map(partial(self._watch_port, node), ports))
+
+    async def _watch_port(self, node: NodeId, port: int) -> None:
+        host, (interval_s, max_interval_s) = self._hosts.containers[node], PROBE_INTERVAL_RANGE_S
+        while True:
+            with suppress(OSError), await connect_from(host, (host.address, port)):
+                break
+            await asyncio.sleep(interval_s := min(1.1 * interval_s, max_interval_s))
+        for relay in self._relays_by_port[node][port]:
+            relay.listen(())
+
+    def close_relays(self, node: NodeId) -> None:
+        if watcher := self._watchers.pop(node, None):
+            watcher.cancel()
+            watcher.add_done_callback(lambda it: it.cancelled() or it.exception())
+        for relays in self._relays_by_port.get(node, {}).values():
+            for relay in relays:
+                relay.refuse_connections()
 
     async def has_connected(self, member: ClusterMember) -> bool:
         """Return whether a node has a TCP connection."""

@@ -20,9 +20,7 @@ import msgspec
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
-from weaklink.harness.contracts.nemesis import CLIENTS, DisruptRequests, DropLinks, ShapeLinks
-from weaklink.harness.contracts.request_faults import AffectedRequest
-from weaklink.harness.contracts.steps import StepEvent, StepFault, StepReached, StepTracking
+from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import ControlChannel
 from weaklink.harness.drivers.live.hosts.child_env import (
@@ -40,7 +38,6 @@ from weaklink.harness.drivers.live.hosts.host import (
     ProcessSpec,
 )
 from weaklink.harness.drivers.live.hosts.process_tree import MARK_VARIABLE
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.actions import RoleTracker
 
@@ -155,29 +152,6 @@ class SimulatedHosts:
     async def open(self) -> None:
         """Do nothing, because the simulator is already running."""
 
-    def route_ports(self, ports: Mapping[int, NodeId]) -> None:
-        """Route connections to these ports on 127.0.0.1, from any host, to the given nodes."""
-        for port, node in ports.items():
-            call_simulator("lead", port, node)
-
-    def alias_port(self, port: int) -> int:
-        """Return a new port on 127.0.0.1 that leads to the same listener as `port`."""
-        alias: int = call_simulator("alias port", port)
-        return alias
-
-    def lend_port(self, node: NodeId, port: int) -> None:
-        """Make the controller's sockets that bind this port listen on a node's machine."""
-        call_simulator("lend port", node, port)
-
-    def find_port_owner(self, port: int) -> NodeId | None:
-        """Return the node or CLIENTS to which an ephemeral port was allocated, or None."""
-        owner: NodeId | None = call_simulator("port owner", port)
-        return owner
-
-    def has_connected(self, node: NodeId) -> bool:
-        """Return whether a process of a node has ever established a connection."""
-        return bool(call_simulator("has connected", node))
-
     def watch_triggers(self, node: NodeId, roles: RoleTracker) -> bool:
         """Ask the simulator to watch a node's log and file writes for fault triggers.
 
@@ -256,59 +230,3 @@ class _ExitNotifier:
         """Run and remove the callback for the process `pid`, which has just exited."""
         if callback := self.callbacks.pop(pid, None):
             callback()
-
-
-class SimulatedFabric(NetworkFabric):
-    """A network fabric that delegates faults to the simulator."""
-
-    kind = "simulated"
-    _tracks_steps = False
-
-    async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
-        """Ask the simulator to drop or disturb the traffic on the action's links."""
-        call_simulator("disturb", msgspec.msgpack.encode(action))
-
-    def intercept_http(self, on_affected: Callable[[AffectedRequest], object]) -> None:
-        """Ask the simulator to parse connections, and to report the requests that faults affect."""
-        from weaklink_guest import sockets
-
-        loop = asyncio.get_running_loop()
-        sockets.event_handlers["affected request"] = lambda data: loop.call_soon_threadsafe(
-            on_affected, msgspec.msgpack.decode(data, type=AffectedRequest)
-        )
-        call_simulator("intercept http")
-
-    def disrupt_requests(self, action: DisruptRequests) -> None:
-        """Ask the simulator to fail or delay the HTTP requests on the action's links."""
-        call_simulator("disturb", msgspec.msgpack.encode(action))
-
-    def track_steps(
-        self, tracking: StepTracking, on_report: Callable[[StepEvent | StepReached], object]
-    ) -> None:
-        """Ask the simulator to track steps, and to report them."""
-        from weaklink_guest import sockets
-
-        loop = asyncio.get_running_loop()
-        sockets.event_handlers["step report"] = lambda data: loop.call_soon_threadsafe(
-            on_report, pickle.loads(data)
-        )
-        call_simulator("track steps", pickle.dumps(tracking))
-        self._tracks_steps = True
-
-    def start_counting_steps(self) -> None:
-        """Ask the simulator to count steps from now on, if it tracks them."""
-        if self._tracks_steps:
-            call_simulator("start steps")
-
-    def end_step_fault(self, fault: StepFault) -> None:
-        """Ask the simulator to end a fault at a step."""
-        call_simulator("end step fault", pickle.dumps(fault))
-
-    async def heal_fault(self, tag: str) -> dict[str, int]:
-        """Heal the link fault with this tag, and return how much traffic it affected, by effect."""
-        counts: dict[str, int] = call_simulator("mend", tag)
-        return counts
-
-    async def collect_traffic(self) -> dict[str, int]:
-        """Return `{"passed": count}`, the number of messages on the simulated network."""
-        return {"passed": call_simulator("passed")}

@@ -1,16 +1,19 @@
-"""The base class of network fabrics, which connect nodes and clients and inject link faults.
+"""The interfaces for link faults, the addresses of state machines, and intercepted requests.
 
-A live run uses one of these:
+A live run injects link faults with one of these fabrics:
 
 - a proxy that forwards whole frames (proxy_fabric.py);
 - the hosts' packet filters, with netem or NFQUEUE (nftables_fabric.py);
 - TCP relays that forward the byte streams of external programs (tcp_relay_fabric.py);
 - the controller itself, for stdio programs (harness.drivers.live.stdio_cluster).
+
+The addresses of external programs depend on their hosts; see `ExternalNetwork`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from typing import Protocol, runtime_checkable
 
 from weaklink.harness.contracts.nemesis import DisruptRequests, DropLinks, ShapeLinks
 from weaklink.harness.contracts.request_faults import AffectedRequest
@@ -20,7 +23,7 @@ from weaklink.harness.history.node_state import NodeId
 
 
 class NetworkFabric:
-    """The network between a run's nodes, and between its nodes and clients.
+    """Injects faults into the links between a run's nodes, and between its nodes and clients.
 
     Subclasses must implement `apply_fault` and `heal_fault`. The other methods have defaults that
     do nothing.
@@ -31,57 +34,12 @@ class NetworkFabric:
     async def open(self) -> None:
         """Set up the links between all nodes, or raise InfrastructureError."""
 
-    def listen_ports(self, node: NodeId) -> tuple[int, int]:
-        """Return the ports on which a node must listen for peers and for clients; 0 means any."""
-        return 0, 0
-
-    def peer_addresses(self, node: NodeId) -> Mapping[NodeId, SocketAddress]:
-        """Return the addresses at which a node reaches the other nodes."""
-        return {}
-
-    def client_addresses(self) -> Mapping[NodeId, SocketAddress]:
-        """Return the address at which clients reach each node."""
-        return {}
-
-    async def attach(self, node: NodeId, ports: tuple[int, int]) -> None:
-        """Connect a node to the network, and wait until it is reachable.
-
-        `ports` are the ports on which it listens for peers and for clients.
-        """
-
-    async def detach(self, node: NodeId) -> None:
-        """Disconnect a node that is down."""
-
     def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
         """Return why this kind of network cannot apply a link fault, or "" if it can."""
         return ""
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
         """Drop or disturb the traffic on the action's links, or raise InfrastructureError."""
-        raise NotImplementedError
-
-    def intercept_http(self, on_affected: Callable[[AffectedRequest], object]) -> None:
-        """Prepare for `disrupt_requests`. This must precede the first connection.
-
-        `on_affected` is called with each request that a fault affects.
-        """
-        raise NotImplementedError
-
-    def disrupt_requests(self, action: DisruptRequests) -> None:
-        """Start failing or delaying the HTTP requests on the action's links."""
-        raise NotImplementedError
-
-    def track_steps(
-        self, tracking: StepTracking, on_report: Callable[[StepEvent | StepReached], object]
-    ) -> None:
-        """Prepare a `StepTracker` for all connections. This must precede the first of them."""
-        raise NotImplementedError
-
-    def start_counting_steps(self) -> None:
-        """Start to count steps, if `track_steps` was called."""
-
-    def end_step_fault(self, fault: StepFault) -> None:
-        """Call `StepTracker.end_fault`."""
         raise NotImplementedError
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
@@ -113,3 +71,64 @@ class DirectFabric(NetworkFabric):
     def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
         """Return why no link fault can be applied."""
         return self._reason
+
+
+@runtime_checkable
+class StateMachineRouting(Protocol):
+    """Where state machine nodes listen, and how their peers and clients reach them."""
+
+    def listen_ports(self, node: NodeId) -> tuple[int, int]:
+        """Return the ports on which a node must listen for peers and for clients; 0 means any."""
+        ...
+
+    def peer_addresses(self, node: NodeId) -> Mapping[NodeId, SocketAddress]:
+        """Return the addresses at which a node reaches the other nodes."""
+        ...
+
+    def client_addresses(self) -> Mapping[NodeId, SocketAddress]:
+        """Return the address at which clients reach each node."""
+        ...
+
+    async def attach(self, node: NodeId, ports: tuple[int, int]) -> None:
+        """Connect a node to the network, and wait until it is reachable.
+
+        `ports` are the ports on which it listens for peers and for clients.
+        """
+        ...
+
+    async def detach(self, node: NodeId) -> None:
+        """Disconnect a node that is down."""
+        ...
+
+
+class RequestInterception(Protocol):
+    """Parses the connections of external programs, to observe or disrupt single requests."""
+
+    def intercept_http(self, on_affected: Callable[[AffectedRequest], object]) -> None:
+        """Prepare for `disrupt_requests`. This must precede the first connection.
+
+        `on_affected` is called with each request that a fault affects.
+        """
+        ...
+
+    def disrupt_requests(self, action: DisruptRequests) -> None:
+        """Start failing or delaying the HTTP requests on the action's links."""
+        ...
+
+    def heal_requests(self, tag: str) -> dict[str, int]:
+        """Heal a request-level fault, and return `{"requests": count}` if it affected any."""
+        ...
+
+    def track_steps(
+        self, tracking: StepTracking, on_report: Callable[[StepEvent | StepReached], object]
+    ) -> None:
+        """Prepare a `StepTracker` for all connections. This must precede the first of them."""
+        ...
+
+    def start_counting_steps(self) -> None:
+        """Start to count steps. Earlier ones belong to the startup of the system."""
+        ...
+
+    def end_step_fault(self, fault: StepFault) -> None:
+        """Release the connection that a fault has stopped, or stop waiting for its step."""
+        ...

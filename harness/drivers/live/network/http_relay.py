@@ -7,10 +7,17 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.contracts.nemesis import DirectedLink, DisruptRequests
+from weaklink.harness.contracts.request_faults import AffectedRequest
+from weaklink.harness.contracts.steps import StepEvent, StepFault, StepReached, StepTracking
 
 if TYPE_CHECKING:
-    from weaklink.harness.injection.http_interceptor import Forwarding, HttpInterceptor
-    from weaklink.harness.injection.step_interceptor import StepInterceptor
+    from weaklink.harness.injection.http_interceptor import (
+        Forwarding,
+        HttpInterceptor,
+        RequestFaults,
+    )
+    from weaklink.harness.injection.step_interceptor import StepInterceptor, StepTracker
 
 CHUNK_BYTES = 1 << 16
 
@@ -81,3 +88,52 @@ class InterceptedConnection:
     def end_delay(self) -> None:
         """Release the data that the interceptor has held back."""
         self._execute(self._interceptor.on_delay_elapsed())
+
+
+class RelayInterception:
+    """The `RequestInterception` of TCP relays."""
+
+    def __init__(self) -> None:
+        self._request_faults: RequestFaults | None = None
+        self._steps: StepTracker | None = None
+
+    def create_connection(
+        self, link: DirectedLink, random: Callable[[], float]
+    ) -> InterceptedConnection | None:
+        """Return the state of a new connection on `link`, or None if nothing is intercepted."""
+        if self._steps is not None:
+            connection: InterceptedConnection = InterceptedConnection(
+                self._steps.create_interceptor(link, lambda: connection.end_delay())
+            )
+            return connection
+        if self._request_faults is not None:
+            return InterceptedConnection(self._request_faults.create_interceptor(link, random))
+        return None
+
+    def intercept_http(self, on_affected: Callable[[AffectedRequest], object]) -> None:
+        from weaklink.harness.injection.http_interceptor import RequestFaults
+
+        self._request_faults = RequestFaults(on_affected)
+
+    def disrupt_requests(self, action: DisruptRequests) -> None:
+        assert self._request_faults is not None
+        self._request_faults.add(action)
+
+    def heal_requests(self, tag: str) -> dict[str, int]:
+        assert self._request_faults is not None
+        return self._request_faults.heal(tag)
+
+    def track_steps(
+        self, tracking: StepTracking, on_report: Callable[[StepEvent | StepReached], object]
+    ) -> None:
+        from weaklink.harness.injection.step_interceptor import StepTracker
+
+        self._steps = StepTracker(tracking, on_report)
+
+    def start_counting_steps(self) -> None:
+        assert self._steps is not None
+        self._steps.start()
+
+    def end_step_fault(self, fault: StepFault) -> None:
+        assert self._steps is not None
+        self._steps.end_fault(fault)

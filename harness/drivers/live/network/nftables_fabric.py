@@ -36,7 +36,7 @@ from weaklink.harness.drivers.live.hosts.host import (
 )
 from weaklink.harness.drivers.live.network import tc_nft_commands
 from weaklink.harness.drivers.live.network.connections import RECONNECT_DELAY_S, SocketAddress
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric, StateMachineRouting
 from weaklink.harness.drivers.live.network.nfqueue_shaper import (
     NfqueueShaper,
     nfqueue_unavailable_reason,
@@ -120,7 +120,7 @@ async def probe_shaping_support(hosts: HostGroup) -> ShapingSupport:
     return ShapingSupport()
 
 
-class NftablesFabric(NetworkFabric):
+class NftablesFabric(NetworkFabric, StateMachineRouting):
     """A fabric that injects link faults with nftables, and netem or NFQUEUE, on the nodes' hosts.
 
     Args:
@@ -184,6 +184,9 @@ class NftablesFabric(NetworkFabric):
         if node in self._attached_nodes:
             await asyncio.sleep(2 * RECONNECT_DELAY_S)
         self._attached_nodes.add(node)
+
+    async def detach(self, node: NodeId) -> None:
+        """Do nothing, because the node's host refuses connections itself."""
 
     def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
         """Return why the hosts cannot apply this link fault, or "" if they can."""

@@ -32,7 +32,7 @@ from weaklink.harness.drivers.live.hosts.host import (
     ProcessSpec,
 )
 from weaklink.harness.drivers.live.network.connections import SocketAddress
-from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric, StateMachineRouting
 from weaklink.harness.history.node_state import NodeId
 
 
@@ -134,7 +134,7 @@ class ProxyHandle:
             self._failed.set_exception(InfrastructureError(message, code=ErrorCode.PROXY_LOST))
 
 
-class ProxyFabric(NetworkFabric):
+class ProxyFabric(NetworkFabric, StateMachineRouting):
     """A fabric of proxy processes.
 
     Normally one proxy on the controller's host carries all links. With SSH hosts, it carries only

@@ -1,0 +1,118 @@
+"""Addresses, link faults and interception in the process simulator, which implements all three."""
+
+from __future__ import annotations
+
+import asyncio
+import pickle
+import socket
+from collections.abc import Callable
+
+import msgspec
+from msgspec.structs import replace
+
+from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    DisruptRequests,
+    DropLinks,
+    ShapeLinks,
+)
+from weaklink.harness.contracts.request_faults import AffectedRequest
+from weaklink.harness.contracts.steps import StepEvent, StepFault, StepReached, StepTracking
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.external_network import ExternalNetwork
+from weaklink.harness.drivers.live.hosts.simulated import call_simulator
+from weaklink.harness.drivers.live.network.connections import SocketAddress
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric, RequestInterception
+from weaklink.harness.history.node_state import NodeId
+
+
+class SimulatedNetwork(ExternalNetwork):
+    """Routes each port of 127.0.0.1, from any simulated host, to the node that owns it."""
+
+    shares_localhost = True
+
+    @property
+    def interception(self) -> RequestInterception:
+        return SimulatedInterception()
+
+    async def open(self, fabric: NetworkFabric) -> None:
+        await super().open(fabric)
+        for node, address in self.addresses.items():
+            for port in address.ports.values():
+                call_simulator("lead", port, node)
+        if self._config.intercepts_requests:
+            # Queries and health checks connect from the clients' host too, but must not be
+            # intercepted. The clients therefore get other ports for the same listeners.
+            aliases = {node: _create_alias(address) for node, address in self.addresses.items()}
+            self.routes = {**self.routes, CLIENTS: aliases}
+
+    async def has_connected(self, member: ClusterMember) -> bool:
+        return bool(call_simulator("has connected", member.name))
+
+    def identify_peer(self, peer: SocketAddress) -> NodeId | None:
+        owner: NodeId | None = call_simulator("port owner", peer[1])
+        return owner
+
+    def _create_stub_socket(self, node: NodeId) -> tuple[socket.socket, str]:
+        # The controller's sockets that bind this port then listen on the node's machine.
+        call_simulator("lend port", node, self.addresses[node].ports["client"])
+        return super()._create_stub_socket(node)
+
+
+def _create_alias(address: NodeAddress) -> NodeAddress:
+    ports = {name: call_simulator("alias port", port) for name, port in address.ports.items()}
+    return replace(address, ports=ports)
+
+
+class SimulatedFabric(NetworkFabric):
+    """A network fabric that delegates faults to the simulator."""
+
+    kind = "simulated"
+
+    async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
+        call_simulator("disturb", msgspec.msgpack.encode(action))
+
+    async def heal_fault(self, tag: str) -> dict[str, int]:
+        counts: dict[str, int] = call_simulator("mend", tag)
+        return counts
+
+    async def collect_traffic(self) -> dict[str, int]:
+        return {"passed": call_simulator("passed")}
+
+
+class SimulatedInterception:
+    """The `RequestInterception` of the simulator."""
+
+    def intercept_http(self, on_affected: Callable[[AffectedRequest], object]) -> None:
+        from weaklink_guest import sockets
+
+        loop = asyncio.get_running_loop()
+        sockets.event_handlers["affected request"] = lambda data: loop.call_soon_threadsafe(
+            on_affected, msgspec.msgpack.decode(data, type=AffectedRequest)
+        )
+        call_simulator("intercept http")
+
+    def disrupt_requests(self, action: DisruptRequests) -> None:
+        call_simulator("disturb", msgspec.msgpack.encode(action))
+
+    def heal_requests(self, tag: str) -> dict[str, int]:
+        counts: dict[str, int] = call_simulator("mend", tag)
+        return counts
+
+    def track_steps(
+        self, tracking: StepTracking, on_report: Callable[[StepEvent | StepReached], object]
+    ) -> None:
+        from weaklink_guest import sockets
+
+        loop = asyncio.get_running_loop()
+        sockets.event_handlers["step report"] = lambda data: loop.call_soon_threadsafe(
+            on_report, pickle.loads(data)
+        )
+        call_simulator("track steps", pickle.dumps(tracking))
+
+    def start_counting_steps(self) -> None:
+        call_simulator("start steps")
+
+    def end_step_fault(self, fault: StepFault) -> None:
+        call_simulator("end step fault", pickle.dumps(fault))

@@ -1,0 +1,209 @@
+"""TCP relays, which forward connections through the controller's process."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import struct
+from collections.abc import Callable, Collection, Sequence
+from random import Random
+
+from weaklink.harness.contracts.nemesis import (
+    DirectedLink,
+)
+from weaklink.harness.drivers.live.network import peer_identity
+from weaklink.harness.drivers.live.network.connections import SocketAddress as Address
+from weaklink.harness.drivers.live.network.http_relay import (
+    CHUNK_BYTES,
+    InjectedResetError,
+    InterceptedStream,
+    RelayInterception,
+)
+from weaklink.harness.history.node_state import NodeId
+
+RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # The value of SO_LINGER.
+LISTEN_BACKLOG = 128
+
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+class TcpRelay:
+    """A listener in front of one port of `node`, which accepts connections from `sources`."""
+
+    def __init__(
+        self,
+        node: NodeId,
+        sources: Sequence[NodeId],
+        address: str,
+        on_accept: Callable[[TcpRelay, socket.socket], None],
+        bind: Callable[[Address], socket.socket] = peer_identity.bind_shared_socket,
+    ) -> None:
+        """Bind a free port of `address` for relaying to `node`, without accepting connections yet.
+
+        `sources` are the nodes that will connect through it. `on_accept` receives this relay and
+        each accepted socket. `bind` creates a socket that can share its address.
+        """
+        self.node, self.sources = node, sources
+        self._on_accept, self._bind = on_accept, bind
+        self._is_listening = False
+        self._listener = bind((address, 0))
+        self._blackhole = peer_identity.SynBlackhole(self._listener)
+
+    @property
+    def port(self) -> int:
+        """The relay's port, which is bound even while it is not listening."""
+        return int(self._listener.getsockname()[1])
+
+    @property
+    def dropped(self) -> int:
+        """The number of connection attempts dropped since dropping was last enabled."""
+        return self._blackhole.dropped
+
+    def listen(self, blocked_patterns: Collection[peer_identity.SynPattern] | None) -> None:
+        """Listen for connections, and silently drop the attempts that are blocked.
+
+        An attempt is blocked if its SYN packet matches one of `blocked_patterns`. If
+        `blocked_patterns` is None, all attempts are blocked.
+        """
+        if not self._is_listening:
+            self._is_listening = True
+            self._listener.listen(LISTEN_BACKLOG)
+            asyncio.get_running_loop().add_reader(self._listener, self._accept)
+        self._blackhole.drop_matching(blocked_patterns)
+
+    def refuse_connections(self) -> None:
+        """Stop listening, so that connections are refused, but keep the port bound."""
+        if self._is_listening:
+            listener = self._bind(self._listener.getsockname())
+            self.close()
+            self._listener, self._blackhole = listener, peer_identity.SynBlackhole(listener)
+
+    def close(self) -> None:
+        """Stop listening, and release the port."""
+        if self._is_listening:
+            self._is_listening = False
+            asyncio.get_running_loop().remove_reader(self._listener)
+        self._blackhole.close()
+        self._listener.close()
+
+    def _accept(self) -> None:
+        """Accept one pending connection, and pass it to `on_accept`."""
+        with contextlib.suppress(OSError):  # The peer has already disconnected.
+            sock, _ = self._listener.accept()
+            sock.setblocking(False)
+            self._on_accept(self, sock)
+
+
+class RelayGroup:
+    """Forwards the connections of some relays. A subclass creates them, and can add link faults.
+
+    Attributes:
+        sources: The node on whose behalf a relay has connected, by the connection's local port.
+    """
+
+    def __init__(self, seed: str) -> None:
+        self._rng = Random(seed)
+        self._relays: list[TcpRelay] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+        self.interception = RelayInterception()
+        self.sources: dict[int, NodeId] = {}
+        self.forwarded_chunks = 0
+
+    async def close(self) -> None:
+        """Close all relays and their connections."""
+        for relay in self._relays:
+            relay.close()
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _start_forwarding(self, link: DirectedLink, target: Address, sock: socket.socket) -> None:
+        """Forward an accepted connection to `target` in a background task."""
+        task = asyncio.create_task(self._forward_connection(link, target, sock))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _forward_connection(
+        self, link: DirectedLink, target: Address, sock: socket.socket
+    ) -> None:
+        """Forward one connection to `target` until it is closed."""
+        with contextlib.suppress(OSError), sock:
+            reader, writer = await asyncio.open_connection(sock=sock)
+            try:
+                await self._wait_until_healed(link)
+                upstream_reader, upstream_writer = await self._connect(link, target)
+                self.sources[upstream_writer.get_extra_info("sockname")[1]] = link[0]
+                try:
+                    await self._forward_streams(
+                        link, (reader, writer), (upstream_reader, upstream_writer)
+                    )
+                finally:
+                    upstream_writer.transport.abort()
+            except InjectedResetError:
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
+            finally:
+                writer.transport.abort()  # The closest equivalent of a refused connection.
+
+    async def _connect(self, link: DirectedLink, target: Address) -> Streams:
+        """Connect to `target` on behalf of the link's source, or raise OSError."""
+        return await asyncio.open_connection(*target)
+
+    async def _forward_streams(self, link: DirectedLink, client: Streams, server: Streams) -> None:
+        """Forward both directions of a connection, until both have ended or one fails."""
+        from_client: asyncio.StreamReader | InterceptedStream = client[0]
+        from_server: asyncio.StreamReader | InterceptedStream = server[0]
+        pumps = []
+        if connection := self.interception.create_connection(link, self._rng.random):
+            pumps += [connection.read_client(client[0]), connection.read_server(server[0])]
+            from_client, from_server = connection.to_server, connection.to_client
+        pumps += [
+            self._forward_stream(link, from_client, server[1]),
+            self._forward_stream((link[1], link[0]), from_server, client[1]),
+        ]
+        tasks = [asyncio.create_task(pump) for pump in pumps]
+        try:
+            await asyncio.gather(*tasks)
+        finally:
+            for task in tasks:
+                task.cancel()
+        for _, writer in (client, server):  # Send the data that is still buffered.
+            writer.close()
+            await writer.wait_closed()
+
+    async def _forward_stream(
+        self,
+        link: DirectedLink,
+        reader: asyncio.StreamReader | InterceptedStream,
+        writer: asyncio.StreamWriter,
+    ) -> None:
+        """Forward one direction of a connection in order, applying the link's faults."""
+        loop = asyncio.get_running_loop()
+        deliver_at = 0.0
+        while data := await reader.read(CHUNK_BYTES):
+            await self._wait_until_healed(link)
+            deliver_at = max(deliver_at, loop.time() + self._shape_chunk(link))
+            self.forwarded_chunks += 1
+            if deliver_at > loop.time():
+                loop.call_at(deliver_at, _write_if_open, writer, data)
+            else:
+                _write_if_open(writer, data)
+                await writer.drain()
+        await asyncio.sleep(max(0.0, deliver_at - loop.time()))
+        await self._wait_until_healed(link)
+        with contextlib.suppress(RuntimeError):  # The other end has closed.
+            writer.write_eof()
+
+    async def _wait_until_healed(self, link: DirectedLink) -> None:
+        """Wait until data may pass on `link`."""
+
+    def _shape_chunk(self, link: DirectedLink) -> float:
+        """Return the next chunk's delay in seconds, or raise ConnectionResetError to lose it."""
+        return 0.0
+
+
+def _write_if_open(writer: asyncio.StreamWriter, data: bytes) -> None:
+    """Write `data`, unless the connection has closed, for example because a node was killed."""
+    with contextlib.suppress(RuntimeError):  # Raised by uvloop for a closed transport.
+        if not writer.transport.is_closing():
+            writer.write(data)
