@@ -143,11 +143,6 @@ class BoundedStalenessChecker(StagedChecker):
         monotone: bool = False,
         memory_limit: int = DEFAULT_MEMORY_LIMIT,
     ) -> None:
-        """Create a checker that lets reads lag by `bound` nanoseconds and by `versions` versions.
-
-        None disables that limit. If `monotone` is true, successive reads through one node must
-        never see an older version. `memory_limit` limits the search, in bytes.
-        """
         self._bounds = StalenessBounds(bound, versions, monotone)
         self._memory_limit = memory_limit
 
@@ -222,11 +217,6 @@ class _KeyStalenessCheck:
         ops: OperationSeq,
         backdated_ops: OperationSeq,
     ) -> None:
-        """Prepare to check the operations `ops` on the key `name` against `bounds`.
-
-        `backdated_ops` are the same operations, with each read's call moved earlier by the allowed
-        time lag.
-        """
         self._history, self._bounds, self.name = history, bounds, name
         self._ops, self._backdated_ops = ops, backdated_ops
         self._model = KvModel().specialize([op.f for op in ops])
@@ -345,11 +335,7 @@ class _KeyStalenessCheck:
         budget: CheckBudget,
         stale_suffix: str = "",
     ) -> Anomaly:
-        """Build the anomaly that shows why `ops` are not linearizable under `model`.
-
-        `verdict` says at which operation the check failed. `stale_suffix`, such as ", more than 5
-        ms earlier", is appended to the headline of a stale read.
-        """
+        """Build the anomaly that shows why `ops` are not linearizable under `model`."""
         anomaly, find_linearizations = explain_key(
             self._history, model, self.name, ops, verdict, budget, stale_suffix
         )
@@ -398,11 +384,7 @@ class ReadLag(Struct, frozen=True):
 
 
 def _list_observations(chain: StateChain) -> list[VersionObservation]:
-    """Return a `(version number, operation)` pair for each completed read and write.
-
-    `chain` lists the writer and the readers of each version of a register. The pairs are sorted by
-    the time at which the operation returned.
-    """
+    """Return a `(version number, operation)` pair for each completed read and write."""
     reads = [(version, op) for version, ops in chain.readers.items() for op in ops]
     completed = (entry for entry in (*reads, *chain.writers.items()) if entry[1].is_certain)
     return sorted(completed, key=lambda entry: entry[1].ret)
@@ -527,7 +509,6 @@ class RecentVersionsModel(Model):
     """
 
     def __init__(self, model: Model, versions: int) -> None:
-        """Wrap `model` so that a read may return a state that is up to `versions` updates old."""
         self._model, self._versions = model, versions
         self.operations = model.operations
 

@@ -28,6 +28,8 @@ class BackupRestoreNemesis:
     """Takes a backup on one node (`backup`), and restarts all nodes from it (`restore`).
 
     Nodes that fail to start are retried by the next `restore`.
+
+    Before a restore, each node has `grace_period` to exit on SIGTERM.
     """
 
     required_actions: frozenset[type] = frozenset(
@@ -36,7 +38,6 @@ class BackupRestoreNemesis:
     required_operations: frozenset[str] = frozenset()
 
     def __init__(self, grace_period: Nanos) -> None:
-        """Create the nemesis. Before a restore, each node has `grace_period` to exit on SIGTERM."""
         self._grace_period = grace_period
         self._nodes: tuple[NodeId, ...] = ()  # The nodes of the service that was backed up.
         self._stopped: tuple[NodeId, ...] = ()

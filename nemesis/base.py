@@ -22,14 +22,6 @@ class NodeFaultNemesis:
     def __init__(
         self, kind: str, start_f: str, required_actions: frozenset[type], description: str = ""
     ) -> None:
-        """Create the nemesis.
-
-        Args:
-            kind: The fault's name in reports, such as "kill" or "clock".
-            start_f: The name of the operation that starts the fault.
-            required_actions: The action types that the driver must support.
-            description: Text that follows the affected nodes' names in a report.
-        """
         self.required_actions = required_actions
         self._kind, self._start_f, self._description = kind, start_f, description
         self._affected: tuple[NodeId, ...] = ()
@@ -59,11 +51,6 @@ class NodeFaultNemesis:
         )
 
     def _describe(self, applied: Sequence[Action]) -> str:
-        """Return the report text for a fault whose actions `applied` took effect.
-
-        The text is the names of the affected nodes, followed by the description that the nemesis
-        was created with.
-        """
         return " ".join(filter(None, (*get_action_nodes(applied), self._description)))
 
 

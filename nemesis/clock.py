@@ -60,7 +60,6 @@ class ClockNemesis(NodeFaultNemesis):
     """Bumps or strobes clocks, and resets them on `reset-clock`."""
 
     def __init__(self, change: ClockJump | ClockStrobe) -> None:
-        """Create a nemesis that applies `change` to the wall clock of each targeted node."""
         is_jump = isinstance(change, ClockJump)
         required_actions = frozenset({BumpClock if is_jump else StrobeClock, ResetClock})
         super().__init__("clock", "bump-clock" if is_jump else "strobe-clock", required_actions)
@@ -87,7 +86,6 @@ class ClockNemesis(NodeFaultNemesis):
         return BumpClock(node, self._change.sample(rng))
 
     def _describe(self, applied: Sequence[Action]) -> str:
-        """Describe how each node's clock was changed, as in "n1 +20 ms, n2 -1.5 s"."""
         return ", ".join(map(_describe_action, applied))
 
 

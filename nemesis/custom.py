@@ -72,13 +72,6 @@ class CustomNemesis:
     def __init__(
         self, fault_fn: FaultFunction, name: str, required_actions: frozenset[type]
     ) -> None:
-        """Create a nemesis from a user's fault function.
-
-        Args:
-            fault_fn: Returns the actions that inject the fault.
-            name: The fault's name in reports.
-            required_actions: The action types that the driver must prepare for before the run.
-        """
         self.required_actions = frozenset(required_actions)
         self._fault_fn, self._name = fault_fn, name
         self._undo_actions: list[Action] = []  # In reverse order of application.

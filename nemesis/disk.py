@@ -48,14 +48,6 @@ class DiskNemesis(NodeFaultNemesis):
         make_action: Callable[[NodeId], Action],
         description: str,
     ) -> None:
-        """Create the nemesis.
-
-        Args:
-            start_f: The name of the operation that starts the fault.
-            disk_fault: DISK_SLOW or DISK_FULL.
-            make_action: Returns the action that injects the fault on a node.
-            description: Text that follows the affected nodes' names in a report.
-        """
         required_actions = frozenset(
             {type(make_action("n1")), HealDisk, *([StartNode] if disk_fault == DISK_FULL else [])}
         )
@@ -152,14 +144,6 @@ class CorruptionNemesis:
     """
 
     def __init__(self, *, reconfigure: bool = True, last_record: bool = False) -> None:
-        """Create a nemesis that corrupts one stored record on each targeted node.
-
-        Args:
-            reconfigure: Whether healing removes the node from the cluster before wiping its disk,
-                and adds it back afterwards.
-            last_record: Corrupt the last record instead of a random one. Healing then restarts the
-                node without a wipe.
-        """
         self._last_record = last_record
         kill_nemesis = ProcessNemesis("disk", "corrupt", KillNode, StartNode)
         self._wipe_nemesis = KillAndWipeNemesis(

@@ -32,7 +32,6 @@ class ExecNemesis:
     default_duration: Nanos = 0  # The fault lasts until the command exits.
 
     def __init__(self, command: tuple[str, ...], timeout: Nanos) -> None:
-        """Create a nemesis that runs the argument list `command` for at most `timeout`."""
         self._command, self._timeout = command, timeout
         self._is_running = False
 

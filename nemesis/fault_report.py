@@ -174,5 +174,4 @@ def replace_evidence(op: Op, evidence: Mapping[str, Any]) -> Op:
 
 
 def _make_completion(op: Op, report: FaultReport) -> Op:
-    """Return `op` as a completed nemesis operation whose value is `report`."""
     return replace(op, type=INFO, value=msgspec.to_builtins(report))

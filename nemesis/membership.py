@@ -69,7 +69,6 @@ class MembershipNemesis:
     required_operations = MEMBERSHIP_OPS
 
     def __init__(self, *, min_members: int = 2) -> None:
-        """Create a nemesis that removes members, but never leaves fewer than `min_members`."""
         self._min_members = min_members
         self._removed: tuple[NodeId, ...] = ()
         self._skip_reason = ""
@@ -190,14 +189,6 @@ class KillAndWipeNemesis:
         kill_nemesis: ProcessNemesis | None = None,
         max_attempts: int = 1,
     ) -> None:
-        """Create a nemesis that kills nodes and restarts them with empty disks.
-
-        Args:
-            reconfigure: Whether to remove each node from the cluster before wiping its disk, and to
-                add the node back afterwards.
-            kill_nemesis: The nemesis that kills and starts the nodes, or None for the default.
-            max_attempts: How many times to try to remove a node.
-        """
         self._reconfigure = reconfigure
         self._max_attempts = max_attempts
         if not reconfigure:
@@ -286,10 +277,6 @@ class ShardMoveNemesis:
     required_operations = frozenset({BEGIN_MOVE, FINISH_MOVE})
 
     def __init__(self, *, shards: int = 2, min_slots: int = 8) -> None:
-        """Create a nemesis that moves at least `min_slots` hash slots at a time.
-
-        The destination is chosen at random among the shards numbered 0 to `shards - 1`.
-        """
         self._shards = shards
         self._min_slots = min_slots
         self._moving: tuple[int, int, int] | None = None  # (first slot, last slot, target shard)
@@ -347,7 +334,6 @@ class ShardMoveNemesis:
 
 
 def _make_move_action(f: str, move: Sequence[int]) -> RunAdminOp:
-    """Return the admin operation `f` for `move`, which is `(first slot, last slot, shard)`."""
     return RunAdminOp(invoke(f, list(move), process=NEMESIS))
 
 

@@ -87,10 +87,6 @@ class LinkNemesis:
 
 
 def _explain_no_links(spec: Any, view: ClusterView) -> str:
-    """Return why a network fault is skipped when its target selects no link.
-
-    `spec` is one target from the plan, such as "leader" or "bridge".
-    """
     if spec in ROLE_TARGETS or spec == "primaries" or target.is_symbolic_group(spec):
         return target.explain_no_match(spec)
     n = len(view.nodes)
@@ -108,12 +104,6 @@ class PartitionNemesis(LinkNemesis):
     disturbs = frozenset({CUT})
 
     def __init__(self, *, clients: bool = False, links: Sequence[DirectedLink] = ()) -> None:
-        """Create a nemesis that partitions the network.
-
-        Args:
-            clients: Whether the isolated nodes are also cut off from the clients.
-            links: The exact links to cut. If empty, each operation's target determines them.
-        """
         super().__init__()
         self._clients, self._links = clients, tuple(links)
 
@@ -197,7 +187,11 @@ def _isolate_each(
 
 
 class PacketNemesis(LinkNemesis):
-    """Applies packet faults to the given `links`, or else to all links of the targets."""
+    """Applies packet faults to the given `links`, or else to all links of the targets.
+
+    `effects` are the keyword arguments of `ShapeLinks`. With `clients`, the links between the
+    targets and the clients are affected too.
+    """
 
     kind = "packet"
     required_actions: frozenset[type] = frozenset({ShapeLinks, HealLinks})
@@ -209,14 +203,6 @@ class PacketNemesis(LinkNemesis):
         links: Sequence[DirectedLink] = (),
         clients: bool = True,
     ) -> None:
-        """Create a nemesis that delays, drops, duplicates or reorders messages.
-
-        Args:
-            effects: The keyword arguments of the `ShapeLinks` action, such as `{"loss": 0.1}`.
-            links: The exact links to affect. If empty, all links of each operation's target nodes
-                are affected.
-            clients: Whether that includes the links between the target nodes and the clients.
-        """
         super().__init__()
         self._effects, self._links, self._clients = effects, tuple(links), clients
         effect_names = {
@@ -301,11 +287,6 @@ class LinkFaultOptions(FaultOptions):
                 yield OptionError(("links",), f"{a} has no link to itself")
 
     def _links_or_targets(self, targets: object) -> Any:
-        """Return what a network fault targets, from its `links` or `targets` option.
-
-        If `links` is set, the result is text such as "n1 - n2". Otherwise the result is `targets`,
-        or the default target if `targets` is UNSET.
-        """
         if self.links is not UNSET:
             return ", ".join(f"{a} - {b}" for a, b in self.links)
         return super().effective_targets() if targets is UNSET else targets

@@ -146,11 +146,7 @@ def _make_nemesis_op(f: str, value: Mapping[str, Any]) -> Op:
 
 
 def _require_duration(schedule: ScheduleOptions, default: Nanos | None, needed_by: str) -> Nanos:
-    """Return the fault's `duration` option, or else `default`.
-
-    Raises:
-        OptionError: If there is neither. The error points at the option named `needed_by`.
-    """
+    """Return the fault's `duration` option, or else `default`."""
     duration = schedule.duration or default
     if duration is None:
         message = "requires `duration`, how long the fault lasts"
@@ -224,16 +220,7 @@ def _schedule_at_fixed_times(
     every: Nanos | None,
     cycle: FaultCycle,
 ) -> Iterator[Any]:
-    """Yield the steps that inject a fault at time `at`, and optionally repeat it.
-
-    Args:
-        start_ops: Supplies the operation that starts each injection.
-        stop_op: The operation that heals the fault.
-        at: The time of the first injection.
-        duration: How long each injection lasts.
-        every: The time between the starts of injections, or None to inject only once.
-        cycle: Returns the steps of one injection, given `(start op, duration, stop op)`.
-    """
+    """Yield the steps that inject a fault at time `at`, and optionally repeat it."""
     for start_op in start_ops:
         yield from (gen.until(at), *cycle(start_op, duration, stop_op))
         if every is None:
@@ -249,16 +236,7 @@ def _schedule_randomly(
     max_duration: Nanos,
     cycle: FaultCycle,
 ) -> Iterator[Any]:
-    """Yield the steps that inject a fault again and again, at random intervals.
-
-    Args:
-        start_ops: Supplies the operation that starts each injection.
-        stop_op: The operation that heals the fault.
-        mean_gap: Each pause and each injection lasts 0.5 to 1.5 times this long.
-        rng: The source of randomness.
-        max_duration: The upper limit on the duration of an injection.
-        cycle: Returns the steps of one injection, given `(start op, duration, stop op)`.
-    """
+    """Yield the steps that inject a fault again and again, at random intervals."""
     for start_op in start_ops:
         gap, duration = (round(mean_gap * rng.uniform(0.5, 1.5)) for _ in range(2))
         yield from (gen.sleep(gap), *cycle(start_op, min(duration, max_duration), stop_op))
@@ -286,7 +264,6 @@ class CompositeNemesis:
     """
 
     def __init__(self, nemeses: Mapping[str, Nemesis]) -> None:
-        """Combine `nemeses`, keyed by the package name that their operations carry."""
         self._nemeses = nemeses
         self.required_actions = frozenset(
             action for nemesis in nemeses.values() for action in nemesis.required_actions

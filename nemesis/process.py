@@ -36,15 +36,6 @@ class ProcessNemesis(NodeFaultNemesis):
         make_undo_action: Callable[[NodeId], Action],
         description: str = "",
     ) -> None:
-        """Create the nemesis.
-
-        Args:
-            kind: The fault's name in reports, such as "kill" or "pause".
-            start_f: The name of the operation that starts the fault.
-            make_action: Returns the action that injects the fault on a node.
-            make_undo_action: Returns the action that heals a node.
-            description: Text that follows the affected nodes' names in a report.
-        """
         super().__init__(
             kind,
             start_f,
@@ -70,7 +61,6 @@ class ProcessNemesis(NodeFaultNemesis):
         return [self._make_action(node) for node in nodes if node not in self._affected]
 
     def _is_still_affected(self, node: NodeId, view: ClusterView) -> bool:
-        """Return whether `node` is still paused or down, as this fault left it."""
         return node in view.paused if self._kind == "pause" else node not in view.up
 
 

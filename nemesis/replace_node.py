@@ -36,13 +36,14 @@ class ReplaceNemesis:
 
     The new member has the same name and an empty disk. If the cluster rejects the replacement,
     perhaps because of another fault, the node stays down until the next stop op.
+
+    A node has `grace_period` to exit on SIGTERM before it is killed.
     """
 
     required_actions: frozenset[type] = frozenset({TerminateNode, RunAdminOp, WipeNode, StartNode})
     required_operations = frozenset({REPLACE_NODE})
 
     def __init__(self, grace_period: Nanos) -> None:
-        """Create the nemesis. A node has `grace_period` to exit on SIGTERM before it is killed."""
         self._restart = make_restart_nemesis(grace_period, "replace")
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:

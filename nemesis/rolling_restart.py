@@ -91,15 +91,6 @@ class RollingNemesis:
         default_duration: Nanos,
         rollback: UpgradeNemesis | None = None,
     ) -> None:
-        """Wrap `inner` so that it affects one node at a time.
-
-        Args:
-            inner: The nemesis that restarts, upgrades or replaces a node.
-            start_f: The name of the operation that starts the fault.
-            node_interval: The time between two nodes.
-            default_duration: The fault's duration, if the plan gives none.
-            rollback: For an upgrade, the nemesis that knows which nodes to roll back.
-        """
         self.required_actions, self.required_operations = (
             inner.required_actions,
             inner.required_operations,
@@ -182,6 +173,8 @@ class UpgradeNemesis:
 
     A node that fails to start gets its previous options back, and no further node is changed in
     that direction. If `is_permanent` is true, nothing is rolled back.
+
+    A node has `grace_period` to exit on SIGTERM before it is killed.
     """
 
     required_actions: frozenset[type] = frozenset({Reconfigure, TerminateNode, StartNode})
@@ -190,13 +183,6 @@ class UpgradeNemesis:
     def __init__(
         self, new_options: Mapping[str, Any], grace_period: Nanos, *, is_permanent: bool
     ) -> None:
-        """Create a nemesis that restarts nodes with a different configuration.
-
-        Args:
-            new_options: The system options to override on an upgraded node.
-            grace_period: How long a node may take to exit on SIGTERM before it is killed.
-            is_permanent: Whether upgraded nodes are never rolled back.
-        """
         self._new_options, self._grace_period, self._is_permanent = (
             new_options,
             grace_period,

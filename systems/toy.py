@@ -129,7 +129,6 @@ class ToySystem(StateMachineSystem):
     )
 
     def __init__(self, nodes: int = 1, options: ToyOptions = ToyOptions()) -> None:
-        """Configure a primary-backup store with the given number of `nodes`."""
         if nodes < 1:
             raise ValueError("nodes: must be at least 1")
         self.nodes = node_names(nodes)
@@ -310,7 +309,6 @@ class ToyNode:
         return [Send(write.client, ToyReply(write.id, "", write.value, write.seq))]
 
     def _reply_to_acked(self, writes: Iterable[ToyWrite]) -> list[Effect]:
-        """Reply to the client of each write that all live backups have acknowledged."""
         return [reply for write in writes for reply in self._reply_if_acked(write)]
 
     # -- primary and backup --
@@ -324,10 +322,6 @@ class ToyNode:
         return [Persist(write), Send(source, ToyWriteAck(write.seq))]
 
     def _handle_write_ack(self, backup: NodeId, seq: int) -> list[Effect]:
-        """Record that `backup` has acknowledged the write with the sequence number `seq`.
-
-        The client gets its reply once all live backups have acknowledged the write.
-        """
         write = self.unacked.get(backup, {}).pop(seq, None)
         return self._reply_if_acked(write) if write else []
 
@@ -369,7 +363,6 @@ class RejectingToyNode(ToyNode):
     """A node with the seeded bug `refuse-all`, which rejects every operation."""
 
     def _handle_request(self, request: ToyRequest) -> list[Effect]:
-        """Reject every request with the error "refused"."""
         return [Send(request.client, ToyReply(request.id, "refused"))]
 
 

@@ -60,14 +60,6 @@ class EtcdOpGenerator:
     def __init__(
         self, keys: Sequence[int], rng: Random, progress_notify: bool, watch_compacted: bool
     ):
-        """Create a generator of random etcd requests.
-
-        Args:
-            keys: The numbers of the keys to use, which are named key1, key2, and so on.
-            rng: The source of randomness.
-            progress_notify: Whether watches ask etcd for progress notifications.
-            watch_compacted: Whether watches start at the last compacted revision.
-        """
         self._keys, self._rng = [f"key{key}" for key in keys], rng
         self._progress_notify, self._watch_compacted = progress_notify, watch_compacted
         self._ids = count(1)  # Unique values and lease IDs.
@@ -157,7 +149,6 @@ class EtcdOpGenerator:
         return invoke(etcd_report.WATCH_F, to_builtins(request))
 
     def _random_revision(self) -> int:
-        """Return one of the most recent etcd revisions that clients have seen, at random."""
         return max(1, self._revision - self._rng.randrange(RECENT_REVISIONS))
 
     def _random_range(self) -> RangeRequest:

@@ -32,10 +32,6 @@ class ListBackedKafkaClient(OpAdapter):
     def __init__(
         self, inner: ClientStateMachine, client_id: NodeId, rng: Random, settings: Any = None
     ) -> None:
-        """Wrap the system's client, `inner`, as a Kafka consumer with no logs assigned yet.
-
-        `rng` and `settings` are unused.
-        """
         super().__init__(inner, client_id, rng, settings)
         self._next_offsets: dict[Any, int] = {}  # The next offset to poll, by log.
 
@@ -73,7 +69,6 @@ class KafkaOpGenerator:
     """Generates the `assign`, `poll`, `send` and `txn` operations of the Kafka workload."""
 
     def __init__(self, keys: Sequence[int], poll_ratio: float, rng: Random) -> None:
-        """Create a generator for the logs `keys`, which polls with probability `poll_ratio`."""
         self._keys, self._poll_ratio, self._rng = keys, poll_ratio, rng
         self._values = count(1)
 

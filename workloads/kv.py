@@ -114,10 +114,6 @@ class KvOpGenerator:
     def __init__(
         self, keys: Sequence[int], key_types: Sequence[str], mix: KvOpMix, rng: Random
     ) -> None:
-        """Create a generator of operations on `keys`, in the proportions that `mix` gives.
-
-        `key_types` ("register", "list" or "counter") are assigned to the keys in rotation.
-        """
         self._keys = keys
         self._key_types = {key: key_types[(key - 1) % len(key_types)] for key in keys}
         self._mix = mix

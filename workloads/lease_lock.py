@@ -75,7 +75,6 @@ class LeaseLockClient(OpAdapter):
 
 
 def _propagate_failure(op: Op, response: Op) -> Op:
-    """Complete `op` as fail or info, with the outcome and error of its step `response`."""
     return (info if response.type == INFO else fail)(op, response.error, node=response.node)
 
 

@@ -68,7 +68,6 @@ RpcSpecs = Mapping[str, RpcSpec]
 
 
 def _no_fields(op: Op) -> Mapping[str, Any]:
-    """Return an empty request body, for Maelstrom RPCs that take no arguments."""
     return {}
 
 
@@ -108,7 +107,11 @@ READ_ONLY_OPS = frozenset({"read", "poll", "assign"})
 
 
 class MaelstromWorkloadClient(RecipeClient):
-    """A client that translates each operation into one Maelstrom RPC, as specified by `rpcs`."""
+    """A client that translates each operation into one Maelstrom RPC, as specified by `rpcs`.
+
+    `rpcs` maps each operation's name to a function that builds the request's fields, and to the
+    response field that holds the result. `client_id` and `rng` are unused.
+    """
 
     def __init__(
         self,
@@ -117,11 +120,6 @@ class MaelstromWorkloadClient(RecipeClient):
         rng: Random,
         rpcs: RpcSpecs | None = None,
     ) -> None:
-        """Wrap `inner`, the client that sends raw Maelstrom requests.
-
-        `rpcs` maps each operation's name to a function that builds the request's fields, and to the
-        response field that holds the result. `client_id` and `rng` are unused.
-        """
         super().__init__(inner, 600 * SECOND)  # The inner client times out first.
         self._rpcs = rpcs or {}
 
@@ -402,7 +400,6 @@ class MaelstromTxnGenerator:
     """Generates transactions of reads and `write_f` micro-operations (`append` or `w`)."""
 
     def __init__(self, options: MaelstromTransactionsOptions, rng: Random, write_f: str) -> None:
-        """Create a generator of transactions, whose writes are `write_f` ("append" or "w")."""
         self._rng, self._write_f = rng, write_f
         self._max_txn_length = options.max_txn_length
         self._max_writes_per_key = options.max_writes_per_key
@@ -457,7 +454,6 @@ class MaelstromKafkaClient(MaelstromWorkloadClient):
     """A client that sends messages to logs, and polls the logs that are assigned to it."""
 
     def __init__(self, inner: ClientStateMachine, client_id: NodeId, rng: Random) -> None:
-        """Wrap `inner`, which sends raw Maelstrom requests, as a consumer with no logs yet."""
         super().__init__(inner, client_id, rng)
         self._next_offsets: dict[str, int] = {}  # The next offset to poll, by log.
 

@@ -48,6 +48,8 @@ class RegisterOpGenerator:
 
     A compare-and-set usually expects the last value that `on_event` saw for its key. Occasionally
     it expects an older value, and should then fail.
+
+    `values` supplies the unique values to write. The default is 1, 2, 3, and so on.
     """
 
     def __init__(
@@ -57,10 +59,6 @@ class RegisterOpGenerator:
         rng: Random,
         values: Iterator[int] | None = None,
     ) -> None:
-        """Create a generator of operations on the registers `keys`, in the proportions of `mix`.
-
-        `values` supplies the unique values to write. The default is 1, 2, 3, and so on.
-        """
         self._keys, self._mix, self._rng = keys, mix, rng
         self._values = count(1) if values is None else values
         self._recent_values: dict[int, list[Any]] = {key: [None] for key in keys}  # newest last
@@ -228,10 +226,6 @@ class PinnedReadGenerator:
     """
 
     def __init__(self, keys: Sequence[int], target: str, nodes: Sequence[NodeId], rng: Random):
-        """Create a generator of reads of `keys`, all of which are sent to `target`.
-
-        `target` is the name of one of `nodes`, or else a role such as "leader".
-        """
         self._keys, self._target, self._nodes, self._rng = keys, target, nodes, rng
         self._roles: dict[NodeId, str] = {}
 

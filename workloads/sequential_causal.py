@@ -104,10 +104,6 @@ class CausalWorkloadClient(OpAdapter):
     def __init__(
         self, inner: ClientStateMachine, client_id: NodeId, rng: Random, settings: Any = None
     ) -> None:
-        """Wrap the system's client, `inner`, with no response recorded for any key yet.
-
-        `rng` and `settings` are unused.
-        """
         super().__init__(inner, client_id, rng, settings)
         self._last_positions: dict[Any, Any] = {}  # The position of the last response, by key.
 

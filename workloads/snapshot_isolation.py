@@ -116,7 +116,6 @@ class LongForkOpGenerator:
     """Generates one write for each new key, and reads of whole groups of keys."""
 
     def __init__(self, options: LongForkOptions, rng: Random) -> None:
-        """Create a generator of single-key writes and multi-key reads, to detect long forks."""
         self._group_size = options.group
         self._read_ratio = options.read_ratio
         self._rng = rng

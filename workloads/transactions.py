@@ -71,15 +71,6 @@ class TxnOpGenerator:
         rng: Random,
         write_f: str = "append",
     ) -> None:
-        """Create a generator of random transactions.
-
-        Args:
-            key_count: The number of keys.
-            read_ratio: The fraction of micro-operations that are reads.
-            max_length: The maximum number of micro-operations in a transaction.
-            rng: The source of randomness.
-            write_f: The name of the write micro-operation: "append" or "w".
-        """
         self._write_f = write_f
         self.keys = numbered_keys(key_count)
         self._read_ratio = read_ratio

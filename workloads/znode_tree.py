@@ -70,11 +70,6 @@ class ZnodeOpGenerator:
     def __init__(
         self, leaf_names: Sequence[str], nodes: Sequence[NodeId], options: TreeOptions, rng: Random
     ) -> None:
-        """Create a generator of random operations on a small tree of znodes.
-
-        Each top-level znode can have children named `leaf_names`. Some reads are sent to a random
-        one of `nodes`.
-        """
         self.tree = ZnodeTreeEstimate(PARENTS, leaf_names)
         self._nodes, self._options, self._rng = nodes, options, rng
         self._values = count(1)
@@ -181,10 +176,6 @@ class ZnodeOpGenerator:
         return self._make_create(path, "e" if rng.random() < 0.4 else "")
 
     def _make_create(self, path: str, flags: str) -> tuple[str, list[Any]]:
-        """Return `("create", arguments)` for a znode at `path` with unique data.
-
-        `flags` has "e" for ephemeral, and "s" for sequential.
-        """
         return "create", [path, self._next_data(), flags] if flags else [path, self._next_data()]
 
     def _next_data(self) -> Any:
@@ -272,7 +263,6 @@ class _FinalTreeReads:
     """
 
     def __init__(self, tree: ZnodeTreeEstimate, nodes: Sequence[NodeId]) -> None:
-        """Prepare to read each znode in `tree` through every one of `nodes`."""
         self._tree, self._nodes = tree, nodes
         self._done = False
 
@@ -308,10 +298,6 @@ class ZnodeTreeEstimate:
     """
 
     def __init__(self, parents: Sequence[str], leaf_names: Sequence[str]) -> None:
-        """Start with no znode known to exist.
-
-        `parents` are the paths of the top-level znodes. Each can have children named `leaf_names`.
-        """
         self.parents = tuple(parents)
         self.leaves = tuple(f"{parent}/{name}" for parent in parents for name in leaf_names)
         self.versions: dict[str, int] = {}

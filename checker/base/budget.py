@@ -78,11 +78,6 @@ class TimeBudget:
         lazy_baseline: bool = False,
         wall_clock: Callable[[], Nanos] = time.monotonic_ns,
     ) -> None:
-        """Start a budget of `limit` nanoseconds of CPU time, counted from now.
-
-        If `memory_usage` is given, the process may also grow by at most `memory_limit` bytes. With
-        `lazy_baseline`, growth is counted from the first memory poll instead of from now.
-        """
         self._cpu_clock, self._wall_clock = cpu_clock, wall_clock
         self.limit = limit
         self._configured_limit = limit  # For messages. An explanation has a smaller `limit`.

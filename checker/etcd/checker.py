@@ -113,7 +113,6 @@ class _BudgetExpiredError(Exception):
     """The check exceeded its budget."""
 
     def __init__(self, limit: Finding) -> None:
-        """Create the error from the finding that says which time or memory limit was reached."""
         super().__init__(limit)
         self.limit = limit
 
@@ -137,7 +136,6 @@ class _ReportAnalysis:
     """The phases of one check. Partial results remain available if the budget expires."""
 
     def __init__(self, report: EtcdReport, budget: CheckBudget) -> None:
-        """Prepare to check an etcd robustness report within the time and memory `budget`."""
         self._report, self._budget, self._steps = report, budget, 0
         self.discrepancies = _DiscrepancyCollector()
         self.metrics: dict[str, Any] = {}
@@ -196,6 +194,8 @@ class _RevisionReplay:
     """Replays the revisions in order, backtracking over the assignments of requests to gaps.
 
     A discrepancy is *certain* if it holds under every assignment, and *tentative* otherwise.
+
+    `tick` is called once per unit of work, and raises if the check has exceeded its budget.
     """
 
     def __init__(
@@ -209,18 +209,6 @@ class _RevisionReplay:
         discrepancies: _DiscrepancyCollector,
         tick: Callable[[], None],
     ) -> None:
-        """Prepare to replay revisions up to `last_revision` on `store`, a model of etcd.
-
-        Args:
-            timeline: The report's operations, indexed by revision.
-            watches: Compares watch events with the replayed changes.
-            store: The model, which the replay modifies.
-            last_revision: The highest revision to replay.
-            gaps: Guesses which request created each revision that no response accounts for.
-            responses: Compares recorded responses with the model's.
-            discrepancies: Receives the violations that are found.
-            tick: Called once per unit of work; raises if the check has exceeded its budget.
-        """
         self._timeline = timeline
         self._watches = watches
         self._store = store

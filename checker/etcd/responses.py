@@ -35,15 +35,6 @@ class EtcdResponseChecker:
         store: EtcdModel,
         assigned: Mapping[int, int],
     ) -> None:
-        """Prepare to compare etcd's recorded responses with those of a model of etcd.
-
-        Args:
-            report: The recorded operations.
-            timeline: The operations by revision, and those that got no response.
-            store: The model on which the operations are replayed.
-            assigned: Maps the ID of each unanswered operation to the revision that the operation is
-                assumed to have created. The caller updates this mapping as it backtracks.
-        """
         self._report = report
         self._timeline = timeline
         self._store = store

@@ -44,12 +44,6 @@ class RevisionGapFiller:
         last_revision: int,
         tick: Callable[[], None],
     ) -> None:
-        """Prepare to find the creator of each revision that no response accounts for.
-
-        Revisions up to `last_revision` are considered. `watches` supplies the changes that clients
-        saw, and the chosen requests are applied to the model `store`. `tick` is called once per
-        unit of work, and raises if the check has exceeded its budget.
-        """
         self._report = report
         self._timeline = timeline
         self._watches = watches
@@ -241,10 +235,7 @@ class RevisionGapFiller:
                 yield op_id
 
     def _observed_effects(self, revision: int) -> set[KeyEffect]:
-        """Return the `(key, new value)` changes that clients saw at an etcd revision.
-
-        The changes come from both watch events and reads.
-        """
+        """Return the `(key, new value)` changes that clients saw at an etcd revision."""
         observations = self._watches.observations.get(revision, ())
         return set().union(
             self._puts_read.get(revision, ()), *(effects for _, effects in observations)

@@ -44,10 +44,6 @@ class RevisionTimeline:
     """
 
     def __init__(self, report: EtcdReport, tick: Callable[[], None]) -> None:
-        """Read every operation of `report`, and index it by the revision that it read or created.
-
-        `tick` is called once per operation, and raises if the check has exceeded its budget.
-        """
         count = len(report.operations)
         self._report = report
         # This many requests cannot reach this revision. Higher revisions are clamped to it.
@@ -301,7 +297,6 @@ class RevisionTimeline:
             self.possible_writers[revision].append(op_id)
 
     def _add_discrepancy(self, revision: int, message: str, *op_ids: int) -> None:
-        """Record that the operations `op_ids` show an inconsistent use of `revision`."""
         self.discrepancies.append(EtcdDiscrepancy("revision", revision, message, op_ids))
 
     def _read_slot(self, revision: int) -> int:
@@ -313,11 +308,7 @@ class RevisionTimeline:
         return 2 * max(1, min(revision, self.revision_limit)) + 1
 
     def _find_op_returned_at(self, time: int, after_slot: int) -> int:
-        """Return the ID of an operation that returned at `time` and follows `after_slot`.
-
-        A slot is a position in etcd's revision order. The write of revision r has slot 2r, and the
-        reads at that revision have slot 2r + 1.
-        """
+        """Return the ID of an operation that returned at `time` and follows `after_slot`."""
         later = [n for revision, n in self._compactions if self._read_slot(revision) > after_slot]
         later += [n for n, slot in enumerate(self.slot) if slot > after_slot]
         return next(n for n in later if self.return_time[n] == time)

@@ -51,15 +51,6 @@ class EtcdWatchChecker:
     def __init__(
         self, report: EtcdReport, known_revisions: Container[int], tick: Callable[[], None]
     ) -> None:
-        """Prepare to check the etcd watches in `report`.
-
-        Args:
-            report: The recorded requests and watches of an etcd test.
-            known_revisions: The revisions created by transactions that got a response. Watch events
-                of other revisions are collected, because they show what unanswered requests did.
-            tick: A callback that runs once per watch response. It raises an exception if the check
-                has exceeded its budget.
-        """
         self._report, self._known_revisions, self._tick = report, known_revisions, tick
         self.observations: dict[int, dict[WatchObservation, tuple[int, int]]] = defaultdict(dict)
         self.newest: tuple[int, tuple[int, int] | None] = (1, None)
@@ -336,5 +327,4 @@ def _find_missed_change(
 
 
 def _event_effect(event: EtcdWatchEvent) -> KeyEffect:
-    """Return a watch event's key and new value (hashed if long, None for a delete)."""
     return event.key, hash_if_long(event.value) if event.type == PUT else None

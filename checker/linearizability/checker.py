@@ -102,12 +102,6 @@ class LinearizabilityChecker(StagedChecker):
         on_progress: KeyProgressCallback | None = None,
         find_linearization: bool = False,
     ) -> None:
-        """Create a linearizability checker for `model`.
-
-        `model` is a Model, or any object with `initial` and `step` methods. By default, each key is
-        checked independently and no worker processes are used. The class docstring describes each
-        option.
-        """
         self.model = as_model(model)
         self.split = split
         self.memory_limit = memory_limit
@@ -350,7 +344,6 @@ def _explain_keys(
 
 
 def _violation_time(history: History, op_id: int) -> tuple[int, int]:
-    """Return a sort key that orders violations by the completion time of operation `op_id`."""
     return history.ops[history.partner[op_id]].time, op_id
 
 

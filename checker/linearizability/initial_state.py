@@ -59,11 +59,6 @@ class PrefilledModel(ModelWrapper):
     """
 
     def __init__(self, model: Model, value: Any) -> None:
-        """Wrap `model` so that the object initially holds `value`.
-
-        The initial state is computed by applying the writes or insertions that would store `value`.
-        Raises ValueError if the model cannot hold that value.
-        """
         name, value = model.name, freeze(value)
         if name in COLLECTION_INIT_OPS and type(value) is not tuple:
             raise ValueError("expected a list, such as [1, 2]")

@@ -48,10 +48,6 @@ class OnlineLinearizabilityChecker:
     """
 
     def __init__(self, model: Model, split: str | None = "key") -> None:
-        """Create a checker that tests a history against `model` while it is being recorded.
-
-        `split` is "key" to check each key independently, or None to treat all keys as one object.
-        """
         self._model = model
         self._split = None if model.multi_key else split  # A multi-key model is one object.
         self._buffers: dict[Hashable, _KeyBuffer] = {}

@@ -25,7 +25,6 @@ class OnlineCheckerProcess:
     """
 
     def __init__(self, checker: OnlineLinearizabilityChecker) -> None:
-        """Start a subprocess that runs a pickled copy of `checker`."""
         self._process = spawn_module("weaklink.checker.linearizability.online_process")
         assert self._process.stdin is not None and self._process.stdout is not None
         self.pid = self._process.pid

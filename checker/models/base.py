@@ -236,17 +236,15 @@ class ModelWrapper(Model):
     """A model that delegates the named `members` to another object.
 
     Members that a subclass defines take precedence. All others keep the defaults of Model.
+
+    `members` names the attributes and methods to take from `model`. A member is skipped if `model`
+    lacks it or only inherits Model's default. It is also skipped if the wrapper's own class
+    overrides it.
     """
 
     def __init__(
         self, model: Any, members: Iterable[str] = ("initial", "step", "kind", "resulting_state")
     ) -> None:
-        """Wrap the object `model` so that it can be used as a Model.
-
-        `members` names the attributes and methods to take from `model`. A member is skipped if
-        `model` lacks it or only inherits Model's default. It is also skipped if the wrapper's own
-        class overrides it.
-        """
         self.model = model
         for name in members:
             default, member = vars(Model)[name], getattr(model, name, None)

@@ -183,7 +183,6 @@ def _sort_key(value: Any) -> tuple[int, Any, str]:
 
 
 def _is_valid_priority(value: Any) -> bool:
-    """Return whether `value` is a string or a number other than NaN."""
     return isinstance(value, str) or (type(value) in (int, float) and value == value)
 
 

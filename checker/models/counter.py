@@ -128,7 +128,6 @@ def add_numbers(number: Any, amount: Any) -> Any:
 
 
 def _is_non_nan_number(value: Any) -> bool:
-    """Return whether `value` is an int or float, excluding bools and NaN."""
     return is_number(value) and value == value
 
 

@@ -180,15 +180,13 @@ class MultiKeyState:
     """The states of several keys, compared by their `strict_key`.
 
     The hash is precomputed, because a search holds hundreds of thousands of these.
+
+    Only the second map is used for equality and hashing.
     """
 
     __slots__ = ("_hash", "states", "strict_keys")
 
     def __init__(self, states: dict[Hashable, Any], strict_keys: dict[Hashable, Hashable]) -> None:
-        """Create a state from maps that give each key's state and that state's `strict_key`.
-
-        Only the second map is used for equality and hashing.
-        """
         self.states, self.strict_keys = states, strict_keys
         self._hash = hash(frozenset(strict_keys.items()))
 
@@ -229,10 +227,6 @@ class MultiKeyModel(Model):
     multi_key = True
 
     def __init__(self, key_model: Model, initial_states: Mapping[Any, Any] | None = None) -> None:
-        """Create a model of several keys that each behave like `key_model`.
-
-        `initial_states` maps some keys to their own initial states.
-        """
         self._key_model = key_model
         self.single_key_model = None if initial_states else key_model
         self._key_operations = key_model.operations or frozenset()
@@ -386,7 +380,6 @@ class MultiRegisterModel(MultiKeyModel):
     name = "multi-register"
 
     def __init__(self, initial: Any = None) -> None:
-        """Create registers that start at `initial`: one value for all, or a map by key."""
         super().__init__(*_split_initial_value(CasRegisterModel, initial))
 
 
@@ -404,7 +397,6 @@ class MultiKvModel(MultiKeyModel):
     name = "multi-kv"
 
     def __init__(self, initial: Any = None) -> None:
-        """Create a store whose keys start at `initial`: one value for all, or a map by key."""
         super().__init__(*_split_initial_value(_UntypedKvModel, initial))
 
 
@@ -449,10 +441,6 @@ def _is_txn(value: Any) -> bool:
 
 
 def _is_map(f: str, value: Any) -> bool:
-    """Return whether `value` is a valid multi-key argument for the operation named `f`.
-
-    That is a map from keys to values or, for a read, null.
-    """
     return type(value) is FrozenMap or (f == "read" and value is None)
 
 

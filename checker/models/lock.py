@@ -105,7 +105,6 @@ class ReentrantMutexModel(_LockModel):
     takes_process = True
 
     def __init__(self, max_holds: int | None = None) -> None:
-        """Create a free lock that one holder may acquire `max_holds` times; None is unlimited."""
         if max_holds is not None and (type(max_holds) is not int or max_holds < 1):
             raise ValueError(
                 f"the maximum hold count must be a positive integer, got {max_holds!r}"
@@ -233,7 +232,6 @@ class SemaphoreModel(_LockModel):
     state_noun = "number of permits taken"
 
     def __init__(self, permits: int = 1) -> None:
-        """Create a semaphore with `permits` permits, all available."""
         if type(permits) is not int or permits < 1:
             raise ValueError(f"the number of permits must be a positive integer, got {permits!r}")
         self._permits = permits
@@ -256,7 +254,6 @@ class SemaphoreModel(_LockModel):
 
 
 def _format_owner(owner: tuple[Any]) -> str:
-    """Describe a lock as "free" or "held by X", given its `(holder,)` tuple."""
     return "free" if owner == (None,) else f"held by {formatting.format_value(owner[0])}"
 
 
@@ -282,5 +279,4 @@ def get_fencing_token(value: Any) -> int | None:
 
 
 def _raw_token(value: Any) -> Any:
-    """Return the unvalidated fencing token: the `fence` field of a map, or else `value` itself."""
     return dict(value).get("fence") if type(value) is FrozenMap else value

@@ -34,7 +34,6 @@ class RegisterModel(Model):
     aliases = {"get": "read", "put": "write"}
 
     def __init__(self, initial: Any = None) -> None:
-        """Create a register that holds `initial` before any write."""
         self._initial = freeze(initial)
 
     def initial(self) -> Any:
@@ -150,7 +149,6 @@ class VersionedRegisterModel(Model):
     interpret_failure = interpret_failed_cas
 
     def __init__(self, initial: Any = None, version: int = 0) -> None:
-        """Create a register that holds `initial`, at version number `version`, before any write."""
         self._initial = (freeze(initial), version)
 
     def initial(self) -> Any:

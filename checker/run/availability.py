@@ -351,21 +351,11 @@ def _recovery_metrics(stall: FaultImpact, ok_times: Sequence[Nanos]) -> dict[str
 
 
 def _outage_durations(outages: Mapping[str, Outage]) -> dict[str, Nanos]:
-    """Return the length of each outage in nanoseconds, keyed like "read_ns".
-
-    `outages` maps each operation name, such as "read", to a period in which no such operation
-    succeeded.
-    """
+    """Return the length of each outage in nanoseconds, keyed like "read_ns"."""
     return {f"{f}_ns": outage.length for f, outage in outages.items()}
 
 
 def _summarize_stalls(fault_stalls: Sequence[FaultImpact]) -> dict[str, Any]:
-    """Summarize the outages at the start of several faults.
-
-    Each item of `fault_stalls` holds one fault and its outages. The result has the number of faults
-    under the key `times`. It also has the median and longest outage of each operation type, in
-    nanoseconds.
-    """
     metrics: dict[str, Any] = {"times": len(fault_stalls)}
     for f in fault_stalls[0].at_start:
         lengths = [stall.at_start[f].length for stall in fault_stalls]

@@ -120,11 +120,6 @@ class RestoreAwareChecker(StagedChecker):
     """
 
     def __init__(self, checker: Checker, *, last_branch_only: bool) -> None:
-        """Wrap `checker`, so that it can check a history in which backups were restored.
-
-        Each restore starts a new branch of the history. With `last_branch_only`, only the branch
-        that reaches the end of the run is checked.
-        """
         self.name = checker.name
         self._checker, self._last_branch_only = checker, last_branch_only
 

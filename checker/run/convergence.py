@@ -122,10 +122,6 @@ def _log_by_index(state: NodeState) -> dict[int, Any]:
 
 
 def _entries_match(entry: Any, other: Any) -> bool:
-    """Return whether two nodes' log entries at the same index agree.
-
-    A snapshot marker matches any entry.
-    """
     snapshot_flags = (
         item.get("type") == "snapshot" for item in (entry, other) if isinstance(item, dict)
     )

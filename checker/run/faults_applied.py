@@ -67,12 +67,6 @@ class FaultsAppliedChecker:
         required: bool = True,
         requires_overlap: bool = False,
     ) -> None:
-        """Create a checker that verifies that the configured faults really happened.
-
-        `expected_kinds` are the kinds of fault that the nemesis must have attempted. If `required`
-        is false, the verdict is always valid. If `requires_overlap` is true, an operation must have
-        been in progress during some fault.
-        """
         self._expected_kinds, self._required = tuple(expected_kinds), required
         self._requires_overlap = requires_overlap
 
@@ -129,12 +123,10 @@ def _events_by_package(history: History) -> dict[tuple[str, str], list[NemesisEv
 
 
 def _lacks_report(event: NemesisEvent) -> bool:
-    """Return whether a nemesis operation never completed, or completed without a result."""
     return event.completed_at is None or not event.state
 
 
 def _is_start(event: NemesisEvent) -> bool:
-    """Return whether a nemesis event starts a fault, as opposed to healing one."""
     return (kind := find_fault_kind(event.f)) is not None and event.f in kind.start_ops
 
 
@@ -157,7 +149,6 @@ def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
 
 
 def _not_scheduled_finding(kind: str) -> Finding:
-    """Return the finding that the run ended before any fault of this kind started."""
     return FindingCode.FAULT_NOT_SCHEDULED.finding(_describe_not_scheduled([kind]), fault=kind)
 
 

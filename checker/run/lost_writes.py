@@ -66,7 +66,6 @@ class LostWritesChecker:
     name = "lost-writes"
 
     def __init__(self, *, allow_duplicates: bool = False) -> None:
-        """Create the checker. With `allow_duplicates`, a read may return an element twice."""
         self._allow_duplicates = allow_duplicates
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:

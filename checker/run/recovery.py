@@ -85,11 +85,7 @@ def is_served(completion: Op) -> bool:
 
 
 def _is_outage_error(completion: Op) -> bool:
-    """Return whether an operation failed because the server was unavailable.
-
-    A timeout is an example. The result is false if the server rejected the request itself as
-    invalid.
-    """
+    """Return whether an operation failed because the server was unavailable."""
     if completion.code == "refused":
         return bool(_SERVER_STATE_MESSAGE.search(str(completion.error)))
     return str(completion.code).startswith(("timeout", *OUTAGE_ERROR_PREFIXES))
@@ -218,11 +214,6 @@ class RecoveryAnalysis:
         placement: ClientPlacement,
         limit: Nanos,
     ) -> None:
-        """Analyze how the system in `history` recovered after the last of the `faults` ended.
-
-        Periods in which requests kept failing are stored in `disruptions`. `placement` tells which
-        node each request was sent to. `limit` is the time allowed for recovery.
-        """
         self._limit, self._faults, self._has_faults = limit, faults, bool(faults)
         self.faults_end = max((fault.end for fault in faults), default=0)
         self._faults_start = min((fault.start for fault in faults), default=history.end_time + 1)
@@ -365,7 +356,6 @@ class RecoveryAnalysis:
         ]
 
     def _after_faults(self, attempts: Iterable[_Attempt]) -> list[_Attempt]:
-        """Return the requests that were invoked after the last fault ended."""
         return [attempt for attempt in attempts if attempt.invoke.time >= self.faults_end]
 
     def _find_disruptions(self) -> Iterator[Disruption]:
@@ -513,7 +503,6 @@ class RecoveryAnalysis:
         return selected if self._has_faults else []
 
     def _min_node_baseline(self) -> int:
-        """Return how many requests before the faults are needed to assess each node separately."""
         return MIN_BASELINE_OPS * len(self._nodes)
 
     def _group_by_node(
@@ -641,16 +630,11 @@ def _list_keys(invocation: Op) -> list[str]:
 
 
 def _served_fraction(attempts: Sequence[_Attempt]) -> float:
-    """Return the fraction of the requests that the system served, from 0 to 1."""
     return sum(attempt.served for attempt in attempts) / len(attempts)
 
 
 def _is_sustained(attempts: Sequence[_Attempt]) -> bool:
-    """Return whether a series of failing requests is long enough to count as a disruption.
-
-    The series needs at least MIN_FAILED_ATTEMPTS requests, and must span at least MIN_DISRUPTION. A
-    shorter series may be only a brief stall.
-    """
+    """Return whether a series of failing requests is long enough to count as a disruption."""
     return (
         len(attempts) >= MIN_FAILED_ATTEMPTS
         and attempts[-1].invoke.time - attempts[0].invoke.time >= MIN_DISRUPTION
@@ -675,12 +659,10 @@ def _find_worst_period(attempts: Sequence[_Attempt], rate: float) -> tuple[int, 
 
 
 def _is_rate_below(attempts: Sequence[_Attempt], rate: float) -> bool:
-    """Return whether the fraction of served requests is significantly below `rate`."""
     return bool(attempts) and _served_fraction(attempts) < rate and _is_significant(attempts, rate)
 
 
 def _is_rate_above(attempts: Sequence[_Attempt], rate: float) -> bool:
-    """Return whether the fraction of served requests is significantly above `rate`."""
     return bool(attempts) and _served_fraction(attempts) > rate and _is_significant(attempts, rate)
 
 

@@ -37,5 +37,4 @@ class StatsChecker:
 
 
 def _outcome_type(call: Call) -> str:
-    """Return "ok", "fail" or "info", or "open" if the call never completed."""
     return INCOMPLETE if call.completion is None else call.completion.type

@@ -117,11 +117,6 @@ class TransactionChecker(StagedChecker):
     def __init__(
         self, level: str = DEFAULT_LEVEL, *, initial: Any = None, allow: str | Sequence[str] = ()
     ) -> None:
-        """Create a checker for an isolation level, or for several separated by commas.
-
-        `initial` is the initial value of all registers, or a mapping from keys to values. `allow`
-        names single-read anomalies to tolerate, such as "internal" or "G1a".
-        """
         if not isinstance(level, str):
             raise ValueError(f"the isolation level must be a string, not {level!r}")
         self._levels = tuple(dict.fromkeys(map(parse_level, level.split(","))))
@@ -360,10 +355,6 @@ def _drop_inconsistent_reads(
 
 
 def _reads_from_without_anomalies(txns: TransactionTable) -> ReadsFrom:
-    """Return the relation that links each read to the transaction that it read from.
-
-    Anomalies found along the way, such as reads of aborted writes, are left out of the result.
-    """
     return replace(build_reads_from(txns), anomalies=())
 
 

@@ -144,14 +144,13 @@ def prove_cycle(graph: DependencyGraph, refutations: Sequence[CycleProof] = ()) 
 
 
 class _CycleProver:
-    """Finds the paths that justify the edges of a cycle, and converts them to proof steps."""
+    """Finds the paths that justify the edges of a cycle, and converts them to proof steps.
+
+    `refutations` has the proofs that certain guessed write orders are impossible. The graph's
+    REFUTED edges cite them by index.
+    """
 
     def __init__(self, graph: DependencyGraph, refutations: Sequence[CycleProof]) -> None:
-        """Prepare to find and justify a cycle in `graph`.
-
-        `refutations` has the proofs that certain guessed write orders are impossible. The graph's
-        REFUTED edges cite them by index.
-        """
         self._graph, self._refutations = graph, refutations
         self._edge_ids = np.arange(graph.edge_count, dtype=np.int32)
         self._out_edges = graph.adjacency(graph.edges.source, self._edge_ids)
@@ -191,7 +190,6 @@ class _CycleProver:
         return CycleProof(steps, tuple(self._steps))
 
     def _edge_fields(self, edge: int) -> list[int]:
-        """Return the `[source, target, kind, cause]` of an edge of the dependency graph."""
         return [int(column[edge]) for column in self._graph.edges]
 
     def _find_closing_edge(self) -> int:

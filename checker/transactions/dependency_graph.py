@@ -152,11 +152,7 @@ class DependencyGraph:
         self.edge_count = count
 
     def _add_precedence(self, a: Any, b: Any, kind: int, cause: Any = -1) -> None:
-        """Add edges from the ends of transactions `a` to the starts of transactions `b`.
-
-        `a` and `b` are transaction numbers or arrays of them. `kind` is the edge type, such as
-        SESSION, and `cause` is the row of the read that justifies each edge, or -1.
-        """
+        """Add edges from the ends of transactions `a` to the starts of transactions `b`."""
         self._add_edges(self.end_event(a), self.events_per_txn * b, kind, cause)
 
     def add_write_order(self, a: Any, b: Any, kind: int, cause: Any = -1) -> None:

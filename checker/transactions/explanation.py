@@ -36,7 +36,6 @@ ORDER_SUFFIXES = {"-realtime": " by real time", "-process": " by process order"}
 
 
 def _make_rule(name: str, headline: str) -> ConsistencyRule:
-    """Return the rule for a transaction anomaly, with its short name and report headline."""
     return ConsistencyRule(FindingCode.TRANSACTION_ANOMALY, name, headline)
 
 
@@ -113,7 +112,6 @@ class AnomalyExplainer:
     """Describes one anomaly, labeling transactions T1, T2 and so on by first mention."""
 
     def __init__(self, txns: TransactionTable) -> None:
-        """Create an explainer that describes anomalies among the transactions `txns`."""
         self._txns, self._call = txns, txns.get_call
         self._labels: dict[int, str] = {}
 
@@ -408,11 +406,9 @@ class AnomalyExplainer:
         return self._format_key(min(key for key in keys if self._written_values(step.target, key)))
 
     def _format_key(self, key: int) -> str:
-        """Format the original name of the key with this integer ID."""
         return formatting.format_value(self._txns.key_names[key])
 
     def _label(self, txn: int) -> str:
-        """Return a transaction's name in messages (T1, T2, ...), assigning one on first use."""
         return self._labels.setdefault(txn, f"T{len(self._labels) + 1}")
 
 

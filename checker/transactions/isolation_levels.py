@@ -106,7 +106,6 @@ class IsolationLevel(Struct, frozen=True):
 
 
 def _normalize_name(name: str) -> str:
-    """Convert a name to lower case, with single spaces in place of hyphens and underscores."""
     return " ".join(name.lower().replace("_", " ").replace("-", " ").split())
 
 

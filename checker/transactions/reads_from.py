@@ -158,7 +158,6 @@ class ReadsFromBuilder:
     """
 
     def __init__(self, txns: TransactionTable) -> None:
-        """Index the writes in `txns` by key and value, so that reads can be matched with them."""
         self.txns = txns
         self.committed = txns.outcome == OP_TYPES.index(OK)
         self.anomalies: list[ReadAnomaly] = []
@@ -457,7 +456,6 @@ class VectorizedIntMap:
     """A map from integers to integers that looks up a whole array of keys in one call."""
 
     def __init__(self, keys: Column, values: Column) -> None:
-        """Map each integer in the array `keys` to the entry of `values` at the same index."""
         order = np.argsort(keys, kind="stable")
         self.keys, self.values = keys[order], values[order]
 

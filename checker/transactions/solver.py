@@ -303,11 +303,6 @@ class _WriteOrderSearch:
     """A search for an order of each key's writers that satisfies one isolation level."""
 
     def __init__(self, reads_from: ReadsFrom, level: IsolationLevel, budget: CheckBudget) -> None:
-        """Build the dependency graph for `level`, and estimate the likely commit order.
-
-        `reads_from` has the transactions and the writer behind each read. `budget` limits the
-        search.
-        """
         self._is_psi = level.isolation == PARALLEL_SNAPSHOT
         self._budget = budget
         self._graph = graph = DependencyGraph(reads_from, level)

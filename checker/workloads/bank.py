@@ -89,11 +89,6 @@ class BankChecker(IndependentChecker):
         *,
         negative: bool = False,
     ) -> None:
-        """Create a checker that expects the balances of `accounts` to add up to `total`.
-
-        If either is None, it is taken from the first read. An empty `accounts` allows any account.
-        `negative` says whether negative balances are allowed.
-        """
         if total is not None and type(total) is not int:
             raise ValueError(f"the total must be an integer, not {total!r}")
         self._total = total

@@ -182,16 +182,7 @@ def _summarize_errors(
 def _make_anomaly(
     name: str, txns: Sequence[KafkaTxn], text: str, detail: dict[str, Any], *edge_kinds: str
 ) -> KafkaAnomaly:
-    """Build a Kafka anomaly that involves the transactions `txns`.
-
-    Args:
-        name: Jepsen's name for the type of anomaly.
-        txns: The transactions involved. The last one is reported as the culprit.
-        text: A description of what happened.
-        detail: The fields that Jepsen reports for this type of anomaly.
-        *edge_kinds: The kind of dependency from each transaction to the next, wrapping around to
-            the first. The default is a single edge in process order.
-    """
+    """Build an anomaly with Jepsen's `name` and `detail`. The last of `txns` is the culprit."""
     *others, culprit = calls = [txn.call for txn in txns]
     edges = list(map(make_edge, calls, [*calls[1:], calls[0]], edge_kinds or ["process"]))
     headline = next(message for part, message in HEADLINES.items() if part in name)
@@ -276,7 +267,6 @@ def _validate_records(records: Any, call: Call) -> Any:
 
 
 def _list_messages(records: RecordsByKey) -> list[LogMessage]:
-    """Flatten records into `(log key, message value)` pairs, dropping the offsets."""
     return [(key, value) for key, key_records in records.items() for _, value in key_records]
 
 
@@ -292,7 +282,6 @@ class KafkaLogIndex:
     """
 
     def __init__(self, txns: Sequence[KafkaTxn]) -> None:
-        """Reconstruct each key's log, and index the writer and first reader of each message."""
         self.txns = txns
         self.writers = {message: txn for txn in txns for message in _list_messages(txn.sent)}
         # The first ok transaction that polled each message.

@@ -57,7 +57,6 @@ class OkFractionChecker:
     name = "ok-fraction"
 
     def __init__(self, min_fraction: float) -> None:
-        """Create a checker that requires `min_fraction` (0 to 1) of all operations to succeed."""
         self._min_fraction = min_fraction
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:

@@ -61,11 +61,6 @@ class MutexChecker(IndependentChecker):
     operations = ("acquire", "work", "release")
 
     def __init__(self, lease: Nanos | None = None, *, session_bound: bool = False) -> None:
-        """Create a checker for a lock that expires `lease` nanoseconds after an acquire is invoked.
-
-        None means that it never expires. Set `session_bound` if the lock is also lost when its
-        holder's connection ends.
-        """
         self._lease, self._session_bound = lease, session_bound
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:

@@ -125,7 +125,6 @@ def _merge_key_results(history: History, key_results: dict[Any, KeyResult]) -> C
 
 
 def _prefix_with_key(key: Any, message: str) -> str:
-    """Prefix a message with "key K: ", unless `key` is UNSET because the workload has no keys."""
     return message if key is UNSET else f"key {formatting.format_value(key)}: {message}"
 
 

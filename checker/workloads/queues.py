@@ -55,7 +55,6 @@ class TotalQueueChecker(IndependentChecker):
     operations = ("enqueue", "dequeue", "drain")
 
     def __init__(self, *, duplicates: bool = True) -> None:
-        """Create a checker; `duplicates` says whether a value may be delivered more than once."""
         self._allow_duplicates = duplicates
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:

@@ -139,16 +139,14 @@ class SetFullChecker(IndependentChecker):
 
     The history is invalid if an element is lost or appears twice in a read, or if one is stale and
     `linearizable` is set. The verdict is unknown if no element is stable.
+
+    The string "linearizable", as in `set-full:linearizable`, is accepted for True.
     """
 
     name = "set-full"
     operations = ("add", "read")
 
     def __init__(self, linearizable: Any = False) -> None:
-        """Create a checker that tolerates stale reads unless `linearizable` is set.
-
-        The string "linearizable", as in `set-full:linearizable`, is accepted for True.
-        """
         if linearizable not in (True, False, "linearizable"):
             raise ValueError(f"expected linearizable, not {linearizable!r}")
         self._linearizable = bool(linearizable)

@@ -230,7 +230,6 @@ def _violation_sort_key(violation: Violation) -> tuple[int, int]:
 
 
 def _first_of_each_rule(violations: Sequence[Violation]) -> list[Violation]:
-    """Return the first violation of each rule that occurs in `violations`."""
     return [group[0] for group in group_by(violations, lambda v: v.rule).values()]
 
 
@@ -427,7 +426,6 @@ def _check_session_order(
 
 
 def _operation_class(req: ZooKeeperCall) -> str:
-    """Return "sync", "read" or "write", according to the type of the request."""
     return "sync" if req.kind == SYNC else "read" if req.kind == READ else "write"
 
 

@@ -94,11 +94,6 @@ class CommittedLog:
         conflicts: Sequence[EntryConflict] = (),
         missing_reason: str | None = None,
     ) -> None:
-        """Create the committed log from `entries`, which were merged from all nodes in index order.
-
-        `conflicts` has a pair of different entries for each index at which nodes disagree. If no
-        log is available, `missing_reason` says why.
-        """
         self.entries, self.conflicts, self.missing_reason = entries, conflicts, missing_reason
         self.session_zxids: dict[str, int] = {}
         self.timeouts_ms: dict[str, int] = {}

@@ -95,16 +95,14 @@ MULTI_NOT_ATOMIC = ConsistencyRule(
 class LogReplayChecker:
     """Replays the updates, and compares each reply with the tree at its zxid.
 
+    `tree` is an empty model of the znode tree. The replay modifies it, and other checks may use it
+    afterwards.
+
     Attributes:
         close_zxids: The zxid at which each session ended. `run` fills this in.
     """
 
     def __init__(self, index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
-        """Prepare to replay the history in `index`, and to compare its replies with `tree`.
-
-        `tree` is an empty model of the znode tree. The replay modifies it, and other checks may use
-        it afterwards.
-        """
         self._with_zxid, self._log, self._write_by_zxid = (
             index.with_zxid,
             index.log,
@@ -386,11 +384,6 @@ class UncertainPaths:
     """
 
     def __init__(self, history_index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
-        """Start tracking which znodes in the replayed `tree` may differ from the real ones.
-
-        None does at first. `history_index` supplies the gaps in the log and the writes whose zxid
-        is unknown.
-        """
         self.znodes: set[str] = set()
         self.parents: set[str] = set()
         self.all_uncertain = False

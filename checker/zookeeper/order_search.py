@@ -108,7 +108,6 @@ class _OrderSearchLimitError(Exception):
     """The search reached a limit."""
 
     def __init__(self, limit: Finding) -> None:
-        """Create the error from the finding that says which time, memory or size limit was hit."""
         super().__init__(limit)
         self.limit = limit
 

@@ -81,11 +81,6 @@ class ZnodeTreeModel:
         *,
         number_by_creates: bool = False,
     ) -> None:
-        """Create a tree from `(path, znode)` pairs; by default it has only the root.
-
-        With `number_by_creates`, a sequential znode is numbered by how many children were ever
-        created under its parent, as in Apache ZooKeeper. Otherwise the parent's cversion is used.
-        """
         self.znodes = dict(znodes)
         self.last_changes: list[tuple[str, str, Any]] = []
         self._number_by_creates = number_by_creates
@@ -269,7 +264,6 @@ class PathChangeLog:
     """The changes to one path, as `(zxid, kind)` pairs in zxid order."""
 
     def __init__(self, changes: Sequence[tuple[int, str]]) -> None:
-        """Index one znode's changes, given as `(zxid, event type)` pairs in zxid order."""
         self._zxids, self._kinds = [z for z, _ in changes], [kind for _, kind in changes]
 
     def kinds_between(self, after: int, through: int) -> list[str]:
@@ -293,6 +287,9 @@ class PathChangeLog:
 class ReplayTree(ZnodeTreeModel):
     """A tree that follows a whole log, with complete Stats and validation of paths.
 
+    With `number_by_creates`, a sequential znode is numbered by how many children were ever created
+    under its parent, as in Apache ZooKeeper. Otherwise the parent's cversion is used.
+
     Attributes:
         last_modified: For each path, the `(zxid, entry type)` that last created, changed or deleted
             it.
@@ -300,11 +297,6 @@ class ReplayTree(ZnodeTreeModel):
     """
 
     def __init__(self, *, number_by_creates: bool = False) -> None:
-        """Create a tree that has only the root, and that records every change to it.
-
-        With `number_by_creates`, a sequential znode is numbered by how many children were ever
-        created under its parent, as in Apache ZooKeeper. Otherwise the parent's cversion is used.
-        """
         super().__init__(number_by_creates=number_by_creates)
         self.last_modified: dict[str, tuple[int, str]] = {}
         self.changes: dict[str, list[tuple[int, str]]] = defaultdict(list)

@@ -122,6 +122,9 @@ class DeliveredWatchEvent(Struct, frozen=True, gc=False):
 class ZooKeeperWatchChecker:
     """Collects the watches and events of all sessions, and checks rules W1 to W6.
 
+    `index` is the parsed history. `tree` is a model of the znode tree. The caller must replay
+    ZooKeeper's committed log on `tree` before calling `check`.
+
     Attributes:
         session_zxids: The zxid that created each session.
         event_count: The number of events that clients received.
@@ -129,11 +132,6 @@ class ZooKeeperWatchChecker:
     """
 
     def __init__(self, index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
-        """Collect each session's watch registrations and watch events from the history.
-
-        `index` is the parsed history. `tree` is a model of the znode tree. The caller must replay
-        ZooKeeper's committed log on `tree` before calling `check`.
-        """
         self.index, self.tree = index, tree
         self.events: dict[str, list[DeliveredWatchEvent]] = defaultdict(list)
         self.moves: dict[str, list[int]] = defaultdict(list)  # Indexes in `history.ops`.
@@ -177,16 +175,15 @@ class ZooKeeperWatchChecker:
 
 
 class _SessionWatchChecker:
-    """Checks the watches and events of one session."""
+    """Checks the watches and events of one session.
+
+    `watches` is the parent checker, which has collected the watches and events of all sessions.
+    `replies` are this session's answered requests that have a zxid, excluding syncs and closes.
+    """
 
     def __init__(
         self, watches: ZooKeeperWatchChecker, name: str, replies: list[ZooKeeperCall]
     ) -> None:
-        """Prepare to check the watch events of the session whose ID is `name`.
-
-        `watches` is the parent checker, which has collected the watches and events of all sessions.
-        `replies` are this session's answered requests that have a zxid, excluding syncs and closes.
-        """
         self._parent, self._name, self._events = watches, name, watches.events[name]
         self._log, self._tree = watches.index.log, watches.tree
         self._registered = group_by(sorted(watches.registered[name], key=call_zxid), _watch_target)
@@ -313,10 +310,7 @@ class _SessionWatchChecker:
         return self._make_event_violation(EVENT_LATE, message, event, reply)
 
     def _watches_set_before(self, event: DeliveredWatchEvent) -> list[ZooKeeperCall]:
-        """Return this session's reads that set a watch which `event` could have fired.
-
-        Only reads with a lower zxid than the event are included.
-        """
+        """Return this session's reads that set a watch which `event` could have fired."""
         watches = (watch for target in event.targets for watch in self._registered.get(target, ()))
         return [watch for watch in watches if call_zxid(watch) < event.position]
 
@@ -340,10 +334,7 @@ class _SessionWatchChecker:
     def _first_reply_since(
         self, position: int, before: DeliveredWatchEvent | None
     ) -> ZooKeeperCall | None:
-        """Return the session's first reply whose zxid is at least `position`, or None.
-
-        If `before` is given, only replies that arrived before that watch event are considered.
-        """
+        """Return the session's first reply whose zxid is at least `position`, or None."""
         end = bisect_left(self._reply_lines, before.line) if before else len(self._reply_lines)
         i = bisect_left(self._newest_replies, position, 0, end, key=call_zxid)
         return self._replies[i] if i < end else None
@@ -393,12 +384,6 @@ class _SessionWatchChecker:
         detail: str,
         culprit: ZooKeeperCall | None = None,
     ) -> Violation:
-        """Build the violation of `rule` by a watch event that the session received.
-
-        The message describes the event, and ends with `detail`. `culprit` is the request to
-        highlight in the report. The default is the session's last request that was answered before
-        the event, or its first answered request if there is none.
-        """
         if culprit is None and self._replies:
             culprit = self._replies[max(bisect_left(self._reply_lines, event.line) - 1, 0)]
         through = f" through {event.node}" if event.node else ""
@@ -437,16 +422,7 @@ class _SessionWatchChecker:
         reply: ZooKeeperCall,
         line: int,
     ) -> Violation:
-        """Build the violation for a watch event that was lost or delivered too late.
-
-        Args:
-            rule: The violated rule.
-            message: The description of the violation.
-            watch: The read that set the watch.
-            position: The zxid of the change that should have fired the watch.
-            reply: A request whose reply reflected the change before the session was notified.
-            line: The history index at which the violation became evident.
-        """
+        """Report that `reply` showed the change at zxid `position` before `watch` fired."""
         related, edges = [watch], [make_edge(watch, reply, "session", "set a watch before this")]
         if change := self._parent.index.write_by_zxid.get(position):
             related.append(change)
@@ -460,12 +436,10 @@ class _SessionWatchChecker:
 
 
 def _watch_target(watch: ZooKeeperCall) -> WatchTarget:
-    """Return the path that a read watches, and the event types that fire its watch."""
     return watch.path or "", CHILD_EVENTS if watch.f == "getChildren" else DATA_EVENTS
 
 
 def _format_change(path: str, type_: str, position: int) -> str:
-    """Format a change to a znode, such as "/a was deleted at zxid 1:5"."""
     return f"{path} was {_event_verb(type_)} at zxid {format_zxid(position)}"
 
 

@@ -94,7 +94,6 @@ class ZooKeeperHistoryIndex:
     """
 
     def __init__(self, history: History) -> None:
-        """Parse the requests, merge the nodes' logs, and find the zxid of each write."""
         self.history, self.requests, self.log = (
             history,
             parse_requests(history),
@@ -202,10 +201,6 @@ def matches_entry(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
 
 
 def _entry_at_reported_zxid(req: ZooKeeperCall, log: CommittedLog) -> CommittedEntry | None:
-    """Return the log entry at the zxid that the reply to `req` reported.
-
-    Returns None if there is no such entry, or if the entry belongs to another request.
-    """
     entry = None if req.position is None else log.entry_at(req.position)
     return entry if entry and matches_entry(req, entry) else None
 
@@ -288,11 +283,7 @@ def _has_same_value(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
 
 
 def _normalize_update(type_: str, value: object) -> object:
-    """Return a ZooKeeper write as a list of `(name, *arguments)` tuples to compare.
-
-    `type_` and `value` are the write's type and arguments. A `multi` gives one tuple per
-    sub-operation. The flags of a create are always included, even if the write omitted them.
-    """
+    """Return a ZooKeeper write as a list of `(name, *arguments)` tuples to compare."""
     sub_ops = list_sub_ops(type_, value)
     return [
         (f, *args[:2], create_flags(args)) if f == "create" else (f, *args) for f, args in sub_ops

@@ -156,7 +156,6 @@ def _participant_id(call: Call) -> int:
 
 
 def _entry_zxid(enter: Call) -> int:
-    """Return the czxid of the znode that a successful `enter` created."""
     return result_int_field(enter, "czxid") or 0
 
 
@@ -166,7 +165,6 @@ class DoubleBarrierChecker:
     name = "barrier"
 
     def __init__(self, size: int) -> None:
-        """Create a checker for a double barrier that waits for `size` participants."""
         self._size = size
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
@@ -347,6 +345,9 @@ class BarrierProgressChecker:
     """Checks that a double barrier opens within `limit` once all participants are waiting.
 
     Time during faults or after a client crash does not count; see `find_exempt_spans`.
+
+    `session_timeout` and `grace_period` are those of `LockProgressChecker`. Durations are in
+    seconds, or strings such as "4s".
     """
 
     name = "progress"
@@ -359,16 +360,6 @@ class BarrierProgressChecker:
         session_timeout: str | float = "6s",
         grace_period: str | float = "3s",
     ) -> None:
-        """Create a checker that requires a barrier to open within `limit` once all are waiting.
-
-        Durations are in seconds, or strings such as "4s".
-
-        Args:
-            size: The number of participants.
-            limit: The longest allowed wait, excluding faults and client crashes.
-            session_timeout: How long the znodes of a crashed client may block the others.
-            grace_period: The time allowed for recovery after a fault or a session expiry.
-        """
         self._size = size
         self._limit, self._session_timeout, self._grace_period = map(
             parse_duration, (limit, session_timeout, grace_period)

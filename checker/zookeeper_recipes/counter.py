@@ -111,12 +111,10 @@ def _find_unknown_reason(calls: Iterable[Call]) -> Finding | None:
 
 
 def _counter_value(call: Call) -> int:
-    """Return the counter value that a read or increment returned, or 0 if it has none."""
     return as_int(call.result) or 0
 
 
 def _action_verb(call: Call) -> str:
-    """Return the verb for a counter call in messages: "read", or "produced" for an increment."""
     return "read" if call.invoke.f == "read" else "produced"
 
 
@@ -202,11 +200,7 @@ def _check_real_time_order(observed: Sequence[Call]) -> Iterator[Violation]:
 
 
 def _may_follow(call: Call, earlier: Call, *, may_grow: bool = True) -> bool:
-    """Return whether the counter values allow `call` to be ordered after `earlier`.
-
-    An equal value is allowed only if `call` is a read. A higher value is allowed only if `may_grow`
-    is true. A lower value is never allowed.
-    """
+    """Return whether the counter values allow `call` to be ordered after `earlier`."""
     if _counter_value(call) == _counter_value(earlier):
         return call.invoke.f == "read"
     return may_grow and _counter_value(call) > _counter_value(earlier)

@@ -44,10 +44,6 @@ class HerdEffectChecker:
     name = "herd"
 
     def __init__(self, max_wakeups: float | None = None) -> None:
-        """Create a checker that allows a mean of `max_wakeups` wake-ups per attempted acquire.
-
-        With None, it only collects the metrics and always passes.
-        """
         self._max_wakeups = max_wakeups
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
@@ -95,7 +91,6 @@ class LockMessageCountChecker:
     name = "messages"
 
     def __init__(self, lock_kind: str) -> None:
-        """Create a checker that expects the message count of a "simple" or "scalable" lock."""
         self._lock_kind = lock_kind
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
@@ -141,7 +136,6 @@ def expected_message_count(lock_kind: str, n: int) -> int:
 
 
 def _reported_count(call: Call, field: str) -> int:
-    """Return the "requests" or "events" count in a call's result, or 0 if it has none."""
     return result_int_field(call, field) or 0
 
 

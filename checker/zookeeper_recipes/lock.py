@@ -221,11 +221,6 @@ class LockRecipeChecker:
     name = "lock"
 
     def __init__(self, *, fenced: bool = True) -> None:
-        """Create a checker; `fenced` says whether the protected register compares fencing tokens.
-
-        Without fencing, any write that is accepted after a newer holder acquired the lock is a
-        violation.
-        """
         self._rules = (
             find_reused_tokens,
             find_token_regressions,
@@ -537,6 +532,8 @@ def _explain_partial_update(history: History, acquire: Call, read: Call) -> Viol
 class LockProgressChecker:
     """Checks that no client waits longer than `limit` for a lock that is free.
 
+    Durations are in seconds, or strings such as "4s".
+
     Args:
         limit: The longest allowed wait, outside the periods from `find_exempt_spans`.
         session_timeout: How long the znodes of a crashed client may block other clients.
@@ -556,18 +553,6 @@ class LockProgressChecker:
         allow_orphans: bool = False,
         vocab: RecipeVocabulary = LOCK_VOCABULARY,
     ) -> None:
-        """Create a checker of how long clients wait for a lock that is free.
-
-        Durations are numbers of seconds, or strings such as "4s".
-
-        Args:
-            limit: The longest allowed wait. Time during a fault does not count.
-            session_timeout: ZooKeeper's session timeout. This much time before and after a client
-                crash does not count either.
-            grace_period: Extra time that does not count after each fault or session timeout.
-            allow_orphans: Whether to treat a session that its client abandoned like a crash.
-            vocab: The operation names and the wording, for a lock or for leader election.
-        """
         self._vocab, self._allow_orphans = vocab, allow_orphans
         self._limit, self._session_timeout, self._grace_period = map(
             parse_duration, (limit, session_timeout, grace_period)

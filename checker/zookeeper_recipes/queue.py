@@ -134,38 +134,27 @@ def _find_unknown_reason(calls: Sequence[Call]) -> Finding | None:
 
 
 def _is_empty_take(call: Call) -> bool:
-    """Return whether a call is a take that failed because the queue was empty."""
     return call.invoke.f == "take" and call.is_failed and call.last_op.code == EMPTY_QUEUE_ERROR
 
 
 def _number_and_value(call: Call) -> Sequence[Any]:
-    """Return the `(sequence number, value)` of the queue item that a call put or took.
-
-    Both are None if the result does not record them.
-    """
+    """Return the `(sequence number, value)` of the queue item that a call put or took."""
     return call.result if is_list(call.result, 2) else (None, None)
 
 
 def _item_number(call: Call) -> int | None:
-    """Return the sequence number of the queue item that a call put or took, or None."""
     return as_int(_number_and_value(call)[0])
 
 
 def _item_sort_key(call: Call) -> int:
-    """Return the sequence number of the queue item that a call put or took, or 0 if unknown."""
     return _item_number(call) or 0
 
 
 def _item_value(call: Call) -> Any:
-    """Return the value that a call put or took."""
     return call.invoke.value if call.invoke.f == "put" else _number_and_value(call)[1]
 
 
 def _ok_calls_by_zxid(queue_calls: Sequence[Call], f: str) -> list[Call]:
-    """Return the successful puts or takes (selected by `f`) that record their item's number.
-
-    They are sorted by zxid, and then by descending item number.
-    """
     calls = [call for call in ok_calls(queue_calls, f) if _item_number(call) is not None]
     return sorted(calls, key=lambda call: (call_zxid(call), -_item_sort_key(call)))
 
@@ -180,7 +169,6 @@ def _format_action(call: Call) -> str:
 
 
 def _format_prior_action(call: Call) -> str:
-    """Return "process N had put" or "process N had taken" for an earlier queue operation."""
     return f"{format_process(call)} had {'put' if call.invoke.f == 'put' else 'taken'}"
 
 

@@ -140,7 +140,6 @@ class LazyList:
     __slots__ = ("_next", "_source", "item")
 
     def __init__(self, item: Any, source: Iterator[Any]) -> None:
-        """Create a list node that holds `item`, and takes later items from `source` on demand."""
         self.item = item
         self._source: Iterator[Any] | None = source
         self._next: LazyList | None = None

@@ -45,11 +45,6 @@ class Interpreter:
         *,
         log: Callable[[str], object] | None = None,
     ) -> None:
-        """Prepare to run `generator` on `concurrency` client threads and a nemesis.
-
-        `record` receives each history event in order, with its index and time set. `log` receives
-        the messages of the generator's log operations.
-        """
         assert concurrency > 0
         self._generator: Generator = to_generator(generator)
         self._record = record

@@ -195,7 +195,6 @@ class UntilRecovered(Struct, frozen=True):
         return result, replace(self, clients=next_gen, nemesis=faults)
 
     def _has_recovered(self) -> bool:
-        """Return whether the system serves clients as well as it did before the faults."""
         return self.after_faults.covers(self.baseline) and self.failure_rate.is_back_to_baseline()
 
     def update(self, ctx: Context, event: Op) -> Generator:

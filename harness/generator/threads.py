@@ -188,11 +188,6 @@ class EachThread(Struct, frozen=True):
         return Pending(wake_at), EachThread(self.template, self.by_process, copies)
 
     def _copy_key(self, bit: int, ctx: Context) -> Any:
-        """Return the dictionary key under which a thread's generator copy is stored.
-
-        `bit` is the index of the thread. The key is the thread's current process if each process
-        has its own copy, and otherwise `bit`.
-        """
         return ctx.processes[bit] if self.by_process else bit
 
     def update(self, ctx: Context, event: Op) -> Generator:

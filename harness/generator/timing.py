@@ -172,7 +172,6 @@ class BurstGenerator(Struct, frozen=True):
 
 
 def _speed_up(paced: PacedGenerator, now: Nanos) -> PacedGenerator:
-    """Return `paced` with the wait for its next op divided by BURST_SPEEDUP."""
     return replace(paced, due=now + max(0, paced.due - now) // BURST_SPEEDUP)
 
 

@@ -145,7 +145,6 @@ class HistoryColumns(Struct, frozen=True):
         return int((failed & (self.error == 0) & (self.observed_a == ABSENT)).sum())
 
     def _completion_indices(self) -> Any:
-        """Return the indices of the events that complete a client operation, in order."""
         return np.flatnonzero((self.type != INVOKE_CODE) & (self.process >= 0))
 
 

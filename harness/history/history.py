@@ -144,12 +144,6 @@ class History:
         line_numbers: Sequence[int] | None = None,
         is_timed: bool = True,
     ) -> None:
-        """Pair each invocation in `ops` with its completion, or raise HistoryError.
-
-        `node_states` are the nodes' states at the end of the run. `source` and `line_numbers` are
-        the file's name and each event's line, for error messages. `is_timed` is false if the events
-        have no real times.
-        """
         self.ops = ops
         self.is_timed = is_timed
         self.line_numbers = line_numbers
@@ -407,7 +401,6 @@ def _pair_nemesis_op(partner: list[int], pending: dict[Any, int], i: int, op: Op
 
 
 def _op_location(source: str, line_numbers: Sequence[int] | None, i: int) -> SourceLocation:
-    """Return the file and line of the op at index `i`, for an error message."""
     return SourceLocation(source, line_numbers[i] if line_numbers is not None else i + 1)
 
 

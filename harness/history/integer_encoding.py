@@ -79,17 +79,15 @@ class ValueInterner:
 
     Without `identify`, encoding an object other than a string raises ValueError.
 
+    `identify` maps an object to a hashable key, so that equal objects get the same code. Without
+    it, only integers, strings and None can be encoded.
+
     >>> codes = ValueInterner()
     >>> codes.encode_atom(7), decode_value(*codes.encode_pair(["x", None]), codes.objects)
     (7, ('x', None))
     """
 
     def __init__(self, identify: IdentityFunction | None = None) -> None:
-        """Create an empty table that encodes values as integers.
-
-        `identify` maps an object to a hashable key, so that equal objects get the same code.
-        Without it, only integers, strings and None can be encoded.
-        """
         self.objects: list[Any] = []
         self._identify = identify
         self._codes: dict[Hashable, int] = {}

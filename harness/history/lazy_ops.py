@@ -43,11 +43,6 @@ class LazyOps(Sequence[Op]):
     """
 
     def __init__(self, data: bytes, line_offsets: Any, times: Any = None) -> None:
-        """Wrap the JSON Lines file content `data`, without decoding any line yet.
-
-        `line_offsets` is an array of the byte offset of each line, plus one entry for the end. If
-        the array `times` is given, the ops get those times and are numbered in file order.
-        """
         self._data = data
         self._line_offsets = line_offsets
         self._times = times

@@ -31,7 +31,6 @@ class PendingOp:
     """
 
     def __init__(self, value: Any) -> None:
-        """Start an operation whose result defaults to `value`."""
         self.value = value
         self.error: str | None = None
 

@@ -137,11 +137,6 @@ class RoleTracker:
 
 
 def _make_role_op(node: NodeId, role: Role, is_term: bool) -> Op:
-    """Build the history entry that records a node's new role, such as leader.
-
-    A role has an epoch number. `is_term` says whether that number is an election term, as in Raft.
-    If a leader's epoch is not a term, the entry includes the marker NO_TERM.
-    """
     if role.name == "leader" and role.epoch and not is_term:
         return observation("role", [role.name, role.epoch, role.group, NO_TERM], node=node)
     return observation(
@@ -175,10 +170,6 @@ class MembershipTracker:
     """
 
     def __init__(self, nodes: Collection[NodeId], triggers: TriggerSet | None = None) -> None:
-        """Start tracking which of `nodes` are voting members. None are known at first.
-
-        Each membership change is reported to `triggers`, for faults that wait for one.
-        """
         self.current: tuple[NodeId, ...] = ()
         self._nodes = frozenset(nodes)
         self._epoch = -1

@@ -48,7 +48,6 @@ class InjectedFault:
     def __init__(
         self, description: str, started: float, heal: Callable[[InjectedFault], None]
     ) -> None:
-        """Record an active fault, which the function `heal` removes."""
         self.description, self.started, self._heal = description, started, heal
         self.ended: float | None = None
         self.evidence: dict[str, int] = {}
@@ -98,7 +97,6 @@ class FaultInjector(ABC):
     """
 
     def __init__(self) -> None:
-        """Start without faults."""
         self.faults: list[InjectedFault] = []
         self._tags = (f"fault-{number}" for number in count(1))
 
@@ -211,7 +209,6 @@ class FaultInjector(ABC):
             raise errors[0]
 
     def _format_faults(self) -> list[str]:
-        """Return one line for each fault, for the report of a failed test."""
         return [f"  fault: {fault}" for fault in self.faults]
 
     def _inject(

@@ -312,10 +312,7 @@ def _type_names_by_verb(system: System) -> dict[str, list[str]]:
 
 
 def _changeable_roles(system: System) -> set[str]:
-    """Return the roles, such as leader, that a node can take on during a run.
-
-    In a system with several services, only services with more than one node contribute their roles.
-    """
+    """Return the roles, such as leader, that a node can take on during a run."""
     if not (isinstance(system, ExternalSystem) and system.services):
         return {*system.roles}
     replicated = [nodes[0] for nodes in system.services.values() if len(nodes) > 1]
@@ -332,11 +329,6 @@ class TriggerSet:
     def __init__(
         self, triggers: Iterable[str], on_trigger: Callable[[NodeId, str, str], object]
     ) -> None:
-        """Prepare to match node events against `triggers`, the events that faults wait for.
-
-        On each match, `on_trigger` is called with the node, the trigger, and a description of the
-        event, such as "creates 7.snap".
-        """
         self._triggers, self._on_trigger = dict.fromkeys(triggers), on_trigger
         # The number of events of each type. Only counted for `rare` triggers.
         self._occurrences = Counter[tuple[str, str]]()
@@ -423,10 +415,7 @@ class TriggerSet:
                 )
 
     def _triggers_with_verbs(self, verbs: Sequence[str]) -> Iterator[tuple[str, str, str]]:
-        """Yield `(trigger, verb, subject)` for each awaited trigger that uses one of `verbs`.
-
-        For example, "creates *.snap" has the verb "creates" and the subject "*.snap".
-        """
+        """Yield `(trigger, verb, subject)` for each awaited trigger that uses one of `verbs`."""
         for trigger in self._triggers:
             verb, _, subject = trigger.partition(" ")
             if verb in verbs and subject:

@@ -35,11 +35,6 @@ class DataLoss(Mutation):
     inapplicable_reason = "no node is killed, or too few nodes are killed at the same time"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Create a mutation that erases the disks of killed nodes, once per run.
-
-        If a fault in `plan` targets a majority or all of the nodes, only a kill of a majority
-        triggers the erasure. `read_ops` names the workload's custom read-only operations.
-        """
         super().__init__(plan, read_ops)
         self.start_time = 0
         targets = [fault.options.get("targets") for fault in plan.nemesis]
@@ -78,7 +73,6 @@ class _WipingNemesis:
     """
 
     def __init__(self, inner: Nemesis, mutation: DataLoss) -> None:
-        """Wrap the nemesis `inner`, so that `mutation` can add disk wipes to one of its kills."""
         self._inner, self._mutation = inner, mutation
         self._wipe_indexes: Collection[int] = ()  # Indexes into the current op's actions.
 

@@ -48,11 +48,6 @@ class Mutation:
     inapplicable_reason = ""  # Shown if the run offers no opportunity to inject it.
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Prepare to inject one anomaly, such as a stale read, into a run of `plan`.
-
-        The injection starts at a random time between 10% and 50% of the plan's time limit.
-        `read_ops` names the workload's custom read-only operations.
-        """
         self.start_time = round(random_stream(plan.seed, "lie").uniform(0.1, 0.5) * plan.time_limit)
         self._has_custom_operations = plan.has_custom_operations
         if self._has_custom_operations:
@@ -107,11 +102,6 @@ class Mutation:
     def _wrap_client(
         self, inner: ClientWrapper | None, client: ClientStateMachine, name: NodeId, rng: Random
     ) -> ClientStateMachine:
-        """Return `client`, wrapped so that this mutation can alter its operations.
-
-        `inner` is the workload's own client wrapper, or None. It is applied first, and receives
-        `name` and `rng`.
-        """
         return MutatingClient(inner(client, name, rng) if inner else client, self)
 
 
@@ -122,7 +112,6 @@ class MutatingClient:
     """
 
     def __init__(self, inner: ClientStateMachine, mutation: Mutation) -> None:
-        """Wrap the client `inner`, so that `mutation` can alter its requests and results."""
         self._inner, self._mutation = inner, mutation
         self._pending: dict[Any, Interception] = {}  # By process.
 

@@ -36,7 +36,6 @@ class PermittedMutation(Struct, frozen=True):
 
 
 def _allows_duplicates(options: WorkloadOptionValues) -> bool:
-    """Return whether a queue workload's options allow a value to be delivered twice."""
     return options.get("duplicates") is not False
 
 

@@ -26,10 +26,6 @@ class WriteMutation(Mutation):
     """A mutation of a write. It is injected again if the write is overwritten unobserved."""
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Create a mutation that tampers with one write, to test the checkers of `plan`.
-
-        `read_ops` names the read-only operations.
-        """
         super().__init__(plan, read_ops)
         # Mutated keys that have not been read since.
         self._unobserved_keys: frozenset[Any] = frozenset()
@@ -87,11 +83,6 @@ class DroppedWrite(WriteMutation):
     inapplicable_reason = "no client writes anything"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Create a mutation that acknowledges one write without sending it to the system.
-
-        The mutation tests whether the checkers of `plan` detect a lost write. `read_ops` names the
-        read-only operations.
-        """
         super().__init__(plan, read_ops)
         # The last ok (invocation, completion), by `f` and by `(f, key)`.
         self._last_calls: dict[Any, tuple[Op, Op]] = {}
@@ -161,11 +152,6 @@ class StaleRead(Mutation):
     inapplicable_reason = "no client rereads a value that has changed"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Create a mutation that makes one read return an outdated value.
-
-        The mutation tests whether the checkers of `plan` detect the stale read. `read_ops` names
-        the read-only operations.
-        """
         super().__init__(plan, read_ops)
         # By (process, session, query): the most recent distinct results, as (node, value).
         self._past_responses: dict[Any, list[tuple[Any, Any]]] = {}
@@ -226,11 +212,6 @@ class DuplicateRequest(WriteMutation):
     inapplicable_reason = "no write can be repeated, or the system rejected every repetition"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Create a mutation that makes the system execute one write twice.
-
-        The mutation tests whether the checkers of `plan` detect the duplicate. `read_ops` names the
-        read-only operations.
-        """
         super().__init__(plan, read_ops)
         self._pending_duplicate: Op | None = None  # A register write to repeat later.
         self._is_due = False  # Whether another write to its key has been acknowledged.
@@ -279,11 +260,6 @@ class FracturedRead(Mutation):
     inapplicable_reason = "no read covers several keys that one transaction wrote"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Create a mutation that makes one read see only part of a transaction's writes.
-
-        The mutation tests whether the checkers of `plan` detect this fractured read. `read_ops`
-        names the read-only operations.
-        """
         super().__init__(plan, read_ops)
         # The writes of multi-key transactions, newest last.
         self._recent_txns: list[TxnWrites] = []
@@ -353,10 +329,6 @@ def _fracture_read(op: Op, result: Any, writes: TxnWrites) -> Any:
 
 
 def _reflects_write(value: Any, write: tuple[str, Any, Any]) -> bool:
-    """Return whether `value`, the result of a read, shows the effect of `write`.
-
-    `write` is `(function, written value, previous value)`. For an append, `value` must contain the
-    written value. For any other write, `value` must equal the written value.
-    """
+    """Return whether `value`, the result of a read, shows the effect of `write`."""
     f, new, _ = write
     return new in (value or ()) if f == APPEND else value == new

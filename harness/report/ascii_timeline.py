@@ -188,7 +188,6 @@ def describe_edges(anomaly: Anomaly, row_numbers: Mapping[int, int]) -> list[str
 
 
 def _describe_cas_chain(fold: FoldedChain) -> str:
-    """Describe a sequence of compare-and-sets that a counterexample shows as a single edge."""
     return f"a chain of {len(fold.ops)} compare-and-sets leads from one operation to the other"
 
 

@@ -85,7 +85,6 @@ def _is_resource_exhaustion(code: str, fields: Mapping[str, Any]) -> bool:
 
 
 def _has_resource_exhaustion(outcome: CheckOutcome) -> bool:
-    """Return whether a check's findings show that the machine ran out of memory, disk or ports."""
     return any(_is_resource_exhaustion(f.code, f.identity | f.details) for f in outcome.findings)
 
 

@@ -412,7 +412,6 @@ def _describe_operations(
 
 
 def _format_position(position: Any) -> str:
-    """Format an operation's position in the system's own order, such as a revision or zxid."""
     return f"position {format_unquoted(position)}"
 
 

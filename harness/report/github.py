@@ -119,7 +119,6 @@ def _format_group_details(group: FailureGroup, links: GitHubLinks) -> list[str]:
 
 
 def _format_issue_link(group: FailureGroup, template: str) -> str:
-    """Insert the URL of a failure group's issue into `template`. Return "" if it has no issue."""
     return template.format(group.link) if _URL_PATTERN.fullmatch(group.link) else ""
 
 

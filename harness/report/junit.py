@@ -127,5 +127,4 @@ def _list_failure_reasons(run: RunResult) -> list[str]:
 
 
 def _sanitize_xml(text: str) -> str:
-    """Replace the characters that XML forbids with the Unicode replacement character."""
     return _INVALID_XML_CHARS.sub("\N{REPLACEMENT CHARACTER}", text)

@@ -70,11 +70,6 @@ class DefaultCommandSet:
     applied_heading = "data"
 
     def __init__(self, options: Mapping[str, Any], *, allow_unknown: bool) -> None:
-        """Create a command set, which has no commands until `prepare` is called.
-
-        If `allow_unknown`, operations that are not in KNOWN_COMMANDS get a command too. `options`
-        are the system options that the shell applies by default.
-        """
         self.options = options
         self.usages: tuple[CommandUsage, ...] = ()
         self._allow_unknown = allow_unknown
@@ -309,7 +304,6 @@ def _format_failure(invocation: Op, completion: Op) -> str:
 
 
 def _format_done(completion: Op) -> str:
-    """Return "done", the response shown for a successful operation that has no result."""
     return "done"
 
 

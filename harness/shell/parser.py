@@ -232,7 +232,6 @@ def _parse_partition(
 
 
 def _example_partition(nodes: Sequence[NodeId]) -> str:
-    """Return a sample `partition` argument that isolates the last node, such as "n3|n1 n2"."""
     return f"{nodes[-1]}|{' '.join(nodes[:-1])}"
 
 

@@ -38,7 +38,6 @@ class ShellSessionLog:
     """
 
     def __init__(self, command_set: CommandSet) -> None:
-        """Start an empty log of a shell session. `command_set` formats the system's responses."""
         self.entries: list[SessionLogEntry] = []
         self._command_set = command_set
         # The position of each item's latest acknowledged write.
@@ -109,11 +108,6 @@ class ShellSessionLog:
         return "", False
 
     def _record_writes(self, writes: tuple[str, ...], position: Any) -> None:
-        """Remember that the items in `writes` were written at log position `position`.
-
-        An item is the name of a piece of data, such as "/a". A later read of the item at a lower
-        log position is stale.
-        """
         for item in writes:
             self._write_positions[item] = max(position, self._write_positions.get(item, position))
             self._latest_position = (

@@ -216,7 +216,6 @@ class EchoClient:
     """
 
     def __init__(self, home: NodeId, timeout: Nanos) -> None:
-        """Create a client that sends to the node `home`, and waits `timeout` ns for each reply."""
         self.home = home
         self.timeout = timeout
         self.pending: dict[str, tuple[int, Op]] = {}  # (request ID, op), by timer name.
@@ -284,10 +283,6 @@ class EchoSystem(StateMachineSystem):
     )
 
     def __init__(self, nodes: int, timeout: str = "300ms", managers: int = 0) -> None:
-        """Create a test system with the given numbers of nodes and managers.
-
-        `timeout` is how long a client waits for each reply.
-        """
         self.nodes = node_names(nodes)
         self.managers = node_names(managers, "m")
         self.timeout = parse_duration(timeout)

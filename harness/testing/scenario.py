@@ -101,7 +101,6 @@ class _ScriptedNemesis:
     required_operations: frozenset[str] = frozenset()
 
     def __init__(self, needs: frozenset[type]) -> None:
-        """Create a nemesis that declares `needs`, the action classes that a scenario may inject."""
         self.required_actions = needs
         self._view: ClusterView | None = None
 
@@ -126,7 +125,6 @@ class _ScenarioInterpreter:
     """An interpreter that turns each step of a scenario into driver commands."""
 
     def __init__(self, scenario: Scenario, concurrency: int) -> None:
-        """Prepare to run the generator function `scenario` on `concurrency` client threads."""
         self.coroutine = scenario()
         self.concurrency = concurrency
         self.ops: list[Op] = []
@@ -214,7 +212,6 @@ class _ScenarioInterpreter:
         return InjectCommand(structs.replace(op, value=pickle.dumps(actions)))
 
     def _record(self, op: Op) -> None:
-        """Append `op` to the scenario's history, with the next index."""
         self.ops.append(structs.replace(op, index=len(self.ops)))
 
 

@@ -240,7 +240,6 @@ class CraqAdminRouter:
     """
 
     def __init__(self, client: ClientStateMachine, admin_client: CoroutineClient) -> None:
-        """Combine `client`, which runs data operations, with a client for admin operations."""
         self._client = client
         self._admin_client = admin_client
         self._active = client

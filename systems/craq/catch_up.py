@@ -37,10 +37,6 @@ class ReplicaCatchUp:
     """The part of a node that fetches missing log entries and supplies them to other nodes."""
 
     def __init__(self, node: ChainReplica, read_path: CraqReadPath) -> None:
-        """Create the component that fetches missing log entries for `node`.
-
-        It resets the staleness tracking of `read_path` when the log is truncated or has caught up.
-        """
         self.node = node
         self.read_path = read_path
         self.target_seq = 0  # A joining node is synced once its log reaches this.
@@ -175,11 +171,7 @@ class ReplicaCatchUp:
         return bool(node.epoch and not node.position.predecessor and not node.is_synced)
 
     def _make_catch_up_request(self) -> Effect:
-        """Return the message that asks another replica for the next batch of log entries.
-
-        A spare node, which is not yet in the chain, asks the tail. A node that is joining as the
-        head asks its successor.
-        """
+        """Return the message that asks another replica for the next batch of log entries."""
         node, position = self.node, self.node.position
         source = position.successor if position.is_member else position.tail
         return Send(source, CatchUpRequest(node.epoch, self.request_id, node.store.epoch_ends()))

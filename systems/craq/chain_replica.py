@@ -60,10 +60,6 @@ class SuccessorLink:
     resend_timeout: Nanos = 150 * MS  # Retransmit after this time without an Ack.
 
     def __init__(self, successor: NodeId, epoch: int) -> None:
-        """Create the link on which a node sends log entries to `successor` during `epoch`.
-
-        No entries are sent until `open` is called.
-        """
         self.successor = successor
         self.epoch = epoch
         self.next_seq = 0  # The next entry to send; 0 until the link is open.
@@ -142,10 +138,6 @@ class ChainReplica:
     link_type: type[SuccessorLink] = SuccessorLink
 
     def __init__(self, node_id: NodeId, timeouts: CraqTimeouts, rng: Random) -> None:
-        """Create a replica with an empty log, which belongs to no chain yet.
-
-        `rng` supplies the ID that distinguishes this start of the node from earlier ones.
-        """
         self.node_id = node_id
         self.timeouts = timeouts
         # Distinguishes this incarnation's messages from those of earlier ones.
@@ -355,10 +347,6 @@ class ChainReplica:
         return Send(entry.client, reply)
 
     def _make_ack(self, has_gap: bool = False) -> Send:
-        """Return the effect that reports this node's log and commit positions to its predecessor.
-
-        `has_gap` asks the predecessor to retransmit missing entries.
-        """
         ack = Ack(self.epoch, self.store.committed_seq, self.store.last_seq, has_gap)
         return Send(self.position.predecessor, ack)
 

@@ -225,7 +225,6 @@ def initial_slot_owner(slot: int, num_chains: int) -> int:
 
 
 def _split_evenly(count: int, num_parts: int) -> list[tuple[int, int]]:
-    """Divide `range(count)` into nearly equal parts, and return each as `(start, end)`."""
     return [(count * i // num_parts, count * (i + 1) // num_parts) for i in range(num_parts)]
 
 
@@ -241,6 +240,9 @@ class ChainPosition:
     For a spare, the chain is the one that it is assigned to join. A spare is neither head nor tail,
     and its neighbors are "". If the node has no chain at all, `chain_id` is NO_CHAIN, `epoch` is 0,
     and `head` and `tail` are "".
+
+    `all_nodes` lists all replicas. It is needed only for a spare, to choose the chain that it
+    joins.
     """
 
     __slots__ = (
@@ -260,11 +262,6 @@ class ChainPosition:
     def __init__(
         self, node_id: NodeId, layout: ClusterLayout, all_nodes: Iterable[NodeId] = ()
     ) -> None:
-        """Compute the role and the neighbors of `node_id` in `layout`.
-
-        `all_nodes` lists all replicas. It is needed only for a spare, to choose the chain that it
-        joins.
-        """
         self.chain_id = layout.assigned_chain_id(node_id, all_nodes)
         config = layout.chains[self.chain_id] if self.chain_id != NO_CHAIN else ChainConfig()
         chain = config.nodes

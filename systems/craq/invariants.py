@@ -137,11 +137,7 @@ class ChainInvariants:
                     )
 
     def _is_current(self, node: ChainReplica) -> bool:
-        """Return whether `node` is an up-to-date member of its replication chain.
-
-        The node must have finished syncing its log, and must be in the chain's newest known epoch
-        (configuration number).
-        """
+        """Return whether `node` is an up-to-date member of its replication chain."""
         if not node.position.is_member or not node.is_synced:
             return False
         return node.epoch == self.layouts[max(self.layouts)].chains[node.position.chain_id].epoch
@@ -291,7 +287,6 @@ class SlotOwnershipChecker:
     """
 
     def __init__(self, num_chains: int) -> None:
-        """Start with the hash slots divided evenly among `num_chains` chains."""
         self._owned_slots = [
             {slot for slot in range(NUM_SLOTS) if initial_slot_owner(slot, num_chains) == chain_id}
             for chain_id in range(num_chains)

@@ -42,6 +42,9 @@ class ChainManager:
     """The state machine of a single, unreplicated manager that stores the layout on its disk.
 
     `nodes` lists all replicas, including spares.
+
+    `nodes` lists all replicas, including spares. `initial_layout` is published if the manager
+    starts with an empty disk.
     """
 
     startup_grace_period: Nanos = STARTUP_GRACE_PERIOD
@@ -54,11 +57,6 @@ class ChainManager:
         initial_layout: ClusterLayout,
         timeouts: CraqTimeouts,
     ) -> None:
-        """Create the manager `node_id`, which decides the membership of each chain.
-
-        `nodes` lists all replicas, including spares. `initial_layout` is published if the manager
-        starts with an empty disk.
-        """
         self.node_id = node_id
         self.nodes = tuple(nodes)
         self.initial_layout = initial_layout
@@ -236,10 +234,6 @@ class ChainManager:
         return ()
 
     def _is_healthy(self, node: NodeId, now: Nanos) -> bool:
-        """Return whether `node` had two-way contact with this manager recently enough.
-
-        The limit is the failure timeout.
-        """
         return now - self.last_healthy_at[node] < self.timeouts.failure_timeout
 
     def _are_fully_connected(self, nodes: Sequence[NodeId]) -> bool:

@@ -80,7 +80,11 @@ MIN_REFRESH_INTERVAL: Nanos = 20 * MS  # Rate limit for unscheduled lease reques
 
 
 class CraqNode(ChainReplica):
-    """The state machine of one replica; see the module docstring for the protocol."""
+    """The state machine of one replica; see the module docstring for the protocol.
+
+    `all_nodes` includes the spares. `timeouts` must match the managers'. Without `apportioned`,
+    only the tail serves reads. Without a `staleness_bound`, reads are strongly consistent.
+    """
 
     staleness_type: type[StalenessTracker] = StalenessTracker
     migration_type: type[SlotMigrator] = SlotMigrator
@@ -99,17 +103,6 @@ class CraqNode(ChainReplica):
         apportioned: bool = True,
         staleness_bound: StalenessBound | None = None,
     ) -> None:
-        """Create a CRAQ replica with an empty log.
-
-        Args:
-            node_id: This replica's name.
-            all_nodes: All replicas, including this one and the spares.
-            managers: The chain managers from which it requests leases and layouts.
-            timeouts: The lease and heartbeat timing, which must match the managers'.
-            rng: Supplies the ID that distinguishes this start of the node from earlier ones.
-            apportioned: Whether every replica serves reads. If false, only the tail does.
-            staleness_bound: How stale a read may be, or None for strongly consistent reads.
-        """
         super().__init__(node_id, timeouts, rng)
         self.all_nodes = tuple(all_nodes)
         self.peers = tuple(node for node in all_nodes if node != node_id)
@@ -224,10 +217,7 @@ class CraqNode(ChainReplica):
         return self._on_write(request, now)
 
     def _on_epoch_mismatch(self, request: Request, now: Nanos) -> list[Effect]:
-        """Answer a request whose epoch is not this node's by sending the client the layout.
-
-        If the client knows a newer epoch, also request the current layout from the managers.
-        """
+        """Answer a request whose epoch is not this node's by sending the client the layout."""
         if not self.layout.version:
             return [Send(request.client, NotReady(request.id, 0))]
         effects = self._refresh_layout(now) if request.epoch > self.layout.version else []
@@ -272,10 +262,6 @@ class CraqNode(ChainReplica):
     # -- extensions of the write path --
 
     def _on_update(self, source: NodeId, update: Update, now: Nanos) -> list[Effect]:
-        """Append log entries from the predecessor, and forward them down the chain.
-
-        If this node is still joining the chain, also check whether its log is now complete.
-        """
         effects = super()._on_update(source, update, now)
         return effects if self.is_synced else effects + self.catch_up.finish_if_caught_up(now)
 

@@ -60,14 +60,11 @@ class StalenessTracker:
     that the tail confirmed, the replica must not serve the older clean version. After a restart, it
     does not know which entries it has served, so it waits until its whole recovered log is
     committed.
+
+    `drift` is the maximum relative difference between clock rates; a time bound is tightened by it.
     """
 
     def __init__(self, bound: StalenessBound, drift: float) -> None:
-        """Create a tracker that keeps reads within the staleness `bound`.
-
-        `drift` is the maximum relative difference between clock rates; a time bound is tightened by
-        it.
-        """
         self.is_bounded = bound != StalenessBound()
         self._max_versions = bound.versions
         self._max_age = None if bound.time is None else round(bound.time / (1 + drift))
@@ -162,15 +159,6 @@ class CraqReadPath:
         *,
         apportioned: bool,
     ) -> None:
-        """Create the component that serves the reads of `node`.
-
-        Args:
-            node: The replica.
-            migrator: Knows which keys the replica's chain owns.
-            staleness: Decides when a stale read is allowed, or None if all reads are strongly
-                consistent.
-            apportioned: Whether every replica serves reads. If false, only the tail does.
-        """
         self.node = node
         self.migrator = migrator
         self.staleness = staleness
@@ -258,7 +246,6 @@ class CraqReadPath:
         return self._query_tail(request)
 
     def _make_reply(self, request: Request, value: Any, version: int) -> Send:
-        """Return the effect that answers a client's read with `value` and its `version`."""
         return Send(request.client, Reply(request.id, self.node.epoch, "", value, version))
 
     # -- version queries --
@@ -335,10 +322,6 @@ class CraqReadPath:
         ]
 
     def _dirty_value(self, versions: KeyVersions, version: int) -> Any:
-        """Return a key's value at `version`, taken from the key's dirty versions.
-
-        A version is dirty if this node does not yet know that the version is committed.
-        """
         return versions.dirty[version]
 
     def take_pending_reads(self) -> list[Request]:

@@ -181,7 +181,6 @@ class SlotMigrator:
         return [Send(node.layout.chains[migration.target].nodes[0], chunk)]
 
     def _can_hand_over(self, migration: SlotMigration) -> bool:
-        """Return whether none of the migrating keys is locked by a multi-chain transaction."""
         return not any(migration.includes_slot(key_to_slot(key)) for key in self.node.store.locks)
 
     def _committed_handover(self, migration: SlotMigration) -> HandoverState | None:
@@ -194,10 +193,6 @@ class SlotMigrator:
         return state if state is not None and state.seq <= self.node.store.committed_seq else None
 
     def _count_chunks(self, state: HandoverState) -> int:
-        """Return the number of messages needed to send migrating data to another chain.
-
-        `state` holds the keys and completed requests to send. The result is at least 1.
-        """
         return max(1, -(-(len(state.writes) + len(state.completed_requests)) // self.chunk_size))
 
     def make_chunk(
@@ -260,7 +255,6 @@ class SlotMigrator:
         ]
 
     def _is_next_chunk(self, takeover: SlotTakeover) -> bool:
-        """Return whether `takeover` is the chunk that this chain needs next in its migration."""
         return takeover.chunk_number == self.count_received_chunks(takeover.migration_id) + 1
 
     def count_received_chunks(self, migration_id: int) -> int:

@@ -146,6 +146,9 @@ class Craq(StateMachineSystem):
       `bound_versions` of what was committed when the read began, and like `strong` otherwise. A
       time bound allows reads for that long after the lease expires. A version bound requires a
       valid lease.
+
+    Raises:
+        OptionError: If there are too few replicas for the chains and spares in `options`.
     """
 
     name = "craq"
@@ -162,11 +165,6 @@ class Craq(StateMachineSystem):
     record = CraqRecord | BundledZooKeeper.record
 
     def __init__(self, nodes: int = 3, options: CraqOptions = CraqOptions()) -> None:
-        """Configure a CRAQ cluster of `nodes` replicas, which includes the spares.
-
-        Raises:
-            OptionError: If there are too few replicas for the chains and spares in `options`.
-        """
         chains, spares, ensemble = options.chains, options.spares, options.ensemble
         if nodes - spares < chains:
             message = f"{nodes} nodes are too few for {chains} chains and {spares} spares"
@@ -258,6 +256,8 @@ class CraqClient:
     An operation with `op.node` is pinned to that node if the node is in the key's chain or assigned
     to join it, and otherwise to a fixed member of that chain. The completion's `node` is the pinned
     node, even if that node forwarded the request and another one replied.
+
+    `timeout` limits a whole operation. Each attempt gets a quarter of it.
     """
 
     def __init__(
@@ -269,15 +269,6 @@ class CraqClient:
         *,
         apportioned: bool,
     ) -> None:
-        """Create a client that does not know the cluster layout yet.
-
-        Args:
-            client_id: The client's name, by which nodes detect repeated requests.
-            home: The replica that it prefers to read from.
-            nodes: All replicas, in the order in which it tries them.
-            timeout: The time limit of a whole operation. Each attempt gets a quarter of it.
-            apportioned: Whether every replica serves reads. If false, reads go to the tail.
-        """
         self.client_id = client_id
         self.nodes = nodes
         self.home_index = nodes.index(home)
@@ -339,11 +330,6 @@ class CraqClient:
         return chain[self.nodes.index(node) % len(chain)]
 
     def _skip_node(self, target: NodeId) -> None:
-        """Stop sending retries to `target`, a node that has failed a request.
-
-        The client moves on to the next node in its list. Nothing changes if the client has already
-        moved past `target`.
-        """
         if target == self.nodes[self.node_index]:
             self.node_index = (self.node_index + 1) % len(self.nodes)
 
@@ -362,10 +348,7 @@ class CraqClient:
 
 
 def _op_to_request_fields(op: Op) -> tuple[str, Any, Any]:
-    """Return the `(f, key, value)` of the request that a client sends for `op`.
-
-    A transaction that consists of one read becomes a plain read.
-    """
+    """Return the `(f, key, value)` of the request that a client sends for `op`."""
     if op.f == TXN and len(op.value) == 1 and op.value[0][0] == "r":
         return "read", op.value[0][1], None
     return op.f, None if op.key is UNSET else op.key, op.value

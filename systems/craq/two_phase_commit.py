@@ -53,10 +53,6 @@ class TwoPhaseCommit:
     vote_timeout: Nanos = SECOND
 
     def __init__(self, node: ChainReplica, migrator: SlotMigrator) -> None:
-        """Create the two-phase commit logic of the replica `node`.
-
-        `migrator` knows which keys the replica's chain may currently write.
-        """
         self.node = node
         self.migrator = migrator
         self.votes: dict[TxnId, dict[int, Any]] = {}  # The results from each participant chain.
@@ -296,17 +292,12 @@ class TwoPhaseCommit:
 
 
 def _remote_participants(txn_phase: TxnPhase) -> list[int]:
-    """Return the IDs of the transaction's chains, except the coordinator."""
     return sorted(set(txn_phase.chains) - {txn_phase.coordinator})
 
 
 def _micro_ops_for_chain(
     chain_id: int, micro_ops: Sequence[Any], chain_ids: Sequence[int]
 ) -> tuple[Any, ...]:
-    """Return the micro-operations that chain `chain_id` executes.
-
-    `chain_ids[i]` is the chain that owns the key of `micro_ops[i]`.
-    """
     return tuple(
         micro_op for micro_op, chain in zip(micro_ops, chain_ids, strict=True) if chain == chain_id
     )

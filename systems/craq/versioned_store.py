@@ -356,7 +356,6 @@ def _to_completed_request(entry: ChainEntry) -> CompletedRequest:
 
 
 def _are_plain_writes(entries: Iterable[ChainEntry]) -> bool:
-    """Return whether no entry belongs to a multi-chain transaction or a migration."""
     return all(entry.txn_phase is None and entry.migration is None for entry in entries)
 
 

@@ -62,6 +62,8 @@ class EmbeddedZkClient:
 
     `session_timeout` (in nanoseconds) is also the timeout of each operation, because a slower
     operation has lost its session anyway.
+
+    Call `start` before using it.
     """
 
     def __init__(
@@ -71,14 +73,6 @@ class EmbeddedZkClient:
         session_timeout: Nanos,
         on_event: OpCallback,
     ) -> None:
-        """Prepare a ZooKeeper client for the node `node_id`. Call `start` before using it.
-
-        Args:
-            node_id: The manager or replica that embeds the client.
-            servers: The ZooKeeper servers.
-            session_timeout: The timeout of the session, and also of each operation.
-            on_event: Called with each watch or session event and the current time.
-        """
         self._node_id, self._servers, self._session_timeout = (
             node_id,
             tuple(servers),
@@ -161,11 +155,6 @@ class RegisteredCraqNode(CraqNode):
     def __init__(
         self, *args: Any, servers: Sequence[NodeId], session_timeout: Nanos, **options: Any
     ) -> None:
-        """Create a replica that registers with the ZooKeeper `servers`.
-
-        `session_timeout` is the timeout of its ZooKeeper session. The other arguments are those of
-        `CraqNode`.
-        """
         super().__init__(*args, **options)
         self._zookeeper = EmbeddedZkClient(
             self.node_id, servers, session_timeout, self._on_zookeeper_event
@@ -211,17 +200,9 @@ class RegisteredCraqNode(CraqNode):
         return [SetTimer(REGISTER_TIMER, REGISTER_RETRY_DELAY)]
 
     def _on_replace_result(self, op: Op, now: Nanos) -> list[Effect]:
-        """Handle the result of replacing the znode that this replica left before a restart.
-
-        If the replacement failed, set a timer to register in ZooKeeper again.
-        """
         return [] if op.type == OK else self._schedule_retry(op, now)
 
     def _schedule_retry(self, op: Op, now: Nanos) -> list[Effect]:
-        """Set a timer to retry this replica's registration in ZooKeeper.
-
-        The unused argument `op` lets this method serve as the callback of a ZooKeeper request.
-        """
         return [SetTimer(REGISTER_TIMER, REGISTER_RETRY_DELAY)]
 
     def _on_zookeeper_event(self, event: Op, now: Nanos) -> list[Effect]:
@@ -231,7 +212,11 @@ class RegisteredCraqNode(CraqNode):
 
 
 class ElectedManager(ChainManager):
-    """The state machine of one of several managers, which elect a leader through ZooKeeper."""
+    """The state machine of one of several managers, which elect a leader through ZooKeeper.
+
+    `nodes` lists all replicas. `initial_layout` is used if ZooKeeper has no layout yet.
+    `session_timeout` is the timeout of this manager's ZooKeeper session.
+    """
 
     def __init__(
         self,
@@ -242,11 +227,6 @@ class ElectedManager(ChainManager):
         servers: Sequence[NodeId],
         session_timeout: Nanos,
     ) -> None:
-        """Create a standby manager that runs for election through the ZooKeeper `servers`.
-
-        `nodes` lists all replicas. `initial_layout` is used if ZooKeeper has no layout yet.
-        `session_timeout` is the timeout of this manager's ZooKeeper session.
-        """
         super().__init__(node_id, nodes, initial_layout, timeouts)
         self.is_leader = False
         self.lease_expiry: Nanos = 0  # Of this manager's leadership.
@@ -435,7 +415,6 @@ class ElectedManager(ChainManager):
     # -- replica registration --
 
     def _watch_nodes(self, now: Nanos) -> list[Effect]:
-        """List the replicas that are registered in ZooKeeper, and watch for changes."""
         return self._zookeeper.submit("getChildren", [NODES_PATH, True], self._on_nodes_listed, now)
 
     def _on_nodes_listed(self, op: Op, now: Nanos) -> list[Effect]:
@@ -455,11 +434,9 @@ class ElectedManager(ChainManager):
         return []
 
     def _on_nodes_path_created(self, op: Op, now: Nanos) -> list[Effect]:
-        """Resume watching the replicas' znodes after creating their parent, if still leading."""
         return self._watch_nodes(now) if self.is_leader else []
 
     def _is_healthy(self, node: NodeId, now: Nanos) -> bool:
-        """Return whether `node` is in recent contact and has not lost its ephemeral znode."""
         return node not in self.deregistered and super()._is_healthy(node, now)
 
     # -- layouts --

@@ -42,7 +42,6 @@ def apply_kv_request(body: MessageBody, current: Any) -> tuple[MessageBody, Any]
 
 
 def _make_error(code: int, text: str) -> MessageBody:
-    """Return the body of a Maelstrom error response."""
     return {"type": "error", "code": code, "text": text}
 
 

@@ -60,7 +60,6 @@ class MaelstromSystem(StdioSystem):
     supports = frozenset({"rpc"})
 
     def __init__(self, nodes: int, options: MaelstromOptions) -> None:
-        """Configure `nodes` copies of the program in `options`, named n0, n1, and so on."""
         self.nodes = node_names(nodes, first=0)
         self.name = Path(options.bin).stem
         self.program = (options.bin, *map(str, options.args))
@@ -95,7 +94,6 @@ class MaelstromRpcClient:
     """A client that sends one request at a time and never retries."""
 
     def __init__(self, home_node: NodeId, timeout: Nanos) -> None:
-        """Create a client that sends to `home_node` by default, and waits `timeout` for a reply."""
         self._home_node, self._timeout, self._message_ids = home_node, timeout, count(1)
         self.state_machine = CoroutineClient(self.run, timeout=timeout, matches=_is_reply)
 

@@ -27,7 +27,6 @@ class RaftCheckProgress:
     """The part of one node incarnation's state that has already been checked."""
 
     def __init__(self, replica: NodeStateMachine) -> None:
-        """Record that nothing has been checked yet on `replica`, a newly started Raft node."""
         self.replica = replica
         self.last_index = self.last_term = 0  # of its log
         self.commit_index = 0

@@ -193,7 +193,6 @@ class KvStateMachine:
 
 
 def _string_size(value: Any) -> int:
-    """Return the length of `value` if it is a string, and 0 otherwise."""
     return len(value) if isinstance(value, str) else 0
 
 

@@ -164,7 +164,6 @@ class RaftStore(StateMachineSystem):
     )
 
     def __init__(self, nodes: int = 3, options: RaftOptions = RaftOptions()) -> None:
-        """Configure a Raft cluster of `nodes` replicas, which includes the spares in `options`."""
         check_spares(options.spares, nodes)
         self.spares = options.spares
         self.nodes = node_names(nodes)
@@ -212,7 +211,6 @@ class KvReplica(ReplicatedService):
     """
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
-        """Create a replica with no pending requests. The arguments are `ReplicatedService`'s."""
         super().__init__(*args, **kwargs)
         self._pending_writes: dict[tuple[str, int], tuple[NodeId, KvWrite[Any], Nanos]] = {}
         # Proposed by this leader, but not yet applied.
@@ -257,7 +255,6 @@ class KvReplica(ReplicatedService):
             self.send(self.raft.leader, write)
 
     def _on_read(self, source: NodeId, read: KvRead[Any]) -> None:
-        """Start a client's linearizable read by requesting a read index."""
         self._start_read((source, read, self.now))
 
     def _start_read(self, pending: PendingKvRead) -> None:
@@ -325,7 +322,6 @@ class KvReplica(ReplicatedService):
                 self._start_read(pending)
 
     def _send_reply(self, to: NodeId, seq: int, applied: AppliedRequest) -> None:
-        """Send a client the result and log position of its request number `seq`."""
         self.send(to, KvReply(seq, applied.position, applied.result))
 
 
@@ -339,10 +335,6 @@ class RaftKvClient:
     def __init__(
         self, client_id: str, home: NodeId, nodes: Sequence[NodeId], attempt_timeout: Nanos
     ) -> None:
-        """Create a client that first contacts `home`, one of the cluster's `nodes`.
-
-        After `attempt_timeout` without a reply, it retries a request at the next node.
-        """
         self._client_id, self._home, self._nodes, self._attempt_timeout = (
             client_id,
             home,
@@ -426,15 +418,6 @@ class RaftAdminRouter:
         timeout: Nanos,
         convert_position: Callable[[int], int] = int,
     ) -> None:
-        """Wrap the data `client`, adding support for membership changes and leadership transfer.
-
-        Args:
-            client: Runs all other operations.
-            nodes: The nodes to which admin requests can be sent.
-            timeout: The time limit of one admin operation, including its retries.
-            convert_position: Converts a packed Raft term and index to the `position` that a
-                completion records.
-        """
         self._client = client
         self._admin_client = CoroutineClient(
             RaftAdminClient(nodes, convert_position).run, timeout=timeout
@@ -479,14 +462,12 @@ class RaftAdminClient:
 
     An operation's value is the node's name. The result is the list of voters or, for a transfer,
     the new leader. The completion's `position` is the last one that the leader had applied.
+
+    `convert_position` converts a packed Raft term and index to the `position` that a completion
+    records.
     """
 
     def __init__(self, nodes: Sequence[NodeId], convert_position: Callable[[int], int]) -> None:
-        """Create a client that sends admin requests to `nodes`, starting with the first.
-
-        `convert_position` converts a packed Raft term and index to the `position` that a completion
-        records.
-        """
         self._nodes = nodes
         self._convert_position = convert_position
         self._request_id = 0
@@ -515,5 +496,4 @@ class RaftAdminClient:
 
 
 def _next_node(nodes: Sequence[NodeId], node: NodeId) -> NodeId:
-    """Return the node after `node`, wrapping around at the end."""
     return nodes[(nodes.index(node) + 1) % len(nodes)]

@@ -18,7 +18,6 @@ class RaftLog(Generic[CommandT]):
     """
 
     def __init__(self, snapshot_index: int = 0, snapshot_term: int = 0) -> None:
-        """Create an empty log that continues after a snapshot's last index and term, if given."""
         self.snapshot_index = snapshot_index
         self.snapshot_term = snapshot_term
         self.entries: list[RaftEntry[CommandT]] = []

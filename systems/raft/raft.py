@@ -104,10 +104,6 @@ class LeaderLease:
     """
 
     def __init__(self, duration: Nanos) -> None:
-        """Create a lease that lasts `duration` from the start of each acknowledged heartbeat round.
-
-        A duration of 0 disables leases.
-        """
         self.duration = duration
         self._round_starts: dict[int, Nanos] = {}
 
@@ -162,10 +158,6 @@ class FollowerProgress:
     )
 
     def __init__(self, next_index: int, now: Nanos) -> None:
-        """Start tracking a follower, to which the leader sends the entry at `next_index` first.
-
-        `now` counts as the time of the last contact with it.
-        """
         self.next_index = next_index  # The first entry not yet sent.
         self.match_index = 0  # The follower's log is known to match up to here.
         self.inflight = 0  # The approximate number of unacknowledged, non-empty AppendEntries.
@@ -298,12 +290,6 @@ class RaftIdentity:
     """
 
     def __init__(self, raft: RaftNode[Any], initial_members: Sequence[NodeId], rng: Random) -> None:
-        """Create the state with which the node `raft` detects that it has lost its disk.
-
-        Each empty disk gets a random ID from `rng`, which the node announces to its peers.
-        `initial_members` are the cluster's original voters, which must confirm that ID. The ID is
-        assigned later, by `load` or `start`.
-        """
         self._raft = raft
         self._other_founders = tuple(node for node in initial_members if node != raft.node_id)
         self._is_initial_member = raft.node_id in initial_members
@@ -353,11 +339,6 @@ class RaftIdentity:
             self.enroll()
 
     def _initial_kind(self) -> str:
-        """Return the status of a node that starts with an empty disk.
-
-        It is JOINER for a node that is not an initial member, FOUNDER for the only initial member,
-        and otherwise UNENROLLED until the other initial members have replied.
-        """
         if not self._is_initial_member:
             return JOINER
         return UNENROLLED if self._other_founders else FOUNDER
@@ -859,7 +840,6 @@ class RaftReconfigurator:
         return False
 
     def _next_index(self) -> int:
-        """Return the log index that the leader's next entry will have."""
         return self._leader.raft.log.last_index + 1
 
     def on_follower_reply(self, node: NodeId, progress: FollowerProgress, now: Nanos) -> None:
@@ -928,10 +908,7 @@ class RaftReconfigurator:
         return False
 
     def _transfer_if_caught_up(self) -> None:
-        """Tell the chosen next leader to start an election, once it has the whole log.
-
-        The message is TimeoutNow. Do nothing if no leadership transfer is in progress.
-        """
+        """Tell the chosen next leader to start an election, once it has the whole log."""
         if self._transferee is not None:
             progress = self._leader.progress.get(self._transferee)
             if progress is not None and progress.match_index == self._leader.raft.log.last_index:
@@ -1338,10 +1315,7 @@ class RaftLeader(Generic[CommandT]):
             self._broadcast_round()
 
     def _confirm_read(self, requester: NodeId | None, token: int, position: int) -> None:
-        """Deliver the read index `position` for the read request that `token` identifies.
-
-        It goes to the node `requester`, or to this node if that is None.
-        """
+        """Deliver the read index `position` for the read request that `token` identifies."""
         if requester is None:
             self.raft.confirmed_reads.append((token, position))
         else:
@@ -1387,6 +1361,9 @@ class RaftNode(Generic[CommandT]):
     The owner passes in messages and timers, applies entries as `commit_index` grows, and returns
     `effects` to its driver.
 
+    `initial_members` are the cluster's original voters, which need not include this node. Call
+    `start` to recover the persisted state.
+
     Attributes:
         estimate_size: Returns a command's approximate size in bytes, to limit the size of messages.
         confirmed_reads: The `(token, position)` of each read that may be served once `position` is
@@ -1407,14 +1384,6 @@ class RaftNode(Generic[CommandT]):
         rng: Random,
         timeouts: RaftTimeouts | None = None,
     ) -> None:
-        """Create a follower with an empty log. Call `start` to recover its persisted state.
-
-        Args:
-            node_id: This node's name.
-            initial_members: The cluster's original voters, which need not include this node.
-            rng: The source of election timeouts and of the disk ID.
-            timeouts: The election, heartbeat and lease timing, or None for the defaults.
-        """
         self.node_id = node_id
         self.config_log = ConfigurationLog(initial_members)
         self.identity = self.identity_type(self, initial_members, rng)
@@ -1662,11 +1631,7 @@ class RaftNode(Generic[CommandT]):
         message: AppendAccepted | AppendRejected | InstallSnapshotReply,
         now: Nanos,
     ) -> None:
-        """Handle a follower's reply to an AppendEntries or InstallSnapshot message.
-
-        A reply with a higher term makes this node step down. Otherwise the reply is ignored unless
-        this node is the leader of the reply's term.
-        """
+        """Handle a follower's reply to an AppendEntries or InstallSnapshot message."""
         if message.term > self.term:
             self.become_follower(message.term, None, now)
         elif message.term == self.term and self._leader_state is not None:
@@ -1678,7 +1643,6 @@ class RaftNode(Generic[CommandT]):
             self._leader_state.read_index(source, message.token, now)
 
     def _on_read_index_reply(self, source: NodeId, message: ReadIndexReply, now: Nanos) -> None:
-        """Queue the read index that the leader sent, so that the waiting read can be served."""
         self.confirmed_reads.append((message.token, message.position))
 
     # --- effects

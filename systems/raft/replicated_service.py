@@ -89,6 +89,8 @@ class ReplicatedService(NodeStateMachine):
     """One incarnation of a node that applies a Raft log to a state machine.
 
     The last `spares` of `all_nodes` are not members until they are added.
+
+    Call `start` to recover the persisted state.
     """
 
     raft_type: type[RaftNode[Any]] = RaftNode
@@ -103,17 +105,6 @@ class ReplicatedService(NodeStateMachine):
         retention: LogRetention | None = None,
         spares: int = 0,
     ) -> None:
-        """Create a node with an empty Raft log. Call `start` to recover its persisted state.
-
-        Args:
-            node_id: This node's name.
-            all_nodes: All nodes, including this one and the spares.
-            machine: The state machine to which committed entries are applied.
-            rng: The source of election timeouts and of IDs.
-            timeouts: Raft's timing, or None for the defaults.
-            retention: When the log is compacted, or None for the defaults.
-            spares: How many nodes at the end of `all_nodes` are not members until added.
-        """
         self.node_id = node_id
         initial_members = all_nodes[: len(all_nodes) - spares]
         self.raft: RaftNode[Any] = self.raft_type(node_id, initial_members, rng, timeouts)

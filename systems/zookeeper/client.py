@@ -109,15 +109,14 @@ class ZkClientTimeouts(Struct, frozen=True):
 
 
 class OutgoingZkRequest:
-    """A request to a server. `token` is None if it was canceled; `seq` is 0 until it is sent."""
+    """A request to a server. `token` is None if it was canceled; `seq` is 0 until it is sent.
+
+    `token` identifies the operation that gets the reply. `watch` makes a query set a watch.
+    """
 
     __slots__ = ("body", "is_write", "prev_write_seq", "seq", "token", "watch")
 
     def __init__(self, token: int | None, body: ZkRequestBody, watch: bool) -> None:
-        """Wrap the request `body`, which has not been sent yet.
-
-        `token` identifies the operation that gets the reply. `watch` makes a query set a watch.
-        """
         self.token = token
         self.body = body
         self.watch = watch
@@ -137,14 +136,6 @@ class SessionLink:
     def __init__(
         self, client: ZkSessionClient, timer_name: str, server: NodeId, *, pinned: bool
     ) -> None:
-        """Create a link that opens a ZooKeeper session when its first request is submitted.
-
-        Args:
-            client: The client that owns the link, and receives its replies and effects.
-            timer_name: The name of the link's periodic timer, on which the client calls `tick`.
-            server: The first server to connect to.
-            pinned: Whether to stay at that server, instead of failing over to others.
-        """
         self.client = client
         self.server = server
         self.session = ""
@@ -493,18 +484,6 @@ class ZkSessionClient:
         sync_before_read: bool,
         last_connection_id: int = 0,
     ) -> None:
-        """Create a ZooKeeper client, which opens a session on its first operation.
-
-        Args:
-            home: The first server to connect to.
-            servers: All servers, in the order of failover.
-            timeout: The time limit of one operation, including its retries.
-            session_timeout: How long the servers keep the session without hearing from it.
-            sync_before_read: Whether a sync precedes each register read, which makes the read
-                linearizable.
-            last_connection_id: At least the highest connection ID that any earlier client with the
-                same name has used.
-        """
         self.effects: list[Effect] = []
         self.servers = servers
         self.timeouts = ZkClientTimeouts(session_timeout, timeout // ATTEMPTS_PER_OP)
@@ -757,10 +736,6 @@ class ZkSessionClient:
 
 
 def _stat_to_dict(value: Any) -> Any:
-    """Convert the ZnodeStat in a ZooKeeper result to a dict; leave other values unchanged.
-
-    `value` may be a ZnodeStat, or a pair whose second element is one.
-    """
     if isinstance(value, (list, tuple)):
         return [value[0], _stat_to_dict(value[1])]
     return asdict(value) if isinstance(value, ZnodeStat) else value

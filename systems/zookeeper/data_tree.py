@@ -55,7 +55,6 @@ class DataTree:
     """
 
     def __init__(self, max_bytes: int = DEFAULT_MAX_TREE_BYTES) -> None:
-        """Create a tree with only the root znode, whose total size is limited to `max_bytes`."""
         self.max_bytes = max_bytes
         self.znodes: dict[str, Znode] = {}
         self.children: dict[str, dict[str, None]] = {}

@@ -92,15 +92,6 @@ class ClientConnection:
         request: ConnectRequest,
         now: Nanos,
     ) -> None:
-        """Create the server's state for a client that has just connected.
-
-        Args:
-            client: The client's name.
-            response: The server's confirmation, with the session ID and the connection ID.
-            timeout: The session timeout.
-            request: The client's connection request, with its next request number and last zxid.
-            now: The current time, which counts as the last contact with the client.
-        """
         self.client = client
         self.connect_response = response
         self.session = response.session
@@ -207,6 +198,8 @@ class LeaderSessionTracker:
 
     A write is proposed only after the session's previous write, which preserves FIFO client order.
     Writes that arrive early are buffered.
+
+    `propose(session or client ID, request number, command)` appends a command to the Raft log.
     """
 
     def __init__(
@@ -215,10 +208,6 @@ class LeaderSessionTracker:
         propose: Callable[[str, int, ZkCommand], object],
         now: Nanos,
     ) -> None:
-        """Start tracking the client sessions in `machine`, counting their timeouts from `now`.
-
-        `propose(session or client ID, request number, command)` appends a command to the Raft log.
-        """
         self._machine = machine
         self._propose = propose
         self._started_at = now
@@ -324,11 +313,6 @@ class ZooKeeperServer(ReplicatedService):
     connection_type: type[ClientConnection] = ClientConnection
 
     def __init__(self, *args: Any, tick: Nanos, **kwargs: Any) -> None:
-        """Create a server with no client connections.
-
-        `tick` is the interval at which it reports live sessions to the leader or, as leader,
-        expires silent ones. The other arguments are those of `ReplicatedService`.
-        """
         super().__init__(*args, **kwargs)
         self.tick = tick
         self.watches = WatchManager()
@@ -518,11 +502,7 @@ class ZooKeeperServer(ReplicatedService):
         return connection
 
     def _retransmit(self, connection: ClientConnection) -> None:
-        """Resend a client's outstanding messages, because some may have been lost.
-
-        The server calls this method when the client repeats a request. Unacknowledged replies and
-        notifications go to the client again. Pending syncs and writes go to the leader again.
-        """
+        """Resend a client's outstanding messages, because some may have been lost."""
         for item in connection.unacked_items():
             self.send(connection.client, item)
         self._request_sync_indexes(connection, connection.queue)

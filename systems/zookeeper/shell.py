@@ -307,7 +307,6 @@ def _parse_version(command: str, args: Sequence[str]) -> int:
 
 
 def _is_watch(invocation: Op) -> bool:
-    """Return whether `invocation` is a query from the shell's `watch` command."""
     return invocation.f in WATCH_OPERATIONS.values() and isinstance(invocation.value, (list, tuple))
 
 
@@ -345,10 +344,6 @@ def _format_failure(invocation: Op, completion: Op) -> str:
 
 
 def _explain_error(code: Any, f: str, value: Any) -> str:
-    """Explain the error `code` of the ZooKeeper operation `f`, or return "" if it is unknown.
-
-    `value` holds the operation's arguments, from which the explanation takes the path and version.
-    """
     path, *rest = value if isinstance(value, (list, tuple)) and value else [value]
     if code == "no-node" and f == "create":
         return f"the parent {split_path(path)[0]} does not exist"
@@ -396,11 +391,7 @@ _RESULT_FORMATTERS: dict[str, Callable[[Op], str]] = {
 
 
 def _describe_changes(f: str, value: Any, result: Any) -> list[str]:
-    """Return names for what the ZooKeeper write `f` changed, given its arguments and result.
-
-    They are the znode's path and, for a create or a delete, its parent's list of children. `value`
-    holds the arguments. Other operations change nothing.
-    """
+    """Return names for what the ZooKeeper write `f` changed, given its arguments and result."""
     if f not in ("create", "setData", "delete"):
         return []
     path = result[0] if f == "create" else value[0]
@@ -445,7 +436,6 @@ class StickySessionClient(ZkSessionClient):
     """A client with the operation CONNECT, which moves the session and confirms it with a read."""
 
     def _run_op(self, op: Op) -> ZkOpCoroutine:
-        """Return the coroutine that executes `op`, which may be the shell's CONNECT operation."""
         return self._run_connect(op) if op.f == CONNECT else super()._run_op(op)
 
     def _run_connect(self, op: Op) -> ZkOpCoroutine:

@@ -83,7 +83,6 @@ class ZooKeeperStateMachine:
     tree_type: type[DataTree] = DataTree
 
     def __init__(self, tree_limit: int = DEFAULT_MAX_TREE_BYTES) -> None:
-        """Create a state with no sessions, and an empty tree of at most `tree_limit` bytes."""
         self.tree = self.tree_type(tree_limit)
         self.sessions: dict[str, ReplicatedSession] = {}
         self.ended_session: str | None = None

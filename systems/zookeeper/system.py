@@ -164,7 +164,6 @@ class BundledZooKeeper(StateMachineSystem):
     )
 
     def __init__(self, nodes: int = 3, options: ZooKeeperOptions = ZooKeeperOptions()) -> None:
-        """Configure an ensemble of `nodes` servers, which includes the spares in `options`."""
         check_spares(options.spares, nodes)
         self.nodes = node_names(nodes)
         self.spares = options.spares

@@ -322,7 +322,6 @@ class BarrierRounds:
     """
 
     def __init__(self, size: int) -> None:
-        """Start tracking barriers that each have `size` participants."""
         self._size = size
         self._participants: list[ParticipantState] = []  # Indexed by thread.
         # Each barrier's last round. Empty until the final phase.

@@ -81,7 +81,6 @@ class ConfigUpdateClient(RecipeClient):
         rng: Random,
         settings: ConfigUpdateSettings,
     ) -> None:
-        """Wrap the ZooKeeper client `inner`. `client_id` and `rng` are unused."""
         super().__init__(inner, settings.op_timeout)
         self.settings = settings
         self.session: Any = None  # The session that owns the `writer` znode, or None.
@@ -255,7 +254,6 @@ class ConfigUpdateGenerator:
     """Generates consecutively numbered updates of one configuration."""
 
     def __init__(self, key: int) -> None:
-        """Create a generator of updates to the configuration `key`, numbered from 1."""
         self._key, self._numbers = key, count(1)
 
     def __call__(self, ctx: gen.Context) -> Op:

@@ -67,7 +67,6 @@ class CounterRecipeClient(RecipeClient):
         rng: Random,
         settings: CounterRecipeSettings,
     ) -> None:
-        """Wrap the ZooKeeper client `inner`. `client_id` and `rng` are unused."""
         super().__init__(inner, settings.op_timeout)
         self.settings = settings
         self.total_requests = 0  # Summed over all of this client's increments.

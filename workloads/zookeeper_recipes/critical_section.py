@@ -83,7 +83,10 @@ def holder_settings_kwargs(options: HolderOptions, margin: Nanos = 30 * SECOND) 
 
 
 class LockHolderClient(RecipeClient):
-    """The base class of lock clients, with the operations that run while the lock is held."""
+    """The base class of lock clients, with the operations that run while the lock is held.
+
+    `rng` decides when it simulates a pause or a crash, with the probabilities in `settings`.
+    """
 
     def __init__(
         self,
@@ -92,10 +95,6 @@ class LockHolderClient(RecipeClient):
         rng: Random,
         settings: LockHolderSettings,
     ) -> None:
-        """Wrap the ZooKeeper client `inner` as a lock client that holds no lock yet.
-
-        `rng` decides when it simulates a pause or a crash, with the probabilities in `settings`.
-        """
         super().__init__(inner, settings.op_timeout)
         self.client_id = client_id
         self.rng = rng
@@ -364,11 +363,6 @@ class OpAdapter(RecipeClient):
     def __init__(
         self, inner: ClientStateMachine, client_id: NodeId, rng: Random, settings: Any = None
     ) -> None:
-        """Create a client that translates each operation and delegates to `inner`.
-
-        `inner` is the client of the system under test. `settings` is any configuration that the
-        subclass needs, and is stored unchanged. `rng` is unused.
-        """
         super().__init__(inner, 60 * SECOND)  # The inner client times out first.
         self.client_id = client_id
         self.settings = settings
@@ -385,16 +379,14 @@ class LockOpGenerator:
     lock. If the acquire does not succeed, the process starts a new cycle. Written values are
     unique. A process with no remaining operations is idle. `acquire_f` and `release_f` name the
     first and last operations of a cycle.
+
+    `critical_ops` names the operations that a client runs, in order, while it holds the lock.
     """
 
     acquire_f = "acquire"
     release_f = "release"
 
     def __init__(self, keys: Sequence[Any], critical_ops: Sequence[str], rng: Random) -> None:
-        """Create a generator in which each client repeatedly takes one of the locks `keys`.
-
-        `critical_ops` names the operations that a client runs, in order, while it holds the lock.
-        """
         self._keys, self._critical_ops, self._rng = keys, critical_ops, rng
         self._values = count(1)
         # The operations that remain in each process's current cycle.
@@ -477,10 +469,6 @@ class FinalLockOpGenerator:
     """
 
     def __init__(self, lock_ops: LockOpGenerator, keys: Sequence[Any]) -> None:
-        """Create a generator that acquires each lock in `keys` once more, at the end of a run.
-
-        `lock_ops` is the workload's main generator, which supplies the operations.
-        """
         self._lock_ops = lock_ops
         self._pending_keys = [key for key in keys for _ in range(FINAL_ACQUIRE_ATTEMPTS)]
 

@@ -54,7 +54,6 @@ class ListAppendClient(RecipeClient):
         rng: Random,
         settings: ListAppendSettings,
     ) -> None:
-        """Wrap the ZooKeeper client `inner`. `client_id` and `rng` are unused."""
         super().__init__(inner, settings.retry_timeout + 60 * SECOND)
         self.settings = settings
 

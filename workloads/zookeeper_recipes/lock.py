@@ -139,11 +139,6 @@ class ScalableLock(WatchingLockClient):
         rng: Random,
         settings: LockHolderSettings,
     ) -> None:
-        """Wrap the ZooKeeper client `inner` as a lock client that is not queued yet.
-
-        `client_id` makes the names of its znodes unique. `rng` decides when it simulates a pause or
-        a crash.
-        """
         super().__init__(inner, client_id, rng, settings)
         self.own_path = ""  # The path of this client's znode in the queue.
         self.attempt = 0  # Counts create requests, to give each znode a unique name.
@@ -316,7 +311,6 @@ def znode_name(path: str) -> str:
 
 
 def _sequence_suffix(name: str) -> str:
-    """Return the 10-digit sequence number at the end of a sequential znode's name."""
     return name[-10:]
 
 

@@ -73,7 +73,10 @@ class QueueRecipeSettings(Struct, frozen=True):
 
 
 class QueueRecipeClient(RecipeClient):
-    """A client that puts and takes items."""
+    """A client that puts and takes items.
+
+    Only seeded bugs use `rng`.
+    """
 
     def __init__(
         self,
@@ -82,10 +85,6 @@ class QueueRecipeClient(RecipeClient):
         rng: Random,
         settings: QueueRecipeSettings,
     ) -> None:
-        """Wrap the ZooKeeper client `inner`.
-
-        `client_id` is unused, and only seeded bugs use `rng`.
-        """
         super().__init__(inner, settings.op_timeout)
         self.rng = rng
         self.settings = settings
@@ -187,7 +186,6 @@ class QueueRecipeClient(RecipeClient):
 
 
 def _is_wakeup_event(event: Op) -> bool:
-    """Return whether `event` is a watch event, or the end of the watch's session."""
     return is_session_end(event) or event.f == WATCH
 
 

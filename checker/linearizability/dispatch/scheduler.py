@@ -51,11 +51,6 @@ class KeyScheduler(Generic[T]):
     def __init__(
         self, jobs: Mapping[int, KeyJob[T]], memory_limit: int, on_result: Callable[[int, T], None]
     ) -> None:
-        """Set up one resumable check per key; `jobs` maps each key's index to its check.
-
-        All checks share `memory_limit` bytes. `on_result` is called with a key's index and result
-        when its check finishes.
-        """
         self._memory_limit, self._meter, self._on_result = (
             memory_limit,
             MemoryMeter(memory_limit),
@@ -99,11 +94,7 @@ class KeyScheduler(Generic[T]):
             self._jobs.popitem()[1].close()
 
     def _schedule_slices(self) -> Iterator[int]:
-        """Yield, for each small step of work, the index of the key whose check should run next.
-
-        Keys take turns, and each round gives every unfinished key more steps than the previous
-        round.
-        """
+        """Yield, for each small step of work, the index of the key whose check should run next."""
         slices = FIRST_ROUND_SLICES
         while self._jobs:
             for key_index in list(self._jobs):

@@ -113,11 +113,6 @@ class CheckWorkerPool:
         on_verdict: Callable[[int, KeyVerdict], None],
         undecided: Mapping[int, KeyProgress],
     ) -> None:
-        """Configure a pool of up to `worker_count` processes, which `iter_decided` starts.
-
-        `undecided` has the progress made so far on each key to check, by key index. `on_verdict` is
-        called with a key's index and verdict when a worker decides it.
-        """
         self._worker_count = worker_count
         self._on_verdict = on_verdict
         self.undecided = dict(undecided)
@@ -232,7 +227,6 @@ def distribute_keys(
 
 
 def _open_connection(file: Any) -> Connection:
-    """Wrap a pipe in a Connection, which sends and receives whole messages."""
     return Connection(os.dup(file.fileno()))
 
 

@@ -109,7 +109,6 @@ def attach_key(key: Any, op_class: OpClass) -> OpClass:
 
 
 def _attach_process(process: Any, op_class: OpClass) -> OpClass:
-    """Replace the value in `(f, value, result)` with `(process, value)`."""
     return op_class[0], (process, op_class[1]), op_class[2]
 
 
@@ -152,7 +151,6 @@ def _encode(history: History, model: Model, is_split: bool, read_slack: int) -> 
 
 
 def _decode_key(code: int, objects: InternedObjects) -> Any:
-    """Return the history key that an integer code stands for, or None for ABSENT (no key)."""
     return None if code == ABSENT else decode_value(code, ABSENT, objects)
 
 

@@ -79,11 +79,6 @@ class OpClassTable(Sequence[OpClass]):
     """
 
     def __init__(self, names: Sequence[str], rows: IntColumn, objects: InternedObjects) -> None:
-        """Wrap integer-encoded `(f, argument, result)` tuples for decoding on demand.
-
-        `rows` has CLASS_ROW_WIDTH integers per tuple. They refer to the operation names in `names`
-        and the values in `objects`.
-        """
         self.names, self.rows, self.objects = names, rows, objects
         self._decoded: list[OpClass] | None = None
 

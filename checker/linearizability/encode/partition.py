@@ -40,10 +40,6 @@ class OperationsByKey(Sequence[OperationTable]):
     def __init__(
         self, columns: PartitionedColumns, names: Sequence[str], objects: InternedObjects
     ) -> None:
-        """Wrap the integer-encoded operations of all keys, to be split into tables on demand.
-
-        The codes in `columns` refer to the operation names in `names` and the values in `objects`.
-        """
         self.columns, self.classes = columns, OpClassTable(names, columns.rows, objects)
         self.op_starts = as_list(columns.op_starts)
         self._cache: dict[int, OperationTable] = {}

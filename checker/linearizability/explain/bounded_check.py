@@ -26,10 +26,6 @@ class BoundedChecker:
     """
 
     def __init__(self, budget: CheckBudget, max_work: int) -> None:
-        """Create a checker that gives up after `max_work` units of work or when `budget` ends.
-
-        One unit is one operation or search configuration visited.
-        """
         self._budget = budget
         self.remaining_work = max_work
         self._undecided_count = 0
@@ -80,7 +76,6 @@ class AnyStartStateModel(ModelWrapper):
     """
 
     def __init__(self, model: Model, start_states: Sequence[Any]) -> None:
-        """Wrap `model` so that the object may begin in any one of `start_states`."""
         super().__init__(model)
         self._start_states = start_states
 

@@ -56,7 +56,6 @@ def drop_irrelevant_ops(
 
 
 def _op_kind(model: Model, op: Operation) -> int:
-    """Return how `op` affects the state: OBSERVER (reads), BLIND (overwrites) or UPDATE."""
     return model.kind(op.f, op.value, op.result)
 
 
@@ -99,7 +98,6 @@ def _drop_impossible(
 
 
 def _is_legal_in(model: Model, op: Operation, state: Any) -> bool:
-    """Return whether `model` allows `op`, with its recorded result, in `state`."""
     return model.step(state, op.f, op.value, op.result) is not None
 
 

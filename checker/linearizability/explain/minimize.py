@@ -68,18 +68,16 @@ def minimize_counterexample(
 
 
 def _smallest(examples: Iterable[Counterexample | None]) -> Counterexample | None:
-    """Return the counterexample with the fewest operations, or None if there is none."""
     return min(filter(None, examples), key=lambda example: len(example.ops), default=None)
 
 
 class CounterexampleFinder:
-    """Finds counterexamples with the relaxed search."""
+    """Finds counterexamples with the relaxed search.
+
+    `last_op` is the operation whose return revealed the violation.
+    """
 
     def __init__(self, cuts: HistoryCuts, last_op: Operation, budget: CheckBudget) -> None:
-        """Prepare to search `cuts.ops`, a key's operations up to a violation, for counterexamples.
-
-        `last_op` is the operation whose return revealed the violation.
-        """
         self._cuts, self._last_op, self._budget = cuts, last_op, budget
 
     def pair_seeds(self) -> Iterator[SeedCandidate]:
@@ -169,7 +167,6 @@ class CounterexampleFinder:
         return None
 
     def _new_search(self, cut: Counterexample) -> RelaxedSearch:
-        """Create a fast, approximate linearization search over the history suffix `cut`."""
         return RelaxedSearch(self._cuts.model, cut, self._cuts.is_observer)
 
     def _refine_until_conflict(

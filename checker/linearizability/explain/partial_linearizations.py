@@ -114,7 +114,6 @@ def find_partial_linearizations(
 
 
 def _count_updates(model: Model, ops: Sequence[Operation]) -> int:
-    """Count the operations that can change the object's state."""
     return len(ops) - sum(map(make_observer_predicate(model, ops), ops))
 
 
@@ -124,11 +123,6 @@ class _PartialLinearizationSearch:
     def __init__(
         self, model: Model, example: Counterexample, max_visits: int, budget: CheckBudget
     ) -> None:
-        """Prepare to search the counterexample `example` for its longest legal orderings.
-
-        The search gives up after `max_visits` configurations for one start state, or when `budget`
-        expires.
-        """
         self._model, self._example, self._max_visits, self._budget = (
             model,
             example,
@@ -285,7 +279,6 @@ class _PartialLinearizationSearch:
         return [op for op in ops if not order.done_mask & self._too_late_mask[op.op_id]]
 
     def _step(self, state: Any, op: Operation) -> Any:
-        """Return the model state after applying `op` to `state`, or None if that is illegal."""
         return self._model.step(state, op.f, op.value, op.result)
 
     # Describing dead ends.
@@ -368,5 +361,4 @@ class _PartialLinearizationSearch:
 
 
 def _order_length(order: LinearizationPath) -> int:
-    """Return the number of operations in a partial linearization."""
     return order.done_mask.bit_count()

@@ -50,11 +50,6 @@ class RelaxedSearch:
     def __init__(
         self, model: Model, cut: Counterexample, is_observer: Callable[[Operation], bool]
     ) -> None:
-        """Prepare a fast, approximate search for linearizations of part of a history.
-
-        `cut` has the operations to search, and the states in which the object may start.
-        `is_observer` returns whether an operation is read-only.
-        """
         self._model, self.cut, self._is_observer = abstract_model(model, cut.ops), cut, is_observer
         self._updates = sorted((op for op in cut.ops if not is_observer(op)), key=_call_rank)
         op_classes, class_ids = classify_ops(cut.ops)
@@ -232,5 +227,4 @@ class RelaxedSearch:
 
 
 def _call_rank(op: Operation) -> int:
-    """Return a sort key that orders the operations on one key by invocation time."""
     return op.call

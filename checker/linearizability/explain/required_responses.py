@@ -75,11 +75,6 @@ class ResponseMinimizer:
         last_op: Operation,
         budget: CheckBudget,
     ) -> None:
-        """Prepare to find the responses that prove one key's operations non-linearizable.
-
-        `last_op` is the operation whose return revealed the violation. `model` must be the original
-        model, not a result of `Model.specialize`.
-        """
         self._history, self._model, self._last_op = history, model, last_op
         self._ops = ops
         self._prefix_length = bisect_right(ops, last_op.ret, key=lambda op: op.call)

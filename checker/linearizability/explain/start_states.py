@@ -47,11 +47,6 @@ class HistoryCuts:
     """
 
     def __init__(self, model: Model, ops: Sequence[Operation]) -> None:
-        """Index the operations on one key, so that their history can be cut short.
-
-        A cut drops the beginning of the history, which makes a counterexample smaller. `model`
-        determines the states in which the remainder may start.
-        """
         self.model, self.ops = model, ops
         self.is_register = type(model) in (RegisterModel, CasRegisterModel)
         self.by_return = sorted(ops, key=attrgetter("ret"), reverse=True)
@@ -156,10 +151,7 @@ class HistoryCuts:
         return replace(example, ops=ops, start_states=start_states, optional_ids=optional_ids)
 
     def _ops_since(self, rank: int) -> list[Operation]:
-        """Return the operations that return at or after event number `rank`.
-
-        They are sorted by call time. Operations that never return are included.
-        """
+        """Return the operations that return at or after event number `rank`."""
         return sorted(self.by_return[: self.count_unreturned(rank)], key=lambda op: op.call)
 
     @cached_property
@@ -187,10 +179,6 @@ class HistoryCuts:
 
     @cached_property
     def _scan(self) -> EventScan:
-        """An index of the operations on this key, for use by an exhaustive search.
-
-        The index keeps every operation, even those that cannot affect the verdict.
-        """
         return EventScan(self.model, self.ops, prune=False)
 
     @cached_property
@@ -214,7 +202,6 @@ class HistoryCuts:
 
 
 def _latest_return_first(op: Operation) -> int:
-    """Return a sort key that orders operations from the latest return to the earliest."""
     return -op.ret
 
 

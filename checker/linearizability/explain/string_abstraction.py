@@ -33,10 +33,6 @@ class AbstractStringModel(KvAppendModel):
     """A string store model that merges all states that the given operations cannot distinguish."""
 
     def __init__(self, ops: Iterable[Operation]) -> None:
-        """Create a string model that distinguishes only the strings that `ops` observed.
-
-        Their prefixes stay distinct too. All other strings are merged into one state.
-        """
         texts = (text or "" for op in ops for text in observed_values(op))  # A get may return None.
         self._observed = sorted({text for text in texts if isinstance(text, str)})
 

@@ -73,14 +73,13 @@ class CollectionViolation(Contradiction, frozen=True, kw_only=True):
 
 
 class CollectionMonitor:
-    """A `LinearizabilityMonitor` for one collection model, with the rules in `find_conflict`."""
+    """A `LinearizabilityMonitor` for one collection model, with the rules in `find_conflict`.
+
+    `find_conflict` applies that collection's ordering rules. It takes the intervals in which each
+    value was present and the removals that found nothing, and returns a conflict or None.
+    """
 
     def __init__(self, model: type[CollectionModel], find_conflict: ConflictFinder) -> None:
-        """Create a linearizability check for the queue or stack class `model`.
-
-        `find_conflict` applies that collection's ordering rules. It takes the intervals in which
-        each value was present and the removals that found nothing, and returns a conflict or None.
-        """
         self._model = model
         self._find_conflict = find_conflict
 
@@ -174,11 +173,6 @@ class _CollectionPrefix:
     """
 
     def __init__(self, find_conflict: ConflictFinder, grouped: CollectionOps, end: int) -> None:
-        """Prepare to check a queue or stack's operations (`grouped`) up to event number `end`.
-
-        `find_conflict` applies the collection's ordering rules to the intervals in which each value
-        was present.
-        """
         self._find_conflict, self._elements, self._end = find_conflict, grouped.elements, end
         self._empty_takes = [op for op in grouped.empty_takes if op.ret <= end]
         self.indeterminate_takes = [
@@ -363,11 +357,7 @@ class _CollectionPrefix:
         )
 
     def _put_and_take(self, interval: PresenceInterval) -> PutTakePair:
-        """Return the operations that inserted and removed the value of `interval`.
-
-        The history is cut off at the end of the prefix being checked. The removal is None if it was
-        called after that point.
-        """
+        """Return the operations that inserted and removed the value of `interval`."""
         put, take, end = interval.element.put, interval.element.take, self._end
         return PutTakePair(
             as_of_rank(put, end), as_of_rank(take, end) if take.call <= end else None

@@ -255,10 +255,7 @@ class _RegisterPrefix:
         return self._writer[self._op_value(i)] if i >= 0 else -1
 
     def _iter_chain(self, value: int) -> Iterator[int]:
-        """Yield the value ID `value`, followed by its successors in order.
-
-        The successor of a value is the value that a compare-and-set replaced it with.
-        """
+        """Yield the value ID `value`, followed by its successors in order."""
         while value >= 0:
             yield value
             value = self._blocks.successor[value]
@@ -287,11 +284,7 @@ class _RegisterPrefix:
         return tuple(i for i in witnesses if i not in indices)
 
     def _pending_witnesses(self, involved: Iterable[int]) -> tuple[int, ...]:
-        """Return the indices of operations that prove that pending writes took effect.
-
-        `involved` holds operation indices, of which only those without a response are considered.
-        An operation proves that such a write took effect by observing its value.
-        """
+        """Return the indices of operations that prove that pending writes took effect."""
         return self._find_witnesses(*[i for i in involved if self._rets[i] == FOREVER])
 
     def _within_block_conflict(self, value: int) -> RegisterConflict:

@@ -202,11 +202,7 @@ class GrowOnlySetLevels:
         return None
 
     def _find_phantom(self, observer: Operation, seen: Iterable[Any]) -> Contradiction | None:
-        """Return a contradiction if a read or lookup saw an element before it was added.
-
-        `observer` is the read or lookup, and `seen` lists the elements that it saw. Returns None if
-        each element's add was called before `observer` returned.
-        """
+        """Return a contradiction if a read or lookup saw an element before it was added."""
         for element in seen:
             add = self._adds.get(element)
             if add is None or add.call > observer.ret:

@@ -84,7 +84,6 @@ class _MaxSegmentTree:
     """
 
     def __init__(self, values: list[int]) -> None:
-        """Build the tree over `values` in linear time."""
         self._size = len(values)
         tree = self._tree = [-1] * self._size + values
         for node in reversed(range(1, self._size)):

@@ -137,7 +137,6 @@ class _VersionChain:
     """The operations of a prefix, grouped by version. Versions are the positions of `chain`."""
 
     def __init__(self, value: Any, version: int) -> None:
-        """Start the version history of a register whose initial `value` has number `version`."""
         self.chain = StateChain({}, {}, version)
         self._values: dict[int, Any] = {version: value}
         self._value_sources: dict[int, Operation] = {}  # the operation that revealed each value

@@ -103,7 +103,6 @@ class MemoryMeter:
     """The number of configurations that the searches store, and its limit."""
 
     def __init__(self, limit_bytes: int) -> None:
-        """Create a meter that is full once stored search states take about `limit_bytes`."""
         self.limit = max(1, limit_bytes // BYTES_PER_CONFIG)
         self.used = 0
 

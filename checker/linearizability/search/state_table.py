@@ -32,14 +32,13 @@ class StateArrays(NamedTuple):
 
 
 class TransitionCache:
-    """A memoized transition function of a model. States are numbered in order of discovery."""
+    """A memoized transition function of a model. States are numbered in order of discovery.
+
+    `classes` lists the distinct `(f, argument, result)` tuples, which are later identified by
+    index.
+    """
 
     def __init__(self, model: Model, classes: Sequence[OpClass]) -> None:
-        """Create an empty cache of `model`'s transitions.
-
-        `classes` lists the distinct `(f, argument, result)` tuples, which are later identified by
-        index.
-        """
         self._model = model
         self.classes = list(classes)  # `classes` may build its items on every access.
         self.states: list[Any] = []
@@ -130,11 +129,6 @@ class StateTable(TransitionCache):
         return True
 
     def _infer_kind(self, op_class: int) -> int:
-        """Classify an operation by its transitions from all states.
-
-        Returns OBSERVER if it never changes the state, BLIND if it always leads to the same state,
-        and otherwise UPDATE.
-        """
         next_states = [row[op_class] for row in self._rows]
         if all(n in (ILLEGAL, state) for state, n in enumerate(next_states)):
             return OBSERVER

@@ -47,11 +47,6 @@ class ClusterOperator:
         get_layout: Callable[[ClusterMember], NodeLayout],
         adapter_failures: AdapterFailures,
     ) -> None:
-        """Prepare to back up, restore and reconfigure the nodes of an external system.
-
-        `get_layout` returns a node's address, its peers' addresses and its directory.
-        `adapter_failures` collects the exceptions that the system's adapter raises.
-        """
         self._config, self._system, self._get_layout = config, system, get_layout
         self._adapter_failures = adapter_failures
         self._reconfigured: dict[NodeId, ExternalSystem] = {}

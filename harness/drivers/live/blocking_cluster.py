@@ -58,11 +58,6 @@ class BlockingCluster:
         on_observation: Callable[[Op], None],
         on_error: Callable[[ErrorInfo], None],
     ) -> None:
-        """Prepare a live cluster for use from synchronous code. It starts in `__enter__`.
-
-        The callbacks run in a background thread. `on_observation` receives events such as role
-        changes, and `on_error` receives node failures and infrastructure errors.
-        """
         assert config.pipeline == THREADS_PER_CLIENT
         self._config = config
         self._on_observation = on_observation

@@ -80,7 +80,6 @@ def exit_with_error(message: str, error: BaseException | None) -> None:
 
 
 def _on_loop_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Print an unhandled exception from the event loop, and exit the process with status 1."""
     exit_with_error(context["message"], context.get("exception"))
 
 

@@ -96,7 +96,6 @@ def _compute_offset(reading: ClockReading) -> Nanos:
 
 
 def _make_offset_evidence(key: str, offset: Nanos) -> dict[str, int]:
-    """Return `{key: absolute offset in ms}`, or {} if the offset is less than 1 ms."""
     return {key: abs(offset) // MS} if abs(offset) >= MS else {}
 
 

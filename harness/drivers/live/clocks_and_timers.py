@@ -25,7 +25,6 @@ class MonotonicClock:
     """A clock that counts nanoseconds since `origin`, a reading of the system's monotonic clock."""
 
     def __init__(self, origin: Nanos = 0) -> None:
-        """Create a clock that reads 0 when `time.monotonic_ns()` equals `origin`."""
         self.origin = origin
 
     def now(self) -> Nanos:
@@ -154,7 +153,6 @@ class NamedTimers:
     def __init__(
         self, loop: AbstractEventLoop, clock: MonotonicClock, on_timer: Callable[[str, Nanos], None]
     ) -> None:
-        """Create an empty set of timers, which call `on_timer(name, now)` when they fire."""
         self._loop = loop
         self._clock = clock
         self._on_timer = on_timer

@@ -69,10 +69,6 @@ class LiveCluster(ABC):
     """
 
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
-        """Prepare the nodes and hosts of a live run, without starting any process.
-
-        `directory` is the run directory, and `options` are the plan's `driver_options`.
-        """
         self._config = config
         self._options = options
         self._rng = random_stream(config.seed, "crash")

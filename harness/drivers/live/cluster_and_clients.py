@@ -78,11 +78,6 @@ class LiveEnvironment:
         on_completion: Callable[[Op], None],
         on_observation: Callable[[Op], None],
     ) -> None:
-        """Create the cluster and clients of a live run in `directory`, without starting them.
-
-        `on_completion` receives each completed operation. `on_observation` receives other events
-        for the history, such as role changes.
-        """
         self.options = config.driver_options(LiveOptions)
         self.options.check_port_range(len(all_node_ids(config.system)))
         self.clock = ControllerClock()

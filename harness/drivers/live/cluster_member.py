@@ -19,7 +19,6 @@ class ClusterMember:
     """A node, its host, and the state of its process. Paths refer to the node's host."""
 
     def __init__(self, name: NodeId, host: Host) -> None:
-        """Create the record of a node that is assigned to `host` and has not started yet."""
         self.name = name
         self.host = host
         self.directory = host.node_directory(name)

@@ -193,11 +193,6 @@ class ControlChannel(asyncio.Protocol):
     def __init__(
         self, message_type: Any, on_message: Callable[[Any], None], on_close: Callable[[], None]
     ) -> None:
-        """Create one end of the pipe between the controller and one of its child processes.
-
-        Incoming messages are decoded as the msgspec type `message_type`, and passed to
-        `on_message`. `on_close` is called when the pipe closes.
-        """
         self._decode = msgspec.msgpack.Decoder(message_type).decode
         self._encode = msgspec.msgpack.Encoder().encode
         self._on_message = on_message

@@ -96,11 +96,6 @@ class _LiveRun:
         on_status: Callable[[DriverStatus], None],
         directory: Path,
     ) -> None:
-        """Prepare one live run, whose files go in `directory`.
-
-        `interpreter` decides which operations and faults to execute. `on_status` receives progress
-        updates.
-        """
         self._config = config
         self._interpreter = interpreter
         self._on_status = on_status
@@ -250,7 +245,6 @@ class _LiveRun:
             self._interpreter.on_observation(event, self._clock.now())
 
     def _on_wake(self, _: str, now: Nanos) -> None:
-        """Wake the generator interpreter at the time it requested, and execute its commands."""
         self._execute_commands(self._interpreter.on_wake(now))
 
     async def _inject(self, op: Op) -> None:

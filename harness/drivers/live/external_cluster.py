@@ -96,10 +96,6 @@ class ExternalCluster(LiveCluster):
     _disks_class, _startup_class = ExternalDisks, StartupSequence
 
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
-        """Prepare the network, disks and clocks for external programs, without starting them.
-
-        `directory` is the run directory, and `options` are the plan's `driver_options`.
-        """
         super().__init__(config, directory, options)
         system = config.system
         assert isinstance(system, ExternalSystem)
@@ -305,10 +301,7 @@ class ExternalCluster(LiveCluster):
         member.out_of_space = await self._launcher.ran_out_of_space(member, 0)
 
     def _lacks_peers(self, member: ClusterMember) -> bool:
-        """Return whether a node may be unable to reach its peers.
-
-        That is the case while any link fault is active, or another node is down or paused.
-        """
+        """Return whether a node may be unable to reach its peers."""
         peers = (other for other in self._nodes.values() if other is not member)
         return bool(self.link_fault_tags) or not all(peer.is_active() for peer in peers)
 
@@ -390,7 +383,6 @@ class ExternalCluster(LiveCluster):
         return isinstance(self.system.service_of(node), SupportsStubCalls)
 
     def _listens(self, node: NodeId) -> bool:
-        """Return whether `node` has any network port on which it accepts connections."""
         return bool(self.network.addresses[node].ports)
 
     def record_action(self, action: Action) -> None:
@@ -519,10 +511,6 @@ class ExternalCluster(LiveCluster):
             raise await self._nodes[node].make_error(ErrorCode.DUMP_FAILED, event) from error
 
     async def _query_node_state(self, node: NodeId, timeout_s: float) -> NodeState | None:
-        """Fetch the data that a node stores, waiting at most `timeout_s` seconds.
-
-        Return None if the system under test offers no way to fetch that data.
-        """
         async with asyncio.timeout(timeout_s):
             state = await fetch_state(self.system, self.network.addresses[node])
         return None if state is None else make_node_state([], state)

@@ -64,12 +64,6 @@ class ExternalLauncher:
         adapter_failures: AdapterFailures,
         stubs: StubServers,
     ) -> None:
-        """Create a launcher that starts the programs of `system`.
-
-        `network`, `disks` and `clocks` provide each node's addresses, data directory and clock.
-        `active_faults` tracks the nodes' current clock and disk faults. `adapter_failures` collects
-        the exceptions that the system's adapter raises. `stubs` serves the nodes of stub services.
-        """
         self._system = system
         self._network = network
         self._disks = disks

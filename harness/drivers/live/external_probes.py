@@ -36,6 +36,8 @@ FIRST_CONNECTION_TIMEOUT_S = 10.0  # A worker that has not connected by then cou
 class ReadinessProbe:
     """Waits for external programs to come up.
 
+    The time in which a node is blocked does not count toward its startup timeout.
+
     Args:
         is_blocked: Returns whether a node may be waiting for peers that are down or partitioned.
     """
@@ -46,11 +48,6 @@ class ReadinessProbe:
         network: ExternalNetwork,
         is_blocked: Callable[[ClusterMember], bool],
     ) -> None:
-        """Create a probe that waits for the nodes of `system` to start.
-
-        `is_blocked(node)` returns whether a node may be waiting for peers that are down or
-        partitioned. That time does not count toward its startup timeout.
-        """
         self._system = system
         self._network = network
         self._is_blocked = is_blocked
@@ -145,10 +142,6 @@ class ReadinessProbe:
     async def _startup_error(
         self, member: ClusterMember, code: ErrorCode, event: str
     ) -> InfrastructureError:
-        """Return an error for a node that did not start, with its log tail and network hints.
-
-        `event` says what happened, as in "exited before it was ready".
-        """
         error = await member.make_error(code, event)
         hints = await self._network.unreachable_service_hints(member.host)
         return error.with_context(hint="\n".join(hints))

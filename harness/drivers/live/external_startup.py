@@ -35,7 +35,6 @@ class StartupSequence:
         launcher: ExternalLauncher,
         probe: ReadinessProbe,
     ) -> None:
-        """Prepare to start the nodes, one-off jobs and setup tasks of `system` in order."""
         self._system = system
         self._network = network
         self._supervisor = supervisor

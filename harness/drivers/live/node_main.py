@@ -60,10 +60,6 @@ class NodeRuntime:
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Create the runtime of a node process, and its control channel to the controller.
-
-        The node's state machine is built later, when the controller sends the configuration.
-        """
         self._loop = loop
         self._clock = SkewedNodeClock()
         self._timers = NamedTimers(loop, self._clock, self._on_timer)
@@ -272,12 +268,6 @@ class NodeTransport:
         on_message: MessageCallback,
         listener: AuthenticatingListener,
     ) -> None:
-        """Prepare the connections of the node `node_id` to its peers and clients.
-
-        `peers` has the address at which to reach each peer, which may be a proxy's. `listener`
-        authenticates incoming connections. Received messages are passed to `on_message(sender,
-        message)`.
-        """
         self._node_id = node_id
         self._peers = peers
         self._codec = codec
@@ -325,14 +315,9 @@ class NodeTransport:
             self._client_connection.send(target, message)
 
     def _create_connection(self) -> FramedConnection:
-        """Create the protocol object for an incoming connection."""
         return FramedConnection(self._codec, self._on_message)
 
     def _create_client_connection(self) -> FramedConnection:
-        """Create the asyncio protocol for the connection that all clients share.
-
-        The transport keeps a reference to the connection, in order to send responses to clients.
-        """
         self._client_connection = self._create_connection()
         return self._client_connection
 

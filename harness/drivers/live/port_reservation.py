@@ -32,7 +32,6 @@ class PortReservation:
     """Holds the ports of one node. Raises InfrastructureError if one cannot be bound."""
 
     def __init__(self, address: NodeAddress) -> None:
-        """Bind a placeholder socket to each of the node's ports."""
         self._address = address
         self._sockets: dict[int, socket.socket] = {}
         self._is_shared = False

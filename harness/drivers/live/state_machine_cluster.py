@@ -37,10 +37,6 @@ class StateMachineCluster(LiveCluster):
     """A cluster whose nodes run a system's state machines, one in each process."""
 
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
-        """Prepare a cluster with one process per state machine, without starting any.
-
-        `directory` is the run directory, and `options` are the plan's `driver_options`.
-        """
         super().__init__(config, directory, options)
         self.routing: StateMachineRouting  # Both depend on the fabric, which `open` selects.
         self._launcher: StateMachineLauncher
@@ -142,12 +138,6 @@ class StateMachineLauncher:
         active_faults: NodeFaults,
         on_message: Callable[[ClusterMember, control_channel.FromNode], None],
     ) -> None:
-        """Create a launcher for processes that each run one node's state machine.
-
-        `routing` connects the nodes, and `secret` authenticates their
-        connections. `active_faults` tracks their current clock and disk faults. `on_message`
-        receives each control message from a node.
-        """
         self._setup = config
         self._routing = routing
         self._secret = secret

@@ -63,11 +63,6 @@ class StdioCluster(LiveCluster):
     """A cluster whose nodes exchange messages through the controller, over pipes."""
 
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
-        """Prepare a cluster of programs that communicate over stdin and stdout.
-
-        No process starts yet. `directory` is the run directory, and `options` are the plan's
-        `driver_options`.
-        """
         super().__init__(config, directory, options)
         assert isinstance(config.system, StdioSystem)
         self._system = config.system
@@ -164,11 +159,7 @@ class StdioCluster(LiveCluster):
     def _deliver_to_node(
         self, node: NodeId, body: MessageBody, line: bytes, *, immediate: bool = False
     ) -> bool:
-        """Write a message to a node's stdin, and return whether the node was up.
-
-        While the node initializes, the message is queued unless it is `immediate`. `line` is the
-        encoded message, and `body` is its parsed body.
-        """
+        """Write a message to a node's stdin, and return whether the node was up."""
         if self._nodes[node].process is None:
             return False
         self._launcher.stdin[node].write_or_queue(line, immediate=immediate)
@@ -234,11 +225,7 @@ class StdioCluster(LiveCluster):
     def _log_message(
         self, in_flight: InFlightMessage, sent_at: Nanos, ended_at: Nanos, is_lost: bool
     ) -> None:
-        """Record a message's delivery or loss in the message log, once the run has started.
-
-        `sent_at` and `ended_at` are monotonic clock readings at the send, and at the delivery or
-        loss.
-        """
+        """Log a delivery or loss. The times are readings of the monotonic clock."""
         if self.origin:
             start = self.origin + self._options.warmup + self.stalled_time
             self._message_log.write(
@@ -246,7 +233,6 @@ class StdioCluster(LiveCluster):
             )
 
     def _sample_latency(self) -> Nanos:
-        """Return a random network latency for one message, from the system's distribution."""
         return self._system.sample_latency(self._latency_rng)
 
     def _report_protocol_error(self, member: ClusterMember, line: bytes, reason: str) -> None:
@@ -272,10 +258,6 @@ class StdioLauncher:
     def __init__(
         self, system: StdioSystem, on_line: Callable[[ClusterMember, bytes], None]
     ) -> None:
-        """Create a launcher for the program of `system`.
-
-        `on_line` is called with the node and each line that the node writes to standard output.
-        """
         self._system = system
         self._on_line = on_line
         program, *arguments = system.program
@@ -361,7 +343,6 @@ class StdioConnection:
     """The clients' connection to a stdio node, with the interface that `LiveClientPool` needs."""
 
     def __init__(self, send: Callable[[NodeId, MessageBody], None]) -> None:
-        """Create a connection to one node, through which `send(client, body)` sends requests."""
         self.send = send
 
     async def wait_connected(self) -> None:
@@ -375,7 +356,6 @@ class StdoutReader(asyncio.Protocol):
     """Calls `on_line` with each non-blank line that a program writes."""
 
     def __init__(self, on_line: Callable[[bytes], None]) -> None:
-        """Create a reader that calls `on_line` with each non-blank line of a program's output."""
         self._on_line = on_line
         self._buffer = b""
 
@@ -395,7 +375,6 @@ class StdinWriter:
     """
 
     def __init__(self, pipe: asyncio.WriteTransport) -> None:
-        """Wrap the pipe to a program's stdin. Lines are queued until the program is initialized."""
         self._pipe = pipe
         self._handshake_started = False
         self._backlog: list[bytes] | None = []
@@ -453,11 +432,6 @@ class InMemoryFabric(NetworkFabric):
     def __init__(
         self, rng: Random, log: Callable[[InFlightMessage, Nanos, Nanos, bool], None]
     ) -> None:
-        """Create a network layer that passes messages within the controller's process.
-
-        `rng` decides which messages link faults affect. `log(message, sent_at, ended_at, is_lost)`
-        is called when a message is delivered or lost.
-        """
         self._random, self._log = rng.random, log
         self._link_faults = LinkFaults()
         # The latest scheduled arrival on each link with faults.

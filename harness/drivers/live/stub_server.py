@@ -55,7 +55,6 @@ class StubServers:
     """
 
     def __init__(self, network: ExternalNetwork, triggers: TriggerSet) -> None:
-        """Prepare to serve stubs in `network`. `triggers` receives the lines of their logs."""
         self._network, self._triggers = network, triggers
         self._stubs: dict[NodeId, SupportsStubCalls] = {}
         self._servers: list[StubServer] = []
@@ -152,7 +151,6 @@ class StubServer:
         reject: Callable[[str], None],
         identify_peer: Callable[[SocketAddress], NodeId | None],
     ) -> None:
-        """Create a server that calls `respond` for a request, and `reject` for a malformed one."""
         self._respond, self._reject, self._identify_peer = respond, reject, identify_peer
         self.exited, self._is_running = asyncio.Event(), asyncio.Event()
         self._is_running.set()

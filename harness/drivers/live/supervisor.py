@@ -70,12 +70,6 @@ class NodeSupervisor:
         roles: RoleTracker,
         on_exit: Callable[[ClusterMember, InfrastructureError | None], Awaitable[None]],
     ) -> None:
-        """Create a supervisor that starts, stops and monitors the nodes' processes.
-
-        A node's role is removed from `roles` when its process ends. `on_exit(node, error)` is
-        called when a process exits although no fault stopped it. `error` is None if a full disk
-        explains the exit, or if it has already been reported.
-        """
         self._roles = roles
         self._on_exit = on_exit
         self._tasks: set[asyncio.Task[None]] = set()
@@ -189,7 +183,6 @@ class AutoRestarter:
     def __init__(
         self, supervisor: NodeSupervisor, start: Callable[[NodeId], Awaitable[object]]
     ) -> None:
-        """Prepare to restart crashed nodes by calling `start` with the node's name."""
         self._supervisor = supervisor
         self._start = start
         self._restarts: Counter[tuple[NodeId, bool]] = Counter()

@@ -40,12 +40,6 @@ class SimClientPool:
         on_observed: Callable[[Op], None],
         on_admin_completed: Callable[[Op], None],
     ) -> None:
-        """Create an empty pool of simulated clients, which will connect to `nodes`.
-
-        `on_completed` receives completed workload operations, and `on_observed` receives events
-        such as watch notifications. `on_admin_completed` receives completed administrative
-        operations, such as membership changes.
-        """
         self._config = config
         self._sim = sim
         self._nodes = nodes

@@ -76,7 +76,6 @@ class SimEndpoint:
     is_node = False
 
     def __init__(self, name: NodeId, index: int) -> None:
-        """Create a simulated node or client. `index` is its number in the run's trace hash."""
         self.name = name
         self.index = index
         self.state_machine: Any = None
@@ -114,7 +113,6 @@ class ServiceState:
     )
 
     def __init__(self, service_time: NodeServiceTimes) -> None:
-        """Create the state of an idle node, whose message processing times are `service_time`."""
         self.service_time = service_time
         self.ends_at: Nanos = -1
         self.remaining: Nanos = 0
@@ -145,7 +143,6 @@ class SimNode(SimEndpoint):
     state_machine: NodeStateMachine | None
 
     def __init__(self, name: NodeId, index: int) -> None:
-        """Create a stopped node with an empty disk. `index` identifies it in the trace hash."""
         super().__init__(name, index)
         self.disk = SimDisk()
         self.incarnation = 0
@@ -176,7 +173,6 @@ class SimClient(SimEndpoint):
     state_machine: ClientStateMachine | None
 
     def __init__(self, name: NodeId, index: int) -> None:
-        """Create an idle simulated client. `index` is its number in the run's trace hash."""
         super().__init__(name, index)
         self.pending_ops: dict[ProcessId, tuple[Op, Nanos]] = {}
 
@@ -192,7 +188,6 @@ class SimLink:
     __slots__ = ("last_arrival", "rules", "source", "target", "trace_id")
 
     def __init__(self, source: NodeId, target: SimEndpoint, rules: LinkRules) -> None:
-        """Create a simulated link from `source` to `target`. `rules` holds its active faults."""
         self.source = source
         self.target = target
         self.rules = rules
@@ -204,7 +199,6 @@ class SimNetwork(LinkFaults):
     """A network with a base latency, uniform jitter and injectable link faults."""
 
     def __init__(self, rng: Random, latency: Nanos, jitter: Nanos) -> None:
-        """Create a network in which a message takes `latency` plus a random part of `jitter`."""
         super().__init__()
         self.latency = latency
         self.jitter = jitter

@@ -106,10 +106,6 @@ class SimRun:
     """The main loop of one run. It executes the interpreter's commands and checks invariants."""
 
     def __init__(self, config: DriverConfig, interpreter: InterpreterPort) -> None:
-        """Set up the simulator, nodes and clients for one run.
-
-        `interpreter` decides which operations and faults to execute.
-        """
         assert isinstance(config.system, StateMachineSystem)
         self._config = config
         self._interpreter = interpreter
@@ -280,11 +276,6 @@ class SimRun:
     # Simulator events, which always take two arguments
 
     def _start_workload(self, _a: None, _b: None) -> None:
-        """Start generating client operations and faults, at the end of the warm-up.
-
-        The unused parameters exist because the simulator passes two arguments to every event
-        callback.
-        """
         self.cluster.roles.start_reporting(self._report_observation)
         self._commands.extend(self._interpreter.start(0))
 
@@ -294,21 +285,11 @@ class SimRun:
             self._commands.extend(self._interpreter.on_wake(self.time()))
 
     def _reseed(self, _a: None, _b: None) -> None:
-        """Reseed all random number generators of the simulation, and schedule a repeat.
-
-        The driver option `reseed` sets the interval. The unused parameters exist because the
-        simulator passes two arguments to every event callback.
-        """
         self._streams.reseed(self._sim.now)
         self._sim.schedule(self._sim.now + self._options.reseed, self._reseed)
 
     def _finish(self, retries: int, _b: None) -> None:
-        """Collect the final state of each node, and end the run.
-
-        If the replicas' states differ, try again a little later, up to `retries` more times.
-        Replicas may differ briefly because the cluster's manager nodes keep writing to them. `_b`
-        is an unused argument of the simulator's event callback.
-        """
+        """End the run, or retry while replicas differ, because managers may still be writing."""
         self._final_dumps = self.cluster.node_states()
         if retries and find_diverged_nodes(self._final_dumps):
             self._sim.schedule(self._sim.now + _DUMP_RETRY_DELAY, self._finish, retries - 1)
@@ -322,7 +303,6 @@ class SimRun:
         )
 
     def _report_observation(self, op: Op) -> None:
-        """Pass an observed event to the interpreter, and queue the commands that it returns."""
         self._commands.extend(self._interpreter.on_observation(op, self.time()))
 
     # Nemesis operations

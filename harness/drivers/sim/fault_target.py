@@ -48,11 +48,6 @@ class SimCluster:
         streams: RandomStreams,
         journal: SimNodeLogs,
     ) -> None:
-        """Create the nodes and their clocks, and register them with the simulator.
-
-        `options` are the plan's `driver_options`. `streams` provides the nodes' random number
-        generators, and `journal` records their log lines.
-        """
         assert isinstance(config.system, StateMachineSystem)
         self._system = config.system
         self._sim = sim

@@ -60,18 +60,17 @@ class MessageCost(Struct):
 
 
 class NodeServiceTimes:
-    """The service times of one node, scaled by its factor."""
+    """The service times of one node, scaled by its factor.
+
+    `service_times` are the plan's times by message name, and `kinds` resolves those names to
+    message classes. `factor` multiplies all times for this node.
+    """
 
     __slots__ = ("_receive", "_send")
 
     def __init__(
         self, service_times: ServiceTimes, kinds: Mapping[str, MessageKind], factor: float
     ) -> None:
-        """Compute how long one simulated node takes to receive and to send each message type.
-
-        `service_times` are the plan's times by message name, and `kinds` resolves those names to
-        message classes. `factor` multiplies all times for this node.
-        """
         self._receive = _build_message_costs(service_times.receive, kinds, factor)
         self._send = _build_message_costs(service_times.send, kinds, factor)
 
@@ -178,11 +177,6 @@ def _build_message_costs(
 
 
 def _operation_name(carried: Any) -> str:
-    """Return the lowercase name of the operation in a message, such as "read".
-
-    `carried` is the message's operation field: either a name, or a struct whose class gives the
-    name.
-    """
     return (carried if isinstance(carried, str) else type(carried).__name__).lower()
 
 

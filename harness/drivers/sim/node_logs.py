@@ -18,11 +18,6 @@ class SimNodeLogs:
     """
 
     def __init__(self, directory: Path | None, clock: Callable[[], Nanos]) -> None:
-        """Prepare to record each node's log lines for `directory`/<node>/node.log.
-
-        If `directory` is None, nothing is recorded. `clock` returns the time since the start of the
-        run.
-        """
         self._directory = directory
         self._clock = clock
         self._lines: dict[NodeId, list[str]] = {}

@@ -12,7 +12,6 @@ class RandomStreams:
     """Creates the random streams of one run, and keeps the latest of each owner."""
 
     def __init__(self, seed: int | str) -> None:
-        """Create a source of independent random number generators, derived from a run's `seed`."""
         self._seed = seed
         self._streams: dict[str, tuple[Random, int]] = {}  # Each with its first draw.
 

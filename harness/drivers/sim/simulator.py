@@ -96,14 +96,6 @@ class StateMachineSimulator:
         round_trip: EffectRoundTrip | None = None,
         triggers: TriggerSet | None = None,
     ) -> None:
-        """Create a discrete-event simulator at time 0, with no nodes or clients.
-
-        `fsync_time` is the typical duration of a disk sync, and `disk_rng` varies it. Each callback
-        first receives the node or client concerned: `on_complete` for a completed operation,
-        `on_report` for a state report, `on_observe` for an observed event, and `on_disk_full` for a
-        write to a full disk. `round_trip` checks that effects can be serialized. `triggers` learns
-        what nodes receive, send and persist, for faults that wait for such events.
-        """
         self.network = network
         self.disk_rng = disk_rng
         self.fsync_time = fsync_time
@@ -468,11 +460,7 @@ class StateMachineSimulator:
         return True
 
     def _on_synced(self, node: SimNode, incarnation: int) -> None:
-        """Finish a node's simulated disk sync: make its writes durable, and unblock the node.
-
-        `incarnation` identifies the start of the node that began the sync. Nothing happens if the
-        node has crashed or restarted since then.
-        """
+        """Make the writes durable, unless the node has crashed since the sync began."""
         if node.incarnation != incarnation or node.state_machine is None:
             return
         node.disk.sync()

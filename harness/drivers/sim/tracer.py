@@ -176,6 +176,9 @@ class _TracingSystem(DelegatingSystem):
 
     Within the time `windows`, it records every step and checks the invariants after each one.
 
+    Within the window `compared`, which is one of `windows`, the node's state is sampled after each
+    step.
+
     Attributes:
         steps: The recorded steps.
         suspect: The index of the step that was checked last or that raised an exception.
@@ -189,11 +192,6 @@ class _TracingSystem(DelegatingSystem):
         windows: Sequence[tuple[Nanos, Nanos]],
         compared: tuple[Nanos, Nanos] | None,
     ) -> None:
-        """Wrap the system of `config`, to record its steps during a replay of the run.
-
-        Only steps within the `(start, end)` time `windows` are recorded. Within the window
-        `compared`, which is one of them, the state of the node is sampled after each step.
-        """
         assert isinstance(config.system, StateMachineSystem)
         super().__init__(config.system)
         self._wrap_client = config.wrap_client
@@ -371,7 +369,6 @@ class _TracedMachine:
     """A wrapper that routes the calls to a node's or client's state machine through the tracer."""
 
     def __init__(self, tracer: _TracingSystem, node_id: NodeId, machine: Any) -> None:
-        """Wrap `machine`, the state machine of a node or client, so that `tracer` sees calls."""
         self._tracer, self.node_id, self.machine = tracer, node_id, machine
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
@@ -400,11 +397,6 @@ class _TracedMachine:
     def _call(
         self, kind: str, payload: Any, now: Nanos, call: Callable[[], Any], source: NodeId = ""
     ) -> Iterable[Effect]:
-        """Run `call` as one traced step, and return its effects.
-
-        `kind` is START, INVOKE, MESSAGE or TIMER, and `payload` is the input of that step. For a
-        message, `source` is the sender.
-        """
         step = RecordedStep(0, self.node_id, kind, payload, source)
         return cast(Iterable[Effect], self._tracer.run_step(self, step, now, call))
 

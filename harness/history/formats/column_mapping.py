@@ -51,7 +51,6 @@ class ColumnMapping:
     """
 
     def __init__(self, text: str | Path = "") -> None:
-        """Parse the value of `--columns`: comma-separated `NAME=TEXT` pairs, or a file of them."""
         self.settings: dict[str, str] = {}
         self.pattern_groups: dict[str, dict[str, list[str]]] = {
             group: {} for group in _PATTERN_GROUPS

@@ -57,14 +57,12 @@ class EdnKeyword(str):
 
 
 class EdnReader:
-    """An EDN parser that tracks the offset of each form, for error messages."""
+    """An EDN parser that tracks the offset of each form, for error messages.
+
+    `source` is the file's name, and `first_line` is the line at which `text` starts.
+    """
 
     def __init__(self, text: str, source: str = "edn", first_line: int = 1) -> None:
-        """Prepare to parse the EDN in `text`.
-
-        For error messages, `source` is the file's name and `first_line` is the line at which `text`
-        starts.
-        """
         self._text = text
         self._source = source
         self._first_line = first_line
@@ -281,7 +279,6 @@ class EdnReader:
             raise self._syntax_error(self._token_start, message) from None
 
     def _excerpt(self, offset: int) -> str:
-        """Quote up to 60 characters of the input from `offset`, for an error message."""
         return repr(self._text[offset : offset + 60].split("\n")[0])
 
     def _syntax_error(self, offset: int, message: str) -> HistoryError:
@@ -372,7 +369,6 @@ _VALID_KEYWORD = re.compile(r"[A-Za-z*!_?<>=][\w*!?<>=.+-]*")
 
 @lru_cache(1_024)
 def _format_keyword(text: str) -> str:
-    """Format `text` as an EDN keyword if it is a valid one, and as a quoted string otherwise."""
     return f":{text}" if _VALID_KEYWORD.fullmatch(text) else format_edn(text)
 
 

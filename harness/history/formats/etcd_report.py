@@ -295,7 +295,6 @@ class EtcdReport:
     """
 
     def __init__(self, operations: _JsonObjectSource, watches: _JsonObjectSource) -> None:
-        """Create an etcd robustness report from its undecoded JSON operations and watches."""
         self.operations, self.watches = operations, watches
 
     def read_operation(self, index: int) -> EtcdOperation:
@@ -376,7 +375,6 @@ class _FileObjectSource:
     """The JSON objects in one file of each client. Only their offsets are kept in memory."""
 
     def __init__(self, directory: Path, name: str) -> None:
-        """Scan each client's file called `name`, and record the offsets of its JSON objects."""
         self._paths = _find_client_files(directory, name)
         self._descriptors: dict[int, int] = {}  # By file index.
         # The most recently read block of each file, as (offset, data).
@@ -469,7 +467,6 @@ class _HistoryObjectSource:
     """
 
     def __init__(self, calls: Sequence[Call]) -> None:
-        """Present the client operations `calls` as the JSON objects of an etcd report."""
         self.calls = calls
 
     def __len__(self) -> int:

@@ -350,10 +350,6 @@ def _array_decode_error(error: Exception, data: bytes, source: str) -> HistoryEr
 def _decode_lenient_op(
     text: bytes, location: SourceLocation, *, is_truncated: bool
 ) -> dict[str, Any]:
-    """Decode the known fields of one op. Raises HistoryError.
-
-    `is_truncated` means that this is the last line of the file and has no newline.
-    """
     try:
         return cast("dict[str, Any]", _LENIENT_DECODER.decode(text))
     except JSON_DECODE_ERRORS as error:
@@ -445,12 +441,7 @@ def _history_from_rows(
 
 
 def _history_from_ops(ops: list[Op], source: str, lines: list[int], *, is_timed: bool) -> History:
-    """Validate ops and build a history, precomputing the checker's integer encoding if possible.
-
-    A file is loaded once but may be checked several times, so this saves repeating the encoding.
-    `source` and `lines` are the file's name and each op's line number, for error messages.
-    `is_timed` is false if the file has no times.
-    """
+    """Validate ops, and encode them once, because a file may be checked several times."""
     history = History(
         validate_op_types(ops, source, lines), source=source, line_numbers=lines, is_timed=is_timed
     )
@@ -696,7 +687,6 @@ class _LogMessageFilter:
     """
 
     def __init__(self, last_line_number: int) -> None:
-        """Prepare to classify the lines of a Jepsen log that has `last_line_number` lines."""
         # The last line is either blank or has no terminating newline.
         self._last_line_number = last_line_number
         self._op_count_at_last_message = -1
@@ -844,7 +834,6 @@ def _insert_invocations(rows: list[EventRow]) -> list[EventRow]:
 
 
 def _with_time(row: EventRow, time: Any) -> EventRow:
-    """Return a copy of a `(line number, fields)` row with its time set, unless `time` is None."""
     return row[0], row[1] | ({} if time is None else {"time": time})
 
 

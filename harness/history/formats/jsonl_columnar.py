@@ -45,13 +45,11 @@ class StringTable:
     """The distinct strings of one field: the initial ones, then in order of appearance.
 
     `values` holds the decoded strings, with None for null, and `raw` holds their JSON.
+
+    The fast parser gives up on a file that needs more than `max_size` entries.
     """
 
     def __init__(self, *initial: str | None, max_size: int = MAX_DISTINCT_STRINGS) -> None:
-        """Create a table of the distinct strings in one field, starting with `initial`.
-
-        The fast parser gives up on a file that needs more than `max_size` entries.
-        """
         self.max_size = max_size
         self.values = list(initial)
         self.raw = [msgspec.json.encode(text) for text in initial]
@@ -77,6 +75,9 @@ class StringTable:
 class VectorCursor:
     """A parser position in each of n lines, so that all lines are parsed at the same time.
 
+    `buffer` is a uint8 array that ends with `PADDING_BYTES` zero bytes. `offsets` is an integer
+    array of the starting positions in it.
+
     Attributes:
         offsets: The current byte offset in each line, shape (n,), int64.
         failed: Whether each line had unexpected input, shape (n,). Values read from such a line are
@@ -84,11 +85,6 @@ class VectorCursor:
     """
 
     def __init__(self, buffer: Any, offsets: Any) -> None:
-        """Create a cursor that parses many lines at once, with one position in each.
-
-        `buffer` is a uint8 array that ends with `PADDING_BYTES` zero bytes. `offsets` is an integer
-        array of the starting positions in it.
-        """
         self._buffer = buffer
         # An overlapping view of the 16 bytes at each offset. Fetching 16 is as fast as fetching 8.
         self._windows = np.ndarray(
@@ -464,13 +460,12 @@ def _find_line_offsets(data: bytes) -> Any:
 
 
 class _ColumnReader:
-    """Parses batches of lines into preallocated columns."""
+    """Parses batches of lines into preallocated columns.
+
+    `line_offsets` is an array of the byte offset of each line, plus one entry for the end.
+    """
 
     def __init__(self, data: bytes, line_offsets: Any) -> None:
-        """Allocate columns with one row for each line of `data`.
-
-        `line_offsets` is an array of the byte offset of each line, plus one entry for the end.
-        """
         size = len(line_offsets) - 1
         self._data = data
         self._line_offsets = line_offsets

@@ -183,7 +183,6 @@ def _enum_name(code: int | str, names: tuple[str, ...]) -> str:
 
 
 def _parse_attributes(pairs: Any) -> dict[str, Any]:
-    """Convert an OTLP list of `{"key": ..., "value": ...}` attributes to a plain dict."""
     return {str(pair["key"]): _parse_any_value(pair.get("value")) for pair in pairs or ()}
 
 

@@ -160,10 +160,6 @@ class _TableReader:
     """Converts one table to events. `field_columns` maps each op field to its column."""
 
     def __init__(self, table: HistoryTable, mapping: ColumnMapping) -> None:
-        """Find the column of `table` for each op field, guessing those that `mapping` omits.
-
-        `mapping` holds the user's `--columns` settings.
-        """
         self.table, self.mapping = table, mapping
         self.notes = list(table.notes)
         self.column_names = list({name: None for record in table.records for name in record.cells})
@@ -624,11 +620,9 @@ class _TableReader:
     # Interpreting cells.
 
     def _cell(self, record: TableRecord, field: str) -> Any:
-        """Return a row's cell for an op field such as "key", or None if no column holds it."""
         return record.cells.get(self.field_columns.get(field, ""))
 
     def _has_cell(self, record: TableRecord, field: str) -> bool:
-        """Return whether a row has a non-empty cell for an op field such as "key"."""
         return not _is_empty(self._cell(record, field))
 
     def _has_error(self, record: TableRecord) -> bool:
@@ -649,7 +643,6 @@ class _TableReader:
         return "" if _is_empty(cell) else self.mapping.translate("f", cell) or str(cell).lower()
 
     def _translate_type(self, cell: Any) -> str | None:
-        """Convert a status cell to "invoke", "ok", "fail" or "info", or None if unrecognized."""
         return self.mapping.translate("type", cell) or _TYPE_SYNONYMS.get(str(cell).lower())
 
     def _read_type(self, record: TableRecord) -> str:
@@ -922,10 +915,8 @@ def _is_empty(cell: Any) -> bool:
 
 
 def _is_null(cell: Any) -> bool:
-    """Return whether a table cell is empty or spells null, such as "NULL", "nil" or "NaN"."""
     return _LITERALS.get(str(cell), cell) is None
 
 
 def _parse_boolean(cell: Any) -> Any:
-    """Parse "true", "t", "false" or "f" in any case. Return other cells unchanged."""
     return _BOOLEAN_SPELLINGS.get(str(cell).lower(), cell)

@@ -163,7 +163,6 @@ def describe_omitted_ops(selection: PageSelection, total_ops: int) -> str:
 
 
 def _read_asset(name: str) -> str:
-    """Return the text of a CSS or JavaScript file in the templates directory."""
     return (TEMPLATES_DIR / name).read_text(encoding="utf-8")
 
 

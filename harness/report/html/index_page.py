@@ -147,7 +147,6 @@ def _build_run_row(results_dir: Path, run: SavedRunSummary) -> RunTableRow:
 
 
 def _format_href(results_dir: Path, path: Path) -> str:
-    """Return `path` as a percent-encoded URL that is relative to `results_dir`."""
     return quote(os.fsencode(path.relative_to(results_dir)))
 
 

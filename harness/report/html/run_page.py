@@ -153,7 +153,6 @@ def build_verdict_rows(outcomes: Mapping[str, CheckOutcome]) -> list[VerdictRow]
 
 
 def _to_builtins(data: Mapping[str, Any]) -> Any:
-    """Convert a checker's metrics to JSON types, and unsupported values to strings."""
     return msgspec.to_builtins(data, enc_hook=str)
 
 
@@ -485,10 +484,6 @@ def _build_fault_row(event: NemesisEvent, outages: Mapping[int, str]) -> dict[st
 
 
 def _format_counter(name: str, value: Any) -> str:
-    """Format one measurement of a fault's effect, as in "dropped 214" or "moved 3.443 s".
-
-    A `name` that ends in "_ms" denotes a duration.
-    """
     if name.endswith("_ms") and isinstance(value, int):
         return f"{name.removesuffix('_ms')} {format_duration(value * MS)}"
     return f"{name} {format_unquoted(value, 60)}"

@@ -86,7 +86,10 @@ def plot_anomaly(
 
 
 class _AnomalyPlot:
-    """Lays out the anomaly plot from top to bottom, and draws it into `figure`."""
+    """Lays out the anomaly plot from top to bottom, and draws it into `figure`.
+
+    `calls` is keyed by invocation index. If `timed` is false, times are line numbers.
+    """
 
     def __init__(
         self,
@@ -97,11 +100,6 @@ class _AnomalyPlot:
         title: str,
         timed: bool,
     ) -> None:
-        """Lay out and draw the plot of one anomaly.
-
-        `calls` is keyed by invocation index. `observations` are events that clients observed, such
-        as watch events. If `timed` is false, times are line numbers in the history.
-        """
         self.anomaly, self.calls, self.timed = anomaly, calls, timed
         self.counterexample = frozenset(select_counterexample_ops(anomaly, calls))
         has_graph = bool(anomaly.edges)
@@ -444,12 +442,7 @@ def _build_window_scale(
     left: float,
     right: float,
 ) -> PiecewiseTimeScale:
-    """Build the scale that maps the time `window` to x coordinates in the plot.
-
-    The coordinates range from `left` to `right`. The scale is not linear: it spreads out the calls
-    and returns of the counterexample so that they are legible. `counterexample` has the invocation
-    indices of those operations among `shown_calls`.
-    """
+    """Build the scale that maps the time `window` to x coordinates in the plot."""
     calls = [call for call in shown_calls if call.invoke.index in counterexample]
     ends = [end for call in calls if (end := get_return_time(call)) is not None]
     return build_time_scale([*window, *(call.invoke.time for call in calls), *ends], left, right)

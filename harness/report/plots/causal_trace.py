@@ -67,10 +67,6 @@ class _CausalTracePlot:
     def __init__(
         self, title: str, sentence: str, steps: Sequence[TraceStep], faults: Sequence[FaultInterval]
     ) -> None:
-        """Lay out the steps and faults, and draw the whole plot into `figure`.
-
-        `sentence` describes the violation, and is shown below `title`.
-        """
         names = {step.node for step in steps} | {step.source for step in steps if step.source}
         lane_width = min(MAX_LANE_WIDTH, MAX_LANES_WIDTH / len(names))
         sorted_names = sorted(names, key=lambda name: (name[:1] == "c", len(name), name))

@@ -94,7 +94,6 @@ def plot_latency(
 
 
 def _format_quantile(quantile: float) -> str:
-    """Return a quantile's legend label, such as "p95", or "slowest" for 1.0."""
     return "slowest" if quantile == 1.0 else f"p{quantile * 100:.0f}"
 
 

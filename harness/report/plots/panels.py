@@ -320,10 +320,7 @@ def draw_fault_shading(
 def _compute_x_range(
     band: FaultInterval, time_to_x: Callable[[Nanos], float], left: float, right: float
 ) -> tuple[float, float]:
-    """Return the left and right x coordinates of the rectangle that shows a fault.
-
-    The rectangle is clipped to the range from `left` to `right`, and is at least 2 points wide.
-    """
+    """Return the left and right x coordinates of the rectangle that shows a fault."""
     x0, x1 = time_to_x(band.start), time_to_x(band.end) if band.ended else right
     x1 = min(max(x1, x0 + 2), right)  # Keep even the shortest fault visible.
     return max(left, min(x0, x1 - 2)), x1

@@ -163,17 +163,14 @@ def _get_exchange_id(record: LoggedMessage) -> tuple[NodeId, NodeId, str]:
 
 
 def _get_endpoints(record: LoggedMessage) -> set[NodeId]:
-    """Return a message's sender and receiver, or only the sender if the message was lost."""
     return {record.by} if record.received is None else {record.by, record.message.dest}
 
 
 def _is_client(name: NodeId) -> bool:
-    """Return whether a name in the message log is that of a client, such as "c3"."""
     return name[:1] == "c" and name[1:].isdecimal()
 
 
 def _get_client_id(call: Call) -> NodeId:
-    """Return the name that the message log uses for the client of `call`, such as "c3"."""
     return f"c{call.invoke.process}"
 
 
@@ -249,11 +246,6 @@ class _SpacetimePlot:
         violating_call: Call | None,
         faults: Sequence[FaultInterval],
     ) -> None:
-        """Lay out the events, and draw the whole diagram into `figure`.
-
-        `selection` holds the messages to draw. `violating_call` is the operation of
-        `counterexample` to highlight, if any.
-        """
         self.violating_call, messages = violating_call, selection.messages
         spans = [(call.invoke.time, call.end_time) for call in counterexample]
         spans += [(record.sent, record.end_time) for record in messages]
@@ -469,7 +461,6 @@ class _SpacetimePlot:
         self.axes.text(x, y, text, size=size, va="center", **{"zorder": 7, **style})
 
     def _draw_cross(self, x: float, y: float) -> None:
-        """Draw the red cross that marks where a message was lost."""
         self.axes.plot([x], [y], marker="x", ms=5, mew=1.6, color=RED, zorder=6)
 
     def _draw_rectangle(

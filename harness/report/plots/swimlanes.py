@@ -271,13 +271,7 @@ def _find_label_x(
     left: float,
     right: float,
 ) -> float | None:
-    """Return the left edge of a free position for a label above its bar, or None.
-
-    The label is centered on the bar if possible, and otherwise aligned with one of its ends.
-
-    `span` is the bar's left and right x. `occupied` describes the space that is already taken. The
-    label must stay between `left` and `right`.
-    """
+    """Return the left edge of a free position for a label above its bar, or None."""
     x0, x1 = span
     for start in ((x0 + x1 - label_width) / 2, x0, x1 - label_width):
         x = min(max(start, left), right - label_width)

@@ -105,10 +105,6 @@ def select_nearest_calls(calls: Sequence[Call], time: Nanos, max_calls: int) -> 
 
 
 def _format_op_count_note(shown_count: int, total: int, has_error: bool) -> str:
-    """Return the caption that says how many of a run's operations the timeline shows, and which.
-
-    `has_error` means that the run has an anomaly, around which the operations were selected.
-    """
     if shown_count == total:
         return pluralize(total, "operation") if total else "no operations"
     selection = "those nearest to the first error" if has_error else "the first ones"
@@ -126,7 +122,6 @@ def _assign_lanes(calls: Sequence[Call], concurrency: int) -> list[int]:
 
 
 def _get_end_time(call: Call, default: Nanos) -> Nanos:
-    """Return when a call completed, or `default` if it has no completion."""
     return call.completion.time if call.completion is not None else default
 
 

@@ -151,12 +151,7 @@ def explain_counterexample(
 
 
 def _possible_states_suffix(model: Model, states: Sequence[Any], last_op: Operation) -> str:
-    """Return the closing clause of a message about the illegal result of `last_op`.
-
-    The clause normally lists the possible `states`, as in ", when the value could only have been 1
-    or 2". A generic clause is used instead if `states` is empty, is too long, or includes a state
-    in which `last_op` is legal.
-    """
+    """Return the closing clause of a message about the illegal result of `last_op`."""
     if not 0 < len(states) <= MAX_LISTED_STATES or _is_legal_in_any(model, states, last_op):
         return NO_ORDER_SUFFIX  # It may be legal alone, but not together with all the others.
     states_text = formatting.join_with_conjunction(

@@ -107,11 +107,7 @@ def _find_culprit(violation: CollectionViolation) -> Operation | None:
 def _describe_phantom(
     history: History, take: Operation, put: Operation | None = None
 ) -> tuple[str, list[DependencyEdge]]:
-    """Describe a dequeue or pop (`take`) of a value that had not been inserted at the time.
-
-    `put` is the later insertion of that value, or None if there is none. Returns the sentence and
-    the edges to plot.
-    """
+    """Describe a dequeue or pop (`take`) of a value that had not been inserted at the time."""
     if put is None:
         origin_text = phrases.format_unknown_origin(history, take.op_id, take.result, "put in")
         return f"{describe_op(history, take).full_text}, {origin_text}", []
@@ -144,10 +140,6 @@ def _describe_disorder(history: History, violation: CollectionViolation) -> str:
 
 
 def _describe_contents(values: Sequence[str]) -> str:
-    """Return a phrase that says that a queue or stack was never empty.
-
-    The phrase names `values`, of which at least one was present at every moment.
-    """
     if len(values) == 1:
         return f"{values[0]} was present the whole time"
     return f"at every moment one of {formatting.join_with_conjunction(values, 'and')} was present"

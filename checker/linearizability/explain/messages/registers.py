@@ -194,12 +194,10 @@ def _observed_value(op: Operation) -> Any:
 
 
 def _value_after(op: Operation) -> Any:
-    """Return the register's value immediately after a read or write."""
     return op.result if op.f in READ_OPS else op.written_value
 
 
 def _find_writers(ops: Sequence[Operation], value: Any, reader: Operation) -> list[Operation]:
-    """Return the writes of `value` that were called before `reader` returned."""
     return [op for op in find_writes_of(ops, value) if op.call < reader.ret and op != reader]
 
 
@@ -230,7 +228,6 @@ def _find_overwriter(
 
 
 def _anti_dependency_edge(read_id: int, write_id: int) -> DependencyEdge:
-    """Create the plot edge from a read to a write whose newer value the read did not see."""
     return DependencyEdge(read_id, write_id, "rw", "saw an older value than this")
 
 
@@ -261,13 +258,11 @@ class _RegisterConflictExplainer:
     """
 
     def __init__(self, history: History, conflict: RegisterConflict, last_op: Operation) -> None:
-        """Prepare to explain `conflict`, which became evident when `last_op` returned."""
         self._history, self._conflict, self._last_op = history, conflict, last_op
         self._register: UniqueValueRegister = conflict.values
         self._involved = [*conflict.witnesses, *conflict.ops]
 
     def _describe(self, i: int) -> formatting.CallDescription:
-        """Describe the register's operation at index `i` for use in a message."""
         return describe_op(self._history, self._register.ops[i])
 
     def _build_explanation(
@@ -319,7 +314,6 @@ class _RegisterConflictExplainer:
         )
 
     def _find_writer(self, value_id: int) -> int | None:
-        """Return the index of the operation that wrote the value `value_id`, or None."""
         return next((i for i, new in enumerate(self._register.new) if new == value_id), None)
 
     def _unwritten_suffix(self, wanted: Any, already_stated: bool) -> str:
@@ -508,12 +502,7 @@ class _RegisterConflictExplainer:
         return f"{text} → {formatting.format_value(self._register.ops[i].result)}"
 
     def _find_value_writer(self, i: int) -> int | None:
-        """Return the index of the writer of the value that operation `i` wrote or saw.
-
-        If operation `i` writes a value, the result is `i` itself. Otherwise the result is the
-        writer of the value that `i` read or expected. It is None if there is no such writer, or if
-        `i` is -1, which stands for the initial value.
-        """
+        """Return the index of the writer of the value that operation `i` wrote or saw."""
         if i < 0 or self._register.new[i] >= 0:
             return i if i >= 0 else None
         return self._find_writer(self._register.old[i])

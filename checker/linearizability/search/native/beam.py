@@ -100,11 +100,6 @@ class _BeamSearch:
     def __init__(
         self, model: Model, steps: TabulatedSteps, meter: MemoryMeter, progress: SearchProgress
     ) -> None:
-        """Prepare a beam search over one key, whose operations and transitions are in `steps`.
-
-        `meter` limits its memory, and `progress` records how much of the history it proves
-        linearizable.
-        """
         self._model, self._steps = model, steps
         self._meter, self._progress, self._pacer = meter, progress, SearchPacer(meter)
         self._search = NativeFrontierSearch(steps.tables)

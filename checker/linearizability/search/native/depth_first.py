@@ -58,7 +58,6 @@ class NativeDepthFirstSearch:
     """A resumable depth-first search over a key with at most MAX_OPEN_OPS open operations."""
 
     def __init__(self, tables: SearchTables) -> None:
-        """Prepare a search from the start of a key's history, given as arrays in `tables`."""
         self._tables = tables
         # The stack never holds more choice points than there are operations.
         capacity = min(1 << len(tables.class_of).bit_length(), MAX_CHOICE_POINTS)

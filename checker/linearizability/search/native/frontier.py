@@ -71,10 +71,6 @@ class SearchPacer:
     """Divides a search's work into slices, and tracks how much memory it may use."""
 
     def __init__(self, meter: MemoryMeter) -> None:
-        """Create a pacer, which makes a search yield after each fixed amount of work.
-
-        `meter` tracks the memory that this search shares with other searches.
-        """
         self.work_left = CONFIGS_PER_SLICE  # in the current slice
         self._meter, self._used = meter, 0
 
@@ -100,7 +96,6 @@ class NativeFrontierSearch:
     """A resumable frontier search over one key, which can be restarted from checkpoints."""
 
     def __init__(self, tables: SearchTables) -> None:
-        """Prepare a search from the start of a key's history, given as arrays in `tables`."""
         self.step_count = len(tables.returns)
         self.work = 0  # configurations explored by the last `advance`
         self._tables = tables

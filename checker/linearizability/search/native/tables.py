@@ -66,10 +66,6 @@ class TabulatedSteps:
     """A key's `SearchTables`, with the mapping from their steps back to the history."""
 
     def __init__(self, states: StateArrays, ops: OperationTable) -> None:
-        """Lay out one key's operations as arrays for the compiled searches.
-
-        `states` is the model's transition table for those operations.
-        """
         call, ret, ranks = ops.dense_ranks()
         call, ret, class_of = as_buffer(call), as_buffer(ret), as_buffer(ops.columns[2], "i")
         self._kept = select_relevant_ops(ret, class_of, states)

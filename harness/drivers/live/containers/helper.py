@@ -44,7 +44,6 @@ def _locate_package(name: str) -> str:
 
 
 def _list_import_directories() -> list[str]:
-    """Return the directories from which a helper imports Weaklink and msgspec."""
     return [os.path.dirname(_locate_package(name)) for name in ("weaklink", "msgspec")]
 
 

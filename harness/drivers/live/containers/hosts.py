@@ -47,7 +47,6 @@ class ContainerHost(LocalCallMixin):
     protected_port = 0
 
     def __init__(self, node: NodeId, directory: Path) -> None:
-        """Create the host of `node`, which can be used after `bind`."""
         self.name = f"container {node}"
         self.address = self.controller_address = ""
         self._node, self._directory = node, directory
@@ -129,6 +128,8 @@ class ContainerHost(LocalCallMixin):
 class ContainerHosts:
     """A host group on the local container engine.
 
+    `fills_disks` says whether the volumes must be small enough to be filled.
+
     Attributes:
         containers: The host of each node, and of CLIENTS, on which the jobs run too.
     """
@@ -139,10 +140,6 @@ class ContainerHosts:
     def __init__(
         self, model: ContainerProject, directory: Path, reaper: RunReaper, *, fills_disks: bool
     ) -> None:
-        """Prepare the hosts of the nodes in `model`, with their logs in `directory`.
-
-        `fills_disks` says whether the volumes must be small enough to be filled.
-        """
         self.model, self._directory, self.fills_disks = model, directory, fills_disks
         self.token = reaper.token
         self.controller_host: Host = LocalHost(directory, reaper)

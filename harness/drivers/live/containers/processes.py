@@ -37,7 +37,6 @@ class ContainerProcess:
     pid = 0  # The engine's processes may not be visible to the controller.
 
     def __init__(self, project: EngineProject, node: NodeId) -> None:
-        """Prepare to start the container of `node`."""
         self._project, self._api, self._node = project, project.api, node
         self._id = project.containers[node]
         self.exited = asyncio.Event()

@@ -47,10 +47,6 @@ class ExternalDisks:
     """The disks of one run's nodes. `backend` is a key of BACKEND_MODULES, or "" for none."""
 
     def __init__(self, nemesis: Nemesis, requested_backend: str) -> None:
-        """Prepare for the disk faults that `nemesis` may inject into external programs.
-
-        `requested_backend` is the plan's `disk_backend` option, such as "fuse".
-        """
         self.backend = ""
         self._disk_actions = nemesis.required_actions & {PowerFailure, SlowDisk, FillDisk}
         self._requested_backend = requested_backend

@@ -269,7 +269,6 @@ def _copy_sparse(source_fd: int, target_fd: int) -> None:
 
 
 def _call_seccomp(*args: object) -> int:
-    """Make the seccomp(2) system call, and return its result or raise OSError."""
     return libc.call_libc("syscall", SYSCALLS_BY_ARCH[platform.machine()][1], *args)
 
 

@@ -57,10 +57,6 @@ class WalFile:
     """The log file. Writes block until they are durable."""
 
     def __init__(self, path: Path, faults: WalFaultInjector | None = None) -> None:
-        """Open or create the write-ahead log at `path`, and remove leftover temporary files.
-
-        `faults` injects slow syncs and full-disk errors into its writes.
-        """
         self._path = path
         self._faults = faults or WalFaultInjector()
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o644)
@@ -168,11 +164,6 @@ class WalWriter:
         on_durable: Callable[[int], None],
         faults: WalFaultInjector | None = None,
     ) -> None:
-        """Open the write-ahead log at `path`, for records of the msgspec type `record_type`.
-
-        `on_durable(sequence)` is called in `loop` once all records up to that sequence number are
-        synced. `faults` injects slow syncs and full-disk errors.
-        """
         self._file = WalFile(path, faults)
         self._encode = msgspec.msgpack.Encoder().encode
         self._decode = msgspec.msgpack.Decoder(record_type).decode
@@ -398,13 +389,12 @@ def _has_record_after(data: bytes, start: int) -> bool:
 
 
 class WalFaultInjector:
-    """Applies slow-disk and full-disk faults to the WAL, inside the node's process."""
+    """Applies slow-disk and full-disk faults to the WAL, inside the node's process.
+
+    If `path` is None, no faults are injected.
+    """
 
     def __init__(self, path: Path | None = None) -> None:
-        """Read disk faults from the file at `path`, which the controller writes.
-
-        If `path` is None, no faults are injected.
-        """
         self._slots = memoryview(bytearray(48)).cast("q") if path is None else map_slots(path, 6)
 
     def check_space(self) -> None:

@@ -179,11 +179,6 @@ class AgentClient:
     def __init__(
         self, name: str, on_event: Callable[[Any], None], on_lost: Callable[[str], None]
     ) -> None:
-        """Create the controller's end of the connection to the agent on the host `name`.
-
-        `on_event` receives the agent's messages about process output and exits. `on_lost` is called
-        once, with the reason, if the connection is lost.
-        """
         self._name = name
         self._on_event = on_event
         self._on_lost = on_lost
@@ -319,12 +314,6 @@ class SshChannelTransport:
         on_data: Callable[[bytes], None],
         on_close: Callable[[str], None],
     ) -> None:
-        """Start threads that relay the input and output of a Paramiko SSH `channel`.
-
-        Output up to and including the marker `magic`, such as a login banner, is discarded. Later
-        output is passed to `on_data`. `on_close` receives the program's standard error when the
-        channel closes.
-        """
         self._channel = channel
         self._magic = magic
         self._on_data = on_data

@@ -158,7 +158,6 @@ def _is_local_module(arg: str) -> bool:
 
 
 def _has_uv(args: Sequence[str]) -> bool:
-    """Return whether any argument of a command line is the `uv` package manager."""
     return "uv" in map(os.path.basename, args)
 
 
@@ -275,7 +274,6 @@ def _probe_python() -> ProbeResult:
 
 
 def _probe_root() -> ProbeResult:
-    """Return whether this process runs as root, and a description of its user."""
     return os.geteuid() == 0, "root" if os.geteuid() == 0 else f"user {os.geteuid()}"
 
 
@@ -307,7 +305,6 @@ def _find_blocking_sysctls() -> Iterator[tuple[str, str]]:
 
 
 def _probe_compiler() -> ProbeResult:
-    """Return whether a C compiler is installed, and its version."""
     return _version_probe("gcc" if which("gcc") and not which("cc") else "cc", "--version")()
 
 

@@ -68,10 +68,6 @@ class LocalHost(LocalCallMixin):
     protected_port = 0
 
     def __init__(self, directory: Path, reaper: RunReaper, *, name: str = "local") -> None:
-        """Create a host that runs processes on this machine, with their files in `directory`.
-
-        `reaper` kills those processes if the controller dies. `name` appears in error messages.
-        """
         self.name = name
         self.address = self.controller_address = LOOPBACK
         self.netns_fd: int | None = None  # From unshare.create_netns.
@@ -274,11 +270,6 @@ class LocalHosts:
     def __init__(
         self, names: Sequence[NodeId], directory: Path, reaper: RunReaper, fallback_reason: str = ""
     ) -> None:
-        """Assign all nodes in `names` to this machine, with their files in `directory`.
-
-        `reaper` kills their processes if the controller dies. `fallback_reason` says why network
-        namespaces are not used although they were preferred, or is "".
-        """
         self.fallback_reason = fallback_reason
         self.token = reaper.token
         self.controller_host: Host = LocalHost(directory, reaper)
@@ -299,10 +290,6 @@ class LocalProcess:
     """
 
     def __init__(self, process: subprocess.Popen[bytes], mark: str, reaper: RunReaper) -> None:
-        """Wrap a started process, and have `reaper` kill it if the controller dies.
-
-        `mark` is a unique string that its descendants inherit, so that they can be found later.
-        """
         self._process = process
         self._reaper = reaper
         self._channel: control_channel.ControlChannel | None = None
@@ -393,7 +380,6 @@ class LocalProcess:
         self.exited.set()
 
     def _has_exited(self, flags: int) -> bool:
-        """Return whether the process has exited, using `os.waitid` with these `flags`."""
         return os.waitid(os.P_PID, self.pid, flags) is not None
 
 
@@ -591,9 +577,5 @@ class RunReaper(ReaperProcess):
 
 
 def _python_variables() -> dict[str, str]:
-    """Return environment variables that give child processes this process's import path.
-
-    They also turn off Python's output buffering.
-    """
     paths = [str(Path(p).resolve()) if not p else p for p in sys.path]
     return {"PYTHONPATH": os.pathsep.join(dict.fromkeys(paths)), "PYTHONUNBUFFERED": "1"}

@@ -157,9 +157,4 @@ class NamespaceNetwork(ExternalNetwork):
         }
 
     def _get_host(self, name: NodeId) -> Host:
-        """Return the host on which the node `name` runs.
-
-        The special name CLIENTS stands for the workload's clients, which run on the controller's
-        host.
-        """
         return self._hosts.controller_host if name == CLIENTS else self._hosts.by_node[name]

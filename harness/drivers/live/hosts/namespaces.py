@@ -81,6 +81,9 @@ class NamespaceHosts:
     """A host group that runs each node in a separate network namespace on this machine.
 
     `open` must be called in the run's thread, which then permanently leaves the machine's network.
+
+    Addresses come from the first /24 of `subnet`, and the nodes' files go in `directory`. `reaper`
+    kills their processes if the controller dies.
     """
 
     kind = "namespaces"
@@ -89,11 +92,6 @@ class NamespaceHosts:
     def __init__(
         self, names: Sequence[NodeId], directory: Path, reaper: RunReaper, subnet: str
     ) -> None:
-        """Assign each node in `names` a network namespace, which `open` creates.
-
-        Addresses come from the first /24 of `subnet`, and the nodes' files go in `directory`.
-        `reaper` kills their processes if the controller dies.
-        """
         self.token = reaper.token
         self._subnet = next(IPv4Network(subnet).subnets(new_prefix=24))
         self._controller = LocalHost(directory, reaper)

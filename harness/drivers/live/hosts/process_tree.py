@@ -36,15 +36,14 @@ NO_PID = -1  # The pid of a root whose processes are identified only by their ma
 
 
 class ProcessTableEntry:
-    """A row of the operating system's process table."""
+    """A row of the operating system's process table.
+
+    `state` is its one-letter state in /proc, where "T" and "t" mean stopped.
+    """
 
     __slots__ = ("is_stopped", "parent", "pid", "session")
 
     def __init__(self, pid: int, parent: int, session: int, state: str) -> None:
-        """Describe a process by its ID, its parent's ID and its session ID.
-
-        `state` is its one-letter state in /proc, where "T" and "t" mean stopped.
-        """
         self.pid, self.parent, self.session = pid, parent, session
         self.is_stopped = state in "Tt"
 
@@ -166,13 +165,11 @@ class _TreeScanner:
 
     A process remains a member even if its parent exits. Unrelated processes are remembered and
     skipped in later scans, because a machine may have thousands.
+
+    Processes whose session ID is `excluded_session` are ignored.
     """
 
     def __init__(self, roots: Collection[TreeRoot], excluded_session: int | None = None) -> None:
-        """Prepare to find the descendants of `roots`, each a `(pid, inherited marker)` pair.
-
-        Processes whose session ID is `excluded_session` are ignored.
-        """
         self._excluded_session = excluded_session
         self._marks = [f"{MARK_VARIABLE}={mark}".encode() for _, mark in roots if mark]
         self._member_ids = {pid for pid, _ in roots}  # Both pids and session IDs.

@@ -39,10 +39,6 @@ class HostAgent:
     """Executes the controller's requests on this host."""
 
     def __init__(self, name: str, directory: Path) -> None:
-        """Create the agent that runs the controller's processes on the remote host `name`.
-
-        `directory` holds the nodes' files, and is deleted when the run ends.
-        """
         self._directory = directory
         self._reaper = RunReaper()
         # Retry once, because a process that is being killed may still create a file.

@@ -63,7 +63,6 @@ class SimulatedHost(LocalCallMixin):
     clock_offset = protected_port = 0
 
     def __init__(self, name: str, directory: Path) -> None:
-        """Create a simulated machine called `name`, whose node's files go under `directory`."""
         self.name, self._directory = name, directory
         self.address = self.controller_address = "127.0.0.1"
 
@@ -133,10 +132,6 @@ class SimulatedHosts:
     token = ""
 
     def __init__(self, names: Sequence[NodeId], directory: Path) -> None:
-        """Create a simulated machine for each node in `names`, and one for the clients.
-
-        `directory` is the run directory.
-        """
         # The simulator provides both variables.
         set_run_variables(
             {
@@ -176,7 +171,6 @@ class SimulatedProcessHandle:
     """A simulated process, identified by its simulated pid."""
 
     def __init__(self, host: str, pid: int) -> None:
-        """Track the process with the simulated `pid` on the simulated machine named `host`."""
         from weaklink_guest import sockets
 
         self._host, self.pid = host, pid

@@ -53,14 +53,13 @@ ALL_LOG_GLOBS = ("**/*.log", NODE_LOG_GLOBS[1])
 
 
 class RemoteProcess:
-    """A process on a remote host, and the controller's end of its control pipe."""
+    """A process on a remote host, and the controller's end of its control pipe.
+
+    `process_id` identifies the process in messages to the agent, and is not its pid. `pipe`
+    describes its control channel, if it has one.
+    """
 
     def __init__(self, process_id: int, agent: AgentClient, pipe: ControlPipe | None) -> None:
-        """Create the controller's handle to a process that a remote `agent` runs.
-
-        `process_id` identifies the process in messages to the agent, and is not its pid. `pipe`
-        describes its control channel, if it has one.
-        """
         self._process_id = process_id
         self._agent = agent
         self._channel: ControlChannel | None = None
@@ -122,10 +121,6 @@ class _AgentPipeTransport(asyncio.Transport):
     """The transport of a control pipe that is tunneled through an agent."""
 
     def __init__(self, process_id: int, agent: AgentClient) -> None:
-        """Create a transport that writes to a remote process's control pipe through `agent`.
-
-        `process_id` identifies the process in messages to the agent, and is not its pid.
-        """
         super().__init__()
         self._process_id = process_id
         self._agent = agent
@@ -140,7 +135,11 @@ class _AgentPipeTransport(asyncio.Transport):
 
 
 class SshHost:
-    """A remote machine that is controlled through an agent over SSH."""
+    """A remote machine that is controlled through an agent over SSH.
+
+    `directory` is the local run directory, to which logs are downloaded. `token` is the run's
+    unique ID. `on_lost` is called with the reason if the connection is lost.
+    """
 
     def __init__(
         self,
@@ -150,11 +149,6 @@ class SshHost:
         token: str,
         on_lost: Callable[[str], None],
     ) -> None:
-        """Describe a remote machine, without connecting to it yet.
-
-        `directory` is the local run directory, to which logs are downloaded. `token` is the run's
-        unique ID. `on_lost` is called with the reason if the connection is lost.
-        """
         self.name = str(target)
         self.address = self.controller_address = LOOPBACK
         self.clock_offset = self.protected_port = 0
@@ -411,11 +405,6 @@ class SshHosts:
         ssh_options: SshOptions,
         failed: asyncio.Future[None],
     ) -> None:
-        """Assign the nodes in `names` round-robin to the ssh:// `addresses`, without connecting.
-
-        `directory` is the local run directory. `system` names the system whose code is uploaded.
-        `failed` receives an InfrastructureError if a host is lost.
-        """
         self.token = reaper.token
         token = reaper.environment[RUN_TOKEN_VARIABLE]
         hosts = {

@@ -53,6 +53,9 @@ class FramedConnection(asyncio.Protocol):
 
     Messages that are sent while it is closed or its write buffer is full are dropped, and counted
     in `dropped`.
+
+    Each received message is passed to `on_message(name, message)`, where `name` is the node or
+    client named in its frame. `on_close` is called when the connection closes.
     """
 
     def __init__(
@@ -61,11 +64,6 @@ class FramedConnection(asyncio.Protocol):
         on_message: MessageCallback,
         on_close: Callable[[], None] | None = None,
     ) -> None:
-        """Create a connection that exchanges length-prefixed messages, encoded with `codec`.
-
-        Each received message is passed to `on_message(name, message)`, where `name` is the node or
-        client named in its frame. `on_close` is called when the connection closes.
-        """
         self._codec = codec
         self._on_message = on_message
         self._on_close = on_close
@@ -182,7 +180,6 @@ class FrameCodec:
     """
 
     def __init__(self, message_type: Any) -> None:
-        """Create a codec for messages of `message_type`, a msgspec struct or union of structs."""
         self._encode = msgspec.msgpack.Encoder().encode
         self._decode = msgspec.msgpack.Decoder(message_type).decode
         self._headers: dict[str, bytes] = {}
@@ -344,10 +341,6 @@ class AuthenticatingListener:
     """
 
     def __init__(self, secret: bytes, on_rejected: Callable[[], None]) -> None:
-        """Create a listener that accepts only peers that prove that they know `secret`.
-
-        `on_rejected` is called for each connection that fails to authenticate.
-        """
         self.secret = secret
         self.on_rejected = on_rejected
         self.unauthenticated: dict[asyncio.Protocol, asyncio.Transport] = {}  # Oldest first.
@@ -393,7 +386,6 @@ class _ClientHandshake(asyncio.Protocol):
     """The client side of the handshake. `proof` resolves to the final MAC to send."""
 
     def __init__(self, secret: bytes) -> None:
-        """Prepare the client's side of a handshake, which proves knowledge of `secret`."""
         self._secret = secret
         self._nonce = secrets.token_bytes(NONCE_BYTES)
         self._buffer = b""
@@ -430,10 +422,6 @@ class _ServerHandshake(asyncio.Protocol):
     def __init__(
         self, listener: AuthenticatingListener, protocol_factory: Callable[[], asyncio.Protocol]
     ) -> None:
-        """Prepare to authenticate one connection that `listener` has accepted.
-
-        On success, the connection is handed to a new protocol from `protocol_factory`.
-        """
         self._listener = listener
         self._protocol_factory = protocol_factory
         self._buffer = b""
@@ -495,7 +483,6 @@ class _ServerHandshake(asyncio.Protocol):
 
 
 def _compute_mac(secret: bytes, label: bytes, nonces: bytes) -> bytes:
-    """Return the HMAC-SHA256 of `nonces`, prefixed with the `label` of a handshake step."""
     return hmac.digest(secret, label + nonces, "sha256")
 
 

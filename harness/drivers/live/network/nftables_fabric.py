@@ -139,16 +139,6 @@ class NftablesFabric(NetworkFabric, StateMachineRouting):
         match_ports: bool,
         shaping: ShapingSupport,
     ) -> None:
-        """Create a network layer that injects link faults in the hosts' kernels.
-
-        Args:
-            names: The nodes. Each node gets two ports, for peers and for clients.
-            hosts: The hosts on which the nodes run.
-            base_port: The first port to assign, or 0 for the default.
-            match_ports: Whether a fault affects only the nodes' ports. Otherwise a fault affects
-                all traffic between the nodes' addresses.
-            shaping: Selects netem or NFQUEUE.
-        """
         self._hosts = hosts
         self._table = f"weaklink_{hosts.token}"
         first_port = base_port or DEFAULT_BASE_PORT
@@ -230,14 +220,10 @@ class NftablesFabric(NetworkFabric, StateMachineRouting):
         return {name: sum(packet_counts)} if sum(packet_counts) else {}
 
     def _get_address(self, node: NodeId) -> str:
-        """Return the IP address of a node's host."""
         return self._hosts.by_node[node].address
 
     def _get_link_host(self, link: DirectedLink) -> Host:
-        """Return the host that filters a link's packets: the receiver's, unless that is a client.
-
-        For a link to the clients, it is the sending node's host.
-        """
+        """Return the host that filters a link: the receiver's, unless that is a client."""
         source, target = link
         return self._hosts.by_node[source if target == CLIENTS else target]
 
@@ -322,11 +308,6 @@ class NetemShaper:
         hosts: HostGroup,
         match_link: Callable[[DirectedLink], tuple[Host, tc_nft_commands.PacketMatch]],
     ) -> None:
-        """Prepare to delay, duplicate and reorder packets on `hosts` with the kernel's netem.
-
-        `match_link(link)` returns the host that shapes a link's traffic, and the rule that selects
-        the link's packets.
-        """
         self._uses_namespaces = hosts.kind == "namespaces"
         self._token = hosts.token
         self._match_link = match_link

@@ -107,7 +107,6 @@ class SynBlackhole:
     """
 
     def __init__(self, listener: socket.socket) -> None:
-        """Prepare to drop selected connection attempts (SYN packets) to a listening socket."""
         self._listener = listener
         # The sink, and the connection that fills its queue.
         self._sockets: list[socket.socket] = []

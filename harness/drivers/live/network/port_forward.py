@@ -27,11 +27,6 @@ class HostServiceForwarder:
     """
 
     def __init__(self, services: Sequence[str]) -> None:
-        """Prepare to make `services`, each given as "host:port", reachable from namespaces.
-
-        Call this before the thread leaves the machine's network namespace. Raise
-        InfrastructureError if a host name cannot be resolved.
-        """
         self._services = [_resolve_service(service) for service in services]
         self._servers: list[asyncio.Server] = []
         self._tasks: set[asyncio.Task[None]] = set()

@@ -37,13 +37,12 @@ from weaklink.harness.history.node_state import NodeId
 
 
 class ProxyHandle:
-    """The controller's handle to a proxy process, which serves one request at a time."""
+    """The controller's handle to a proxy process, which serves one request at a time.
+
+    `failed` receives an exception if the proxy exits unexpectedly.
+    """
 
     def __init__(self, host: Host, name: str, failed: asyncio.Future[None]) -> None:
-        """Create the controller's handle to a proxy process on `host`, without starting it.
-
-        `failed` receives an exception if the proxy exits unexpectedly.
-        """
         self.host = host
         self.links: list[DirectedLink] = []
         self._name = name
@@ -139,6 +138,10 @@ class ProxyFabric(NetworkFabric, StateMachineRouting):
 
     Normally one proxy on the controller's host carries all links. With SSH hosts, it carries only
     the clients' links, and each host has a proxy for the links that start at its nodes.
+
+    `base_port` is the first port to use, or 0 for free ports. `seed` seeds random packet loss and
+    delays, and `secret` authenticates connections. `failed` receives an exception if a proxy exits
+    unexpectedly.
     """
 
     kind = "proxy"
@@ -152,12 +155,6 @@ class ProxyFabric(NetworkFabric, StateMachineRouting):
         secret: bytes,
         failed: asyncio.Future[None],
     ) -> None:
-        """Assign each link between the nodes in `names` to a proxy, without starting the proxies.
-
-        `base_port` is the first port to use, or 0 for free ports. `seed` seeds random packet loss
-        and delays, and `secret` authenticates connections. `failed` receives an exception if a
-        proxy exits unexpectedly.
-        """
         self._names = tuple(names)
         self._hosts = hosts
         self._base_port = base_port

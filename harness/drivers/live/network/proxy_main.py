@@ -44,11 +44,6 @@ class ProxyConnection(asyncio.Protocol):
     """A connection that feeds its frames into `read_link`, and is the sink of `write_link`."""
 
     def __init__(self, read_link: ProxyLink | None, write_link: ProxyLink | None) -> None:
-        """Create one socket of the proxy, which carries up to two directed links.
-
-        Frames that it receives are forwarded over `read_link`. Frames that `write_link` forwards
-        are written to it. None means that the direction is unused.
-        """
         self._read_link = read_link
         self._write_link = write_link
         self._buffer = b""
@@ -100,13 +95,12 @@ class ProxyConnection(asyncio.Protocol):
 
 
 class ProxyUpstream:
-    """The proxy's connections to one node, one for each link that ends there."""
+    """The proxy's connections to one node, one for each link that ends there.
+
+    `ports` are the node's peer port and client port.
+    """
 
     def __init__(self, secret: bytes, address: str, ports: tuple[int, int]) -> None:
-        """Prepare the proxy's connections to the node at `address`, authenticated by `secret`.
-
-        `ports` are the node's peer port and client port.
-        """
         self._secret = secret
         self._address = address
         self._ports = ports
@@ -258,7 +252,6 @@ class ProxyServer:
         return {**frames, "connections_refused": self._rejected_connections}
 
     def _on_rejected(self) -> None:
-        """Count a connection that failed to authenticate."""
         self._rejected_connections += 1
 
 
@@ -282,10 +275,6 @@ class ProxyLink:
     def __init__(
         self, source: NodeId, target: NodeId, rules: LinkRules, rng: Random, loop: AbstractEventLoop
     ) -> None:
-        """Create the proxy's link from `source` to `target`, which starts out disconnected.
-
-        `rules` holds the link's active faults, and `rng` decides which messages they affect.
-        """
         self.source = source
         self.target = target
         self.sink: Any = None

@@ -47,10 +47,6 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
     kind = "relays"
 
     def __init__(self, seed: str, address: str) -> None:
-        """Create a network layer of TCP relays, which will listen on the IP address `address`.
-
-        `seed` seeds the random effects of link faults.
-        """
         super().__init__(seed)
         self._address = address
         self._syn_patterns: dict[NodeId, peer_identity.SynPattern] = {}
@@ -123,10 +119,6 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
     def _identify_source(
         self, sock: socket.socket, identify_caller: Callable[[socket.socket], NodeId]
     ) -> NodeId:
-        """Return the node that opened a connection, or "" if that is unknown.
-
-        The SYN packet is examined first, and `identify_caller` is the fallback.
-        """
         return peer_identity.identify_by_syn(sock, self._syn_patterns) or identify_caller(sock)
 
     def admit_connections(self, node: NodeId, *, for_clients: bool) -> None:
