@@ -35,7 +35,7 @@ from weaklink.nemesis.membership import MAX_ATTEMPTS, ActionGenerator, KillAndWi
 from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 from weaklink.nemesis.process import ProcessNemesis
 
-HEAL_DISK = "mend-disk"
+HEAL_DISK = "heal-disk"
 
 
 class DiskNemesis(NodeFaultNemesis):

@@ -25,7 +25,7 @@ from weaklink.nemesis.options import FaultDefinition, FaultOptions
 
 
 class ExecNemesis:
-    """Starts a command (`run`) and collects its result (`ran`). Other faults may overlap."""
+    """Starts a command and collects its result. Other faults may overlap."""
 
     required_actions: frozenset[type] = frozenset({StartCommand, AwaitCommand})
     required_operations: frozenset[str] = frozenset()
@@ -49,25 +49,25 @@ class ExecNemesis:
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Return the action that starts the user's command, or that waits for it to exit.
 
-        The nemesis operation `run` starts the command, and the operation `ran` waits for it.
+        The nemesis operation `exec` starts the command, and `await-exec` waits for it.
         """
         package = fault_report.get_package_name(op)
-        if op.f == "run":
+        if op.f == "exec":
             return (
                 () if self._is_running else (StartCommand(package, self._command, self._timeout),)
             )
         return (AwaitCommand(package),) if self._is_running else ()
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Report the command line that was started (`run`), or how the command exited (`ran`)."""
-        if op.f == "ran":
+        """Report the command line that was started, or how the command exited."""
+        if op.f == "await-exec":
             self._is_running = False
-            return fault_report.complete_stop(op, "run", results, targets=())
+            return fault_report.complete_stop(op, "exec", results, targets=())
         self._is_running = True
         description = " ".join(self._command)
         return fault_report.complete_start(
             op,
-            "run",
+            "exec",
             results,
             targets=(),
             description=description,
@@ -91,5 +91,5 @@ class ExecOptions(FaultOptions):
 def exec_fault(options: ExecOptions) -> FaultDefinition:
     """Define the `exec` fault, which runs a user's command during the workload."""
     return FaultDefinition(
-        ExecNemesis(tuple(map(str, options.command)), options.timeout), "run", "ran"
+        ExecNemesis(tuple(map(str, options.command)), options.timeout), "exec", "await-exec"
     )

@@ -63,12 +63,12 @@ def complete_start(
             state="installed" if applied else "skipped",
             package=_reported_package_name(op, fault),
             targets=tuple(targets) if applied else (),
-            shape=description if applied else "",
-            why="; ".join(reasons) if reasons or applied else skip_reason,
+            description=description if applied else "",
+            reason="; ".join(reasons) if reasons or applied else skip_reason,
             blocked={node: tuple(blocked[node]) for node in sorted(blocked) if blocked[node]}
             if applied and blocked
             else {},
-            proof=dict(sum_evidence(results) if evidence is None else evidence),
+            evidence=dict(sum_evidence(results) if evidence is None else evidence),
         ),
     )
 
@@ -101,8 +101,8 @@ def complete_stop(
             state="healed" if results else "skipped",
             package=_reported_package_name(op, fault),
             targets=tuple(targets),
-            why="; ".join(reasons) if results else skip_reason,
-            proof=dict(sum_evidence(results) if evidence is None else evidence),
+            reason="; ".join(reasons) if results else skip_reason,
+            evidence=dict(sum_evidence(results) if evidence is None else evidence),
         ),
     )
 
@@ -170,7 +170,7 @@ def count_evidence(actions: Sequence[Action], results: Sequence[ActionResult]) -
 def replace_evidence(op: Op, evidence: Mapping[str, Any]) -> Op:
     """Return the completion `op` with its evidence replaced, omitting zero counts."""
     counts = {name: count for name, count in evidence.items() if count}
-    return replace(op, value={**op.value, "proof": counts} if counts else op.value)
+    return replace(op, value={**op.value, "evidence": counts} if counts else op.value)
 
 
 def _make_completion(op: Op, report: FaultReport) -> Op:

@@ -144,7 +144,12 @@ class MembershipNemesis:
         counts = fault_report.count_evidence(actions, results)
         if op.f == "grow":
             return fault_report.complete_stop(
-                op, "member", results, targets=nodes, skip_reason=self._skip_reason, evidence=counts
+                op,
+                "membership",
+                results,
+                targets=nodes,
+                skip_reason=self._skip_reason,
+                evidence=counts,
             )
         remaining = next((r.evidence["value"] for r in reversed(results) if r.applied), None)
         description = f"{' '.join(nodes)} out"
@@ -152,7 +157,7 @@ class MembershipNemesis:
             description += f", {' '.join(map(str, remaining))} left"
         return fault_report.complete_start(
             op,
-            "member",
+            "membership",
             results,
             targets=nodes,
             description=description,
@@ -318,13 +323,18 @@ class ShardMoveNemesis:
         if op.f == "stop-move":
             evidence = {"moved": 1} if any(r.applied for r in results) else {}
             return fault_report.complete_stop(
-                op, "move", results, targets=(), skip_reason=self._skip_reason, evidence=evidence
+                op,
+                "move-shards",
+                results,
+                targets=(),
+                skip_reason=self._skip_reason,
+                evidence=evidence,
             )
         description = "slots {} to {} from chain {} to {}".format(*begun[-1]) if begun else ""
         reported = [r for r in results if not r.applied or r.evidence.get("value")]
         return fault_report.complete_start(
             op,
-            "move",
+            "move-shards",
             reported,
             targets=(),
             description=description,

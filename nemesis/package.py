@@ -191,8 +191,8 @@ def _schedule_on_trigger(
         targets = target.bind_trigger_node(start_op.value["targets"], node)
         trigger_fields = {
             "targets": targets,
-            "moment": f"{node} {description}",
-            "moment_at": event.time,
+            "trigger": f"{node} {description}",
+            "trigger_time": event.time,
         }
         # Wait at least a nanosecond, so that the same fault at a fixed time also follows the
         # trigger. A simulated program is suspended until its fault is injected, so it must not wait

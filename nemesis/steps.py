@@ -58,7 +58,7 @@ class StepNemesis:
         """Report the step that was reached, or the end of the fault."""
         targets = [self._node] if self._node else []
         if op.f == "start-step":
-            description = op.value["moment"].removeprefix(f"{self._node} ")
+            description = op.value["trigger"].removeprefix(f"{self._node} ")
             return fault_report.complete_start(
                 op, "step", results[:1], targets=targets, description=description, skip_reason=""
             )

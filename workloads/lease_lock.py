@@ -54,7 +54,7 @@ class LeaseLockClient(OpAdapter):
             self._token = acquired.value["token"]
             return complete_ok(op, {"token": self._token, "requests": 1, "events": 0}, acquired)
         if self._token is None:
-            return fail(op, ["not-asked", "the client does not hold the lock"])
+            return fail(op, ["not-sent", "the client does not hold the lock"])
         if op.f == "release":
             self._token = None
             released: Op = yield SubOp("unlock", key=op.key)

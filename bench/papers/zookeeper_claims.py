@@ -158,7 +158,7 @@ def _measure_counter(runner: ExperimentRunner) -> ClaimMeasurement:
     runs = runner.simulate_seeds("recipes/counter", seeds=SEEDS)
     herd = runner.simulate("recipes/counter-herd")
     acknowledged, unknown, value = (
-        sum_metric(runs, "counter", name) for name in ("made", "unknown", "total")
+        sum_metric(runs, "counter", name) for name in ("increments", "unknown", "total")
     )
     bug_override = "workload.bug=counter-no-version"
     detecting_seed = find_detecting_seed(runner, "recipes/counter", bug_override, "counter", 10)

@@ -356,7 +356,7 @@ def _outage_durations(outages: Mapping[str, Outage]) -> dict[str, Nanos]:
 
 
 def _summarize_stalls(fault_stalls: Sequence[FaultImpact]) -> dict[str, Any]:
-    metrics: dict[str, Any] = {"times": len(fault_stalls)}
+    metrics: dict[str, Any] = {"count": len(fault_stalls)}
     for f in fault_stalls[0].at_start:
         lengths = [stall.at_start[f].length for stall in fault_stalls]
         metrics[f"{f}_median_ns"] = round(median(lengths))

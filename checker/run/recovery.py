@@ -51,8 +51,9 @@ BLOCKING_OPS = frozenset(
 )
 # Errors with these prefixes mean that the request was not served.
 OUTAGE_ERROR_PREFIXES = (
-    "connection-lost", "unavailable", "not-leader", "odd-answer", "failed", "invalid-statement",
-    "status-401", "status-403", "status-407", "status-408", "status-429", "status-5",
+    "connection-lost", "unavailable", "not-leader", "malformed-response", "failed",
+    "invalid-statement", "status-401", "status-403", "status-407", "status-408", "status-429",
+    "status-5",
 )  # fmt: skip
 # Rejections that usually come from a business rule, such as that an item is sold out.
 BUSINESS_ERRORS = frozenset(
@@ -67,7 +68,7 @@ _SERVER_STATE_MESSAGE = re.compile(
     r"|read.?only|permission denied"
 )
 # The client skipped the request, for example because it did not hold the lock.
-NOT_SENT_ERROR = "not-asked"
+NOT_SENT_ERROR = "not-sent"
 
 
 def is_served(completion: Op) -> bool:

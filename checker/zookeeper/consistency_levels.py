@@ -95,7 +95,9 @@ def add_consistency_levels(
         "strongest": strongest,
         "statement": format_level_summary(verdicts),
         "models": verdicts,
-        "why_not": {name: result.message for name, result in results.items() if result.message},
+        "violated_levels": {
+            name: result.message for name, result in results.items() if result.message
+        },
     }
     result = replace(zk_result, data={**zk_result.data, **level_data})
     is_incomplete = zk_result.verdict != Verdict.UNKNOWN and Verdict.UNKNOWN in verdicts.values()

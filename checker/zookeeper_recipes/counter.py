@@ -85,7 +85,7 @@ class CounterRecipeChecker:
             total += max(map(_counter_value, observed), default=0)
         attempts = filter_calls(calls, "increment")
         data: dict[str, Any] = {
-            "made": sum(call.is_ok for call in attempts),
+            "increments": sum(call.is_ok for call in attempts),
             "unknown": sum(call.is_indeterminate for call in attempts),
             "reads": len(ok_calls(calls, "read")),
             "total": total,

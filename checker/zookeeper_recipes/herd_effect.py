@@ -57,7 +57,7 @@ class HerdEffectChecker:
         data: dict[str, Any] = {"attempts": attempts, "acquired": len(acquired)}
         for name in ("requests", "events"):
             counts = [_reported_count(call, name) for call in acquired]
-            data[name] = {"all": sum(counts), "most": max(counts, default=0)}
+            data[name] = {"all": sum(counts), "max": max(counts, default=0)}
             data[name]["mean"] = round(sum(counts) / len(counts), 3) if counts else 0.0
         if self._max_wakeups is None:
             return CheckResult(Verdict.VALID, None, data)
@@ -157,7 +157,7 @@ class CounterRetryChecker:
         counts = [as_int(call.result) or 0 for call in ok_calls(history.calls, "requests")]
         n, requests = len(increments), sum(counts)
         data: dict[str, Any] = {"n": n, "requests": requests, "refused": requests // 2 - n}
-        data |= {"fewest": 2 * n, "most": max_request_count(n)}
+        data |= {"min": 2 * n, "max": max_request_count(n)}
         ok_count = sum(call.is_ok for call in increments)
         if not n or ok_count < n:
             message = f"{ok_count} of {n} increments succeeded"

@@ -70,7 +70,7 @@ class LeaderElectionChecker:
         data = {
             "elected": len(elected),
             "resigned": sum(term.release_zxid is not None for term in elected),
-            "died": sum(term.holder_crashed for term in elected),
+            "crashed": sum(term.holder_crashed for term in elected),
             "stopped": sum(any(map(_failed_as_non_leader, term.writes)) for term in elected),
             **lock.count_writes(elected),
             "vacant_ns": {

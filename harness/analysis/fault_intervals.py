@@ -105,11 +105,11 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
     kind = find_fault_kind(invocation.f)
     targets = report.get("targets")  # Before completion, this is the plan's target name.
     nodes = tuple(map(str, targets)) if isinstance(targets, list | tuple) else ()
-    description = str(report.get("shape") or "") or " ".join(nodes)
+    description = str(report.get("description") or "") or " ".join(nodes)
     if value is not None and value is not report:  # A history from another tool.
         description = str(value)
-    evidence = report.get("proof")
-    trigger = str(invocation.value.get("moment", "")) if isinstance(invocation.value, dict) else ""
+    evidence = report.get("evidence")
+    trigger = str(invocation.value.get("trigger", "")) if isinstance(invocation.value, dict) else ""
     return NemesisEvent(
         f=invocation.f,
         kind=str(report.get("fault") or (kind.name if kind else invocation.f)),
@@ -118,7 +118,7 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
         state=str(report.get("state") or ""),
         package=str(report.get("package") or ""),
         description=description,
-        reason=str(report.get("why") or ""),
+        reason=str(report.get("reason") or ""),
         evidence=evidence if isinstance(evidence, dict) else {},
         target=_format_target(invocation.value),
         nodes=nodes,

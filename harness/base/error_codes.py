@@ -16,6 +16,7 @@ class ErrorCode(StrEnum):
     INVALID_SHELL_COMMAND = "invalid-shell-command"
     IMPORT_FAILED = "import-failed"
     WORKLOAD_CODE_ERROR = "workload-code-error"
+    RESULTS_FORMAT = "results-format"
     RESULTS_UNREADABLE = "results-unreadable"
     RESULTS_UNWRITABLE = "results-unwritable"
     FOREIGN_FILE = "foreign-file"
@@ -114,6 +115,3 @@ class ErrorCode(StrEnum):
     INVALID_RETURN_VALUE = "invalid-return-value"
     USER_CODE_ERROR = "user-code-error"
     INTERNAL_ERROR = "internal-error"
-
-    # Earlier versions
-    UNCLASSIFIED = "unclassified"

@@ -304,12 +304,12 @@ def find_user_code_location(error: BaseException) -> SourceLocation | None:
 IS_DEFINITE_FAILURE: dict[str, bool] = {
     "timeout": False,
     "connection-lost": False,
-    "odd-answer": False,  # The client could not parse the response.
+    "malformed-response": False,  # The client could not parse the response.
     "unconfirmed": False,  # The plan says that the response does not show the outcome.
     "constraint-violated": True,  # The database rolled back the transaction.
     "unavailable": True,  # The request was never sent, or was rejected before execution.
     "not-leader": True,
-    "not-asked": True,  # The client gave up before sending, so no node is implicated.
+    "not-sent": True,  # The client gave up before sending, so no node is implicated.
     "wrong-epoch": True,
     "busy": True,  # Conflict with a pending write or transaction. Implies nothing about the value.
     "bad-version": True,  # The version differed, but the value may have matched.

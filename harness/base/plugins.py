@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 
-# Earlier versions were imported under these top-level names.
-LEGACY_PACKAGE_NAMES = {"harness", "checker", "systems", "workloads", "nemesis"}
+# In a checkout, these subpackages look like top-level packages.
+SUBPACKAGE_NAMES = {"harness", "checker", "systems", "workloads", "nemesis"}
 SEEDED_BUGS_PACKAGE = "bench.bugs"
 # Wheels omit this directory. Code archives for remote hosts have it at the same relative path.
 SEEDED_BUGS_DIR = Path(__file__).resolve().parents[2] / "bench" / "bugs"
@@ -34,7 +34,7 @@ def import_object(import_path: str) -> Any:
         hint = "" if module.startswith("weaklink.") else "; add its directory to PYTHONPATH"
         if Path(f"{error.name}.py").is_file():
             hint = f"; {error.name}.py is in the current directory: run with PYTHONPATH=."
-        elif error.name in LEGACY_PACKAGE_NAMES:
+        elif error.name in SUBPACKAGE_NAMES:
             hint += "; if you meant Weaklink's package, import its public names from `weaklink`"
         raise UserError(f"{error}{hint}", code=ErrorCode.IMPORT_FAILED) from error
     except (ImportError, AttributeError, TypeError, ValueError, SyntaxError) as error:

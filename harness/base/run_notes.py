@@ -52,7 +52,6 @@ class NoteCode(StrEnum):
     TRACE_FAILED = "trace-failed"
     REPORT_FAILED = "report-failed"
     TRACEBACK_SAVED = "traceback-saved"
-    UNCLASSIFIED = "unclassified"
 
 
 # The notes that name a reason why the seed may not reproduce a simulated run.

@@ -59,7 +59,8 @@ class RunProgress:
             self._active_faults.pop(key, None)
         elif report.get("state") != "skipped":
             targets = " ".join(str(node) for node in report.get("targets", ()))
-            self._active_faults[key] = f"{kind.name} {report.get('shape') or targets}".strip()
+            description = report.get("description") or targets
+            self._active_faults[key] = f"{kind.name} {description}".strip()
 
     @property
     def faults_text(self) -> str:

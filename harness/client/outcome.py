@@ -212,10 +212,10 @@ def complete_from_exception(op: Op, error: BaseException, read_operations: Colle
     if isinstance(error, (OSError, EOFError)):
         op_error = ["connection-lost", format_client_error(error)]
     elif isinstance(error, WeaklinkError):
-        op_error = ["odd-answer", str(error)]
+        op_error = ["malformed-response", str(error)]
     else:
         op_error = [
-            "odd-answer",
+            "malformed-response",
             f"{type(error).__name__}: {error}{format_user_code_location(error)}",
         ]
     return (fail if op.f in read_operations else info)(op, op_error)

@@ -185,7 +185,7 @@ class TextProtocolClient:
                 return None
             if any(_match_line(text, line, placeholders) is not None for text in request.fail_on):
                 raise DefiniteFailureError("refused", line)
-            raise IndeterminateError("odd-answer", truncate_middle(line, 200))
+            raise IndeterminateError("malformed-response", truncate_middle(line, 200))
         for template in rest:
             if template == "{value}" and captured.get("size", "").isdecimal():
                 data = await self._reader.readexactly(int(captured["size"]))
@@ -195,7 +195,7 @@ class TextProtocolClient:
                 line = await self._read_line()
             line_captures = _match_line(template, line, {**placeholders, **captured})
             if line_captures is None:
-                raise IndeterminateError("odd-answer", truncate_middle(line, 200))
+                raise IndeterminateError("malformed-response", truncate_middle(line, 200))
             captured |= line_captures
         return captured
 

@@ -535,9 +535,9 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
         state: "installed", "skipped" or "healed".
         package: Distinguishes nemesis packages of the same kind.
         targets: The affected nodes.
-        shape: A short description, such as "[n1] | [n2 n3]".
-        why: The reason why the fault was skipped.
-        proof: The combined evidence of the actions.
+        description: A short description, such as "[n1] | [n2 n3]".
+        reason: Why the fault was skipped.
+        evidence: The combined evidence of the actions.
         blocked: For a partition that does not have two sides, maps each node to the nodes from
             which it receives nothing.
         remaining: For a rolling fault, the nodes that it has yet to affect or to roll back.
@@ -547,9 +547,9 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
     state: str
     package: str = ""
     targets: tuple[NodeId, ...] = ()
-    shape: str = ""
-    why: str = ""
-    proof: dict[str, Any] = {}
+    description: str = ""
+    reason: str = ""
+    evidence: dict[str, Any] = {}
     blocked: dict[NodeId, tuple[NodeId, ...]] = {}
     remaining: tuple[NodeId, ...] = ()
 
@@ -582,26 +582,15 @@ FAULT_KINDS: tuple[FaultKind, ...] = (
     FaultKind("upgrade", ("upgrade",), ("roll-back",)),
     FaultKind("restore", ("backup",), ("restore",)),
     FaultKind("replace", ("replace",), ("replaced",)),
-    FaultKind("run", ("run",), ("ran",)),
-    FaultKind("member", ("shrink",), ("grow",)),
+    FaultKind("exec", ("exec",), ("await-exec",)),
+    FaultKind("membership", ("shrink",), ("grow",)),
     FaultKind(CUSTOM_FAULT, ("start-fault",), ("stop-fault",)),
-    FaultKind("move", ("start-move",), ("stop-move",)),
+    FaultKind("move-shards", ("start-move",), ("stop-move",)),
     FaultKind("clock", ("bump-clock", "strobe-clock"), ("reset-clock",)),
     FaultKind(
-        "disk", ("slow-disk", "lose-unsynced", "torn-write", "corrupt", "fill-disk"), ("mend-disk",)
+        "disk", ("slow-disk", "lose-unsynced", "torn-write", "corrupt", "fill-disk"), ("heal-disk",)
     ),
 )
-
-
-_HISTORY_NAMES = {"exec": "run", "membership": "member", "move-shards": "move"}
-
-
-def fault_history_name(fault: str) -> str:
-    """Return the name under which histories record the fault that a plan calls `fault`.
-
-    The history format is independent of plan keys, so that saved runs stay readable.
-    """
-    return _HISTORY_NAMES.get(fault, fault)
 
 
 def find_fault_kind(f: str) -> FaultKind | None:

@@ -189,7 +189,9 @@ class SecretRedactor:
         if not self:
             return op
         if op.process == NEMESIS:
-            untrusted_keys = ("why", "shape") if op.f == "run" else ("why",)  # The user's command.
+            untrusted_keys = (
+                ("reason", "description") if op.f == "exec" else ("reason",)
+            )  # The user's command.
             if isinstance(value, dict):
                 value = {
                     k: self._redact_value(v) if k in untrusted_keys else v for k, v in value.items()

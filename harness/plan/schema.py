@@ -28,7 +28,6 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.nemesis import fault_history_name
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.system import is_import_path, is_user_class
 from weaklink.harness.history.op import Op, invoke
@@ -467,7 +466,7 @@ def list_package_names(plan: Plan) -> tuple[str, ...]:
 
     Faults that share a name get their position in the plan as a suffix, such as "kill-2".
     """
-    faults = [fault_history_name(fault.name) for fault in plan.nemesis]
+    faults = [fault.name for fault in plan.nemesis]
     counts = Counter(faults)
     return tuple(
         name.rpartition(":")[2] + (f"-{position}" if counts[name] > 1 else "")

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.op import PROPERTY_F, Op, observation
-from weaklink.harness.properties.syntax import ExpectEach, Property, QueryProperty
+from weaklink.harness.properties.syntax import Property, QueryProperty
 
 _FLAGS = ("is_text", "not_found", "path_missing")
 
@@ -21,7 +21,6 @@ class EvaluationPhase(StrEnum):
     BASELINE = "baseline"
     POLL = "poll"
     FINAL = "final"  # The last evaluation of an `always` property.
-    LEGACY = ""  # Earlier releases recorded no phase.
 
 
 class QueryAnswer(Struct, frozen=True):
@@ -74,9 +73,9 @@ class Evaluation(Struct, frozen=True):
 def encode_evaluation(prop: Property, evaluation: Evaluation) -> Op:
     """Return the history event that records an evaluation."""
     record: dict[str, Any] = {
-        "promise": prop.name,
+        "property": prop.name,
         "phase": evaluation.phase.value,
-        "asked": evaluation.asked,
+        "started": evaluation.asked,
         "returned": evaluation.returned,
         "evaluated": evaluation.evaluated,
         "failed": evaluation.failed,
@@ -93,13 +92,11 @@ def encode_evaluation(prop: Property, evaluation: Evaluation) -> Op:
 def decode_evaluation(prop: Property, op: Op) -> Evaluation | None:
     """Return the evaluation of `prop` that an event records, or None for any other event."""
     record = op.value
-    if op.f != PROPERTY_F or not isinstance(record, dict) or record.get("promise") != prop.name:
+    if op.f != PROPERTY_F or not isinstance(record, dict) or record.get("property") != prop.name:
         return None
-    if "phase" not in record and isinstance(prop, QueryProperty):
-        record = _upgrade_record(prop, record)
     return Evaluation(
-        EvaluationPhase(record.get("phase", "")),
-        record.get("asked", op.time),
+        EvaluationPhase(record.get("phase", EvaluationPhase.POLL)),
+        record.get("started", op.time),
         record.get("returned", op.time),
         _decode_answer(record),
         tuple(QueryLookup(i["fields"], _decode_answer(i)) for i in record.get("lookups", ())),
@@ -112,26 +109,11 @@ def _encode_answer(answer: QueryAnswer) -> dict[str, Any]:
     """Convert a query's result or error to a dict that can be stored in the history."""
     if answer.error is not None:
         return {"error": answer.error}
-    return {"answer": answer.value} | {flag: True for flag in _FLAGS if getattr(answer, flag)}
+    return {"result": answer.value} | {flag: True for flag in _FLAGS if getattr(answer, flag)}
 
 
 def _decode_answer(record: Mapping[str, Any]) -> QueryAnswer:
     """Rebuild a query's result or error from the dict that is stored in the history."""
     flags = {flag: bool(record.get(flag)) for flag in _FLAGS}
     error = str(record["error"]) if "error" in record else None
-    return QueryAnswer(record.get("answer"), error=error, **flags)
-
-
-def _upgrade_record(prop: QueryProperty, record: dict[str, Any]) -> dict[str, Any]:
-    """Convert a stored query result from an older history format to the current one.
-
-    Older releases stored the results of `for_each` queries as `(fields, answer)` pairs, which
-    become the `lookups` list. They could also store a collection as a dict, which becomes the list
-    of its keys. Other records are returned unchanged.
-    """
-    answer = record.get("answer")
-    if prop.for_each and answer:
-        return record | {"lookups": [{"fields": f, "answer": value} for f, value in answer]}
-    if isinstance(prop.expect, ExpectEach) and isinstance(answer, dict):
-        return record | {"answer": [*answer]}
-    return record
+    return QueryAnswer(record.get("result"), error=error, **flags)

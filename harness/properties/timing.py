@@ -222,11 +222,9 @@ class EventuallyMonitor(PropertyMonitor):
         if assessment.status is AssessmentStatus.FAILED:
             return self._on_failure(evaluation)
         self._failing_since = None
-        if evaluation.phase is EvaluationPhase.LEGACY:
-            self.conclusion = PropertyConclusion(assessment, evaluation)
-        elif assessment.status is AssessmentStatus.HOLDS:
+        if assessment.status is AssessmentStatus.HOLDS:
             return self._on_hold(evaluation, assessment)
-        return self.conclusion is not None or self._on_miss(evaluation, assessment)
+        return self._on_miss(evaluation, assessment)
 
     def _on_failure(self, evaluation: Evaluation) -> bool:
         """Handle an evaluation whose query failed, and return whether to stop polling.

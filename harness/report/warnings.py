@@ -148,7 +148,7 @@ def warn_unchecked_reads(history: History) -> list[RunNote]:
     Such a response may hide data loss, such as a file that lost its contents. If no read succeeded,
     `warn_uniform_failures` reports that instead.
     """
-    malformed = [op for op in history.ops if op.type == FAIL and op.code == "odd-answer"]
+    malformed = [op for op in history.ops if op.type == FAIL and op.code == "malformed-response"]
     succeeded_fs = {op.f for op in history.ops if op.type == OK}
     malformed = [op for op in malformed if op.f in succeeded_fs]
     if not malformed:

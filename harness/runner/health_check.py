@@ -64,7 +64,7 @@ class OperationHealthCheck:
                 self._working_ops or code != "invalid-statement" or not required.get(f)
             ):
                 continue
-            grace_period = MALFORMED_GRACE_PERIOD if code == "odd-answer" else GRACE_PERIOD
+            grace_period = MALFORMED_GRACE_PERIOD if code == "malformed-response" else GRACE_PERIOD
             total = codes.total()
             never_succeeds = (
                 f not in self._working_ops and total >= MIN_FAILED_OPS and count > total / 2
@@ -117,5 +117,5 @@ def _describe_op_error(error: Any) -> tuple[str, str]:
     code, *details = error if isinstance(error, (list, tuple)) and error else [error]
     if code == "timeout":
         return code, "timed out"
-    parts = details if code == "odd-answer" else [code, *details]
+    parts = details if code == "malformed-response" else [code, *details]
     return str(code), ": ".join(map(str, parts))

@@ -12,14 +12,13 @@ from weaklink.checker.base.budget import LimitExceeded, TimeBudget, run_within_l
 from weaklink.checker.base.limited_check import describe_omission, load_within_limit
 from weaklink.harness import report
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, combine_check_exit_codes
-from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.html.anomaly_index import ANOMALIES_DIR, OUTPUT_SUFFIXES
@@ -30,10 +29,9 @@ from weaklink.harness.runner.repro_command import format_replay_command
 from weaklink.harness.runner.run import checkers_for_partial_run
 from weaklink.harness.store.file_ownership import check_report_files
 from weaklink.harness.store.replay_result import ReplayResult
-from weaklink.harness.store.run_directory import StoredRun, load_run
+from weaklink.harness.store.run_directory import StoredRun, load_run, require_current_format
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import (
-    EVIDENCE_CHECK,
     CheckOutcome,
     compare_all_with_expected,
 )
@@ -114,15 +112,7 @@ def recheck_run(
         or verdicts.get("node-crashes") == Verdict.UNKNOWN
     ):
         checkers = checkers_for_partial_run(checkers)
-    if saved_results and EVIDENCE_CHECK not in saved_results:
-        # Earlier versions saved default thresholds that they did not apply to custom operations.
-        checkers.pop(EVIDENCE_CHECK, None)
-    # Add no check that the run did not have: older runs do not mark the epochs that are not terms.
-    checkers = {
-        name: checker
-        for name, checker in node_reports.add_node_report_checkers(checkers, run.history).items()
-        if name in checkers or name in saved_results or not saved_results
-    }
+    checkers = node_reports.add_node_report_checkers(checkers, run.history)
     suite = CheckSuite(checkers, run.history, budget)
     copied = {}
     for name, stored in saved_results.items():
@@ -150,6 +140,7 @@ def rewrite_report(run_dir: Path) -> list[str]:
     Raises:
         UserError: If the run cannot be read, or the report cannot be written safely.
     """
+    require_current_format(run_dir)
     _ensure_report_writable(run_dir)
     rechecked = recheck_run(run_dir)
     saved_results = rechecked.run.results
@@ -206,38 +197,13 @@ def _early_end_notes(run: StoredRun) -> tuple[str, ...]:
     if not run.results:
         end_time = format_duration(run.history.end_time)
         return (f"this run did not finish: only its history up to {end_time} was checked",)
-    if _has_ended_with_error(run):
-        error, _ = saved_error_and_notes(run)
-        first_line = error.message.splitlines()[:1] if error else []
-        return (": ".join(["this run ended with an error", *first_line]),)
+    error, _ = saved_error_and_notes(run)
+    if error and run.results.get("exit_code") == EXIT_ERROR:
+        return (": ".join(["this run ended with an error", *error.message.splitlines()[:1]]),)
     return ()
 
 
-def _has_ended_with_error(run: StoredRun) -> bool:
-    """Return whether a saved run was ended by an error.
-
-    A run also gets the error exit code if a property's query result had the wrong structure
-    (PROPERTY_SHAPE_MISMATCH). That alone does not count, because it does not end the run.
-    """
-    has_shape_error = any(
-        finding.get("code") == FindingCode.PROPERTY_SHAPE_MISMATCH
-        for result in run.results.get("results", {}).values()
-        for finding in result.get("findings", ())
-    )
-    is_error = run.results.get("exit_code") == EXIT_ERROR
-    return is_error and (bool(run.results.get("error")) or not has_shape_error)
-
-
 def saved_error_and_notes(run: StoredRun) -> tuple[ErrorInfo | None, list[RunNote]]:
-    """Return the error that ended a saved run (or None), and the run's notes.
-
-    Earlier versions saved both as plain strings in `notes`; that format is accepted too.
-    """
-    notes = [
-        RunNote(NoteCode.UNCLASSIFIED, note) if isinstance(note, str) else convert(note, RunNote)
-        for note in run.results.get("notes", ())
-    ]
+    """Return the error that ended a saved run (or None), and the run's notes."""
     error = convert(run.results.get("error"), ErrorInfo | None)
-    if error is None and notes and _has_ended_with_error(run):
-        error = ErrorInfo(ErrorCode.UNCLASSIFIED, notes.pop(0).message)
-    return error, notes
+    return error, convert(run.results.get("notes", ()), list[RunNote])

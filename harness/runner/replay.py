@@ -27,7 +27,11 @@ from weaklink.harness.runner.repro_command import (
     format_replay_command,
 )
 from weaklink.harness.store.replay_result import find_first_difference
-from weaklink.harness.store.run_directory import HISTORY_FILE, safe_read_bytes
+from weaklink.harness.store.run_directory import (
+    HISTORY_FILE,
+    require_current_format,
+    safe_read_bytes,
+)
 from weaklink.harness.store.run_result import RunResult
 
 
@@ -55,6 +59,7 @@ def prepare_replay(
         UserError: If there is no such run, or it cannot be debugged.
     """
     run_dir = plan_loader.find_run_directory(name, results_dir or Path("results"))
+    require_current_format(run_dir)
     plan = load_saved_plan(run_dir / "plan.yaml", ["test_count=1"]).plan
     if debug_node:
         plan = replace(plan, debug=_parse_breakpoint(plan, debug_node, debug_time))

@@ -6,9 +6,10 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from weaklink.harness import report
-from weaklink.harness.base.log import log_warning
+from weaklink.harness.base.log import is_quiet, log_warning
 from weaklink.harness.report import junit
 from weaklink.harness.runner.repro_command import executable_name
+from weaklink.harness.store.campaign_stats import describe_skipped_runs
 from weaklink.harness.store.run_result import RunResult
 
 
@@ -26,6 +27,13 @@ def write_reports(
         junit.write_junit_xml(junit_path, outcomes, tolerated_exit_codes)
     if outcomes:
         write_index(results_dir)
+        note_skipped_runs(results_dir)
+
+
+def note_skipped_runs(results_dir: Path) -> None:
+    """Log one note if the directory has runs in another format."""
+    if not is_quiet() and (note := describe_skipped_runs(results_dir)):
+        log_warning(f"note: {note}")
 
 
 def write_index(results_dir: Path) -> None:

@@ -552,7 +552,7 @@ def _collect_notes(
     if refused := metrics.get("connections_refused"):
         subject = "outside connection was" if refused == 1 else "outside connections were"
         yield RunNote(NoteCode.CONNECTIONS_REFUSED, f"{refused} {subject} refused")
-    if stalled_s := metrics.get("stood_still_s"):
+    if stalled_s := metrics.get("stalled_s"):
         reason = "the process was suspended, or the machine was asleep or overloaded"
         message = (
             f"the controller stalled for {stalled_s} s ({reason}): all durations exclude this time"

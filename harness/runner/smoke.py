@@ -232,7 +232,7 @@ def _list_steps(
             properties[name] = SmokeStep("property", name, verdict, is_valid, detail, trace=trace)
             continue
         rank, earlier = _rank_completion(op), operations.get(op.f)
-        if earlier and earlier[1].detail.startswith("not-asked"):  # It waited for the login.
+        if earlier and earlier[1].detail.startswith("not-sent"):  # It waited for the login.
             trace = (*earlier[1].trace, *trace)
         elif earlier and (earlier[0] > rank or earlier[0] == rank > 0):
             continue

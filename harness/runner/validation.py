@@ -36,7 +36,6 @@ from weaklink.harness.contracts.nemesis import (
     ROLE_TARGETS,
     Backup,
     Nemesis,
-    fault_history_name,
     find_fault_kind,
 )
 from weaklink.harness.contracts.stdio_node import StdioSystem
@@ -71,7 +70,7 @@ def fault_kind(fault: str) -> str:
     if is_import_path(fault):
         return CUSTOM_FAULT
     kind = find_fault_kind(fault)
-    return "packet" if fault == "slow" else fault_history_name(fault) if kind is None else kind.name
+    return "packet" if fault == "slow" else fault if kind is None else kind.name
 
 
 def check_workload(plan: Plan, workload: Workload, system: System | None) -> Iterator[OptionError]:

@@ -135,10 +135,11 @@ class Campaign(Generic[R]):
     The time counts from its construction.
 
     Raises:
-        UserError: If the JUnit file cannot be written.
+        UserError: If the JUnit file cannot be written, or the saved results have a newer format.
     """
 
     def __init__(self, source: CaseSource[R], options: CampaignOptions) -> None:
+        campaign_stats.list_current_tallies(options.overrides.results_dir)  # Checks their format.
         if options.junit_path is not None:
             junit.write_junit_xml(options.junit_path, [])
         self._source, self._options = source, options

@@ -154,7 +154,6 @@ def _updated_record(
             previous.count + new_count,
             previous.link,
         )
-        record.former_signatures = previous.former_signatures
     examples = (
         [example for example in previous.examples if (results_dir / example.plan).is_file()]
         if previous

@@ -52,7 +52,7 @@ def fuzz_search(names: Sequence[str], options: CampaignOptions) -> Search[Campai
 
 
 class _FuzzSource(CaseSource[CampaignResult]):
-    name = "explore"
+    name = "fuzz"
     retention = Retention.FAILURES
 
     def __init__(self, names: Sequence[str], options: CampaignOptions) -> None:

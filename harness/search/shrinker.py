@@ -840,7 +840,7 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
         name, state = str(op.value.get("package") or op.value.get("fault")), op.value.get("state")
         if state is None:
             invoke_times[name], requested_targets[name] = op.time, op.value.get("targets")
-            trigger_times[name] = op.value.get("moment_at")
+            trigger_times[name] = op.value.get("trigger_time")
         elif state == "installed" and name in entries:
             start = invoke_times.get(name, op.time)
             if name in active:  # The previous stop had nothing to heal.

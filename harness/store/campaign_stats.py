@@ -17,21 +17,24 @@ from pathlib import Path
 from typing import Annotated
 
 from msgspec import Meta, Struct
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
-from weaklink.harness.base.run_notes import RunNote
-from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage, merge_coverage
+from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.store.run_directory import (
+    FORMAT_VERSION,
     HISTORY_FILE,
     PLAN_FILE,
     RESULTS_FILE,
+    read_file_format,
+    read_run_format,
+    reject_newer_format,
     safe_read_json,
 )
-from weaklink.harness.store.run_result import CheckOutcome, RunResult, format_headline
+from weaklink.harness.store.run_result import RunResult
 
 TALLIES_DIRECTORY = "sessions"
 UNFINISHED = -1  # The exit code of a run that has no results.
@@ -46,14 +49,6 @@ RunCount = Annotated[int, Meta(ge=0, le=1 << 53)]
 
 _OVERRIDE_FLAGS = re.compile(r" --(?:set|time-limit|hosts) (?:'[^']*'|[^\s'])+")
 _RUN_DIRECTORY_PATTERN = re.compile(r"\d{8}T\d{6}\.\d{3}")  # Matches within a command.
-
-
-class _SavedCheck(Struct):
-    """A `CheckOutcome` without its metrics, which are slow to decode."""
-
-    verdict: Verdict
-    expected: Verdict = Verdict.VALID
-    message: str | None = None
 
 
 class SavedRunSummary(Struct):
@@ -74,8 +69,6 @@ class SavedRunSummary(Struct):
     reproduce: str = ""
     signature: str = ""
     summary: str = ""
-    results: dict[str, _SavedCheck] = {}
-    notes: list[RunNote | str] = []
     assertion_coverage: dict[str, AssertionCoverage] = {}
     directory: str = ""
     start_time: datetime = datetime.min
@@ -101,7 +94,7 @@ class FailureStats(Struct, omit_defaults=True):
     directory: str = ""
 
 
-class RunTally(Struct, omit_defaults=True):
+class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMAT_VERSION):
     """The results of a campaign, a single run or a session.
 
     Attributes:
@@ -192,19 +185,54 @@ def list_run_directories(results_dir: Path) -> list[Path]:
 
 
 def load_run_summaries(results_dir: Path) -> list[SavedRunSummary]:
-    """Load a summary of each run in a results directory, oldest first, skipping symbolic links."""
+    """Load a summary of each run in the current format, oldest first, skipping symbolic links."""
     runs = [
         run
         for directory in list_run_directories(results_dir)
+        if read_run_format(directory) == FORMAT_VERSION
         if (run := _load_run_summary(directory, f"{directory.parent.name}/{directory.name}"))
     ]
     return sorted(runs, key=lambda run: (run.start_time, run.directory))
 
 
-def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
-    """Load each campaign's saved run statistics, by file path. Skip unreadable files."""
-    found = {}
+def describe_skipped_runs(results_dir: Path) -> str:
+    """Return a note on the runs that are ignored because of their format, or "" if none are."""
+    versions = Counter(map(read_run_format, list_run_directories(results_dir)))
+    del versions[FORMAT_VERSION]
+    if not versions:
+        return ""
+    age = "an older" if max(versions) < FORMAT_VERSION else "another"
+    return (
+        f"skipped {pluralize(versions.total(), 'run')} in {results_dir} that {age} version of "
+        "Weaklink saved (see docs/reference/codes.md#results-from-other-versions)"
+    )
+
+
+def list_current_tallies(results_dir: Path) -> list[Path]:
+    """Return the readable tally files in the current format.
+
+    Older ones are left out, so that their runs are never pruned, and their failures never count as
+    resolved.
+
+    Raises:
+        UserError: If a tally has a newer format, which the failure database may then have too.
+    """
+    versions = {}
     for path in sorted((results_dir / TALLIES_DIRECTORY).glob("*.json")):
+        with suppress(UserError):
+            versions[path] = read_file_format(path)
+    reject_newer_format(results_dir, max(versions.values(), default=0))
+    return [path for path, version in versions.items() if version == FORMAT_VERSION]
+
+
+def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
+    """Load each campaign's saved run statistics, by file path. Skip unreadable and older files.
+
+    Raises:
+        UserError: If a file has a newer format.
+    """
+    found = {}
+    for path in list_current_tallies(results_dir):
         with suppress(UserError):
             found[path] = safe_read_json(path, RunTally)
     return found
@@ -355,11 +383,6 @@ def _load_run_summary(directory: Path, relative_path: str) -> SavedRunSummary | 
         or parse_datetime(directory.name)
         or _modification_time(directory)
     )
-    if run.exit_code > 0 and not run.summary:  # Saved by an earlier version.
-        outcomes = {name: CheckOutcome(*astuple(check)) for name, check in run.results.items()}
-        run.summary = (
-            format_headline(outcomes) or "".join(map(str, run.notes[:1])).partition("\n")[0]
-        )
     return run
 
 

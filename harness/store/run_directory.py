@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
@@ -50,8 +51,9 @@ SEQUENCE_PLOT_FILE = "sequence.svg"
 FAILURE_REPORT_FILE = "failure.md"  # There are also .json and .html versions.
 CHOICES_FILE = "choices.json"  # The simulator's scheduling choices.
 
-# The first key of results.json. Files without it have signatures that were derived from messages.
-SIGNATURE_VERSION_KEY, SIGNATURE_VERSION = "signature_version", 2
+# Increase this when a saved file changes incompatibly. Files without a version have version 0.
+FORMAT_VERSION = 1
+_PLAN_VERSION_COMMENT = "# Results format: "  # For runs that ended before they saved results.json.
 
 # Size limits for reading a run's files. Decoding may take twenty times as much memory.
 MAX_BYTES_BY_FILE = {RESULTS_FILE: 1 << 26, HISTORY_FILE: 1 << 31}
@@ -67,13 +69,17 @@ class StoredRun(NamedTuple):
     results: dict[str, Any]
 
 
+class _VersionedFile(Struct):
+    format_version: int = 0
+
+
 class _ResultsSchema(Struct):
     """The fields of results.json that are validated on loading."""
 
     results: dict[str, CheckOutcome] = {}
     duration_s: float = 0.0
     exit_code: int = 0
-    notes: list[RunNote | str] = []
+    notes: list[RunNote] = []
     error: ErrorInfo | None = None
     replay: ReplayResult | None = None
 
@@ -241,7 +247,8 @@ def create_run_directory(
     check_run_link(results_dir / plan.name / "latest")
     try:
         path = create_unique_directory(results_dir / plan.name, started)
-        (path / PLAN_FILE).write_text(dump_plan(plan, command), encoding="utf-8")
+        plan_text = f"{dump_plan(plan, command)}{_PLAN_VERSION_COMMENT}{FORMAT_VERSION}\n"
+        (path / PLAN_FILE).write_text(plan_text, encoding="utf-8")
         run_dir = RunDirectory(path)
         run_dir.log(f"{plan.name}, seed {plan.seed}, {plan.driver}: started {started.isoformat()}")
         run_dir.log(f"reproduce: {command}")
@@ -270,7 +277,49 @@ def serialize_result(result: RunResult) -> dict[str, Any]:
     """Convert a run's result to the JSON data of results.json, without in-memory fields."""
     fields: dict[str, Any] = msgspec.to_builtins(result, enc_hook=_encode_fallback, str_keys=True)
     del fields["directory"], fields["state_coverage"], fields["steps"]
-    return {SIGNATURE_VERSION_KEY: SIGNATURE_VERSION, **fields}
+    return {"format_version": FORMAT_VERSION, **fields}
+
+
+def read_file_format(path: Path) -> int:
+    """Return the format version of a JSON file. Raise UserError if the file cannot be read."""
+    return safe_read_json(path, _VersionedFile).format_version
+
+
+def read_run_format(run_dir: Path) -> int:
+    """Return the format version of a run.
+
+    A damaged run counts as current, so that loading it reports the damage.
+    """
+    try:
+        if os.path.lexists(run_dir / RESULTS_FILE):
+            return read_file_format(run_dir / RESULTS_FILE)
+        plan_text = safe_read_bytes(run_dir / PLAN_FILE)
+    except UserError:
+        return FORMAT_VERSION
+    comment = re.search(rf"(?m)^{_PLAN_VERSION_COMMENT}(\d{{1,9}})$".encode(), plan_text)
+    return int(comment[1]) if comment else 0
+
+
+def reject_newer_format(path: Path, version: int) -> None:
+    """Raise UserError if `version`, the format version of `path`, is newer than this release's."""
+    if version > FORMAT_VERSION:
+        raise UserError(
+            f"{path}: saved by a newer version of Weaklink (results format {version}; this version "
+            f"reads {FORMAT_VERSION}). Upgrade Weaklink, or use another results directory",
+            code=ErrorCode.RESULTS_FORMAT,
+        )
+
+
+def require_current_format(run_dir: Path) -> None:
+    """Raise UserError if a run was saved in an older or a newer format."""
+    version = read_run_format(run_dir)
+    reject_newer_format(run_dir, version)
+    if version < FORMAT_VERSION:
+        raise UserError(
+            f"{run_dir}: saved in an older results format. Repeat the run with `weaklink run "
+            f"{run_dir / PLAN_FILE}`, or check its history with `weaklink check --model MODEL`",
+            code=ErrorCode.RESULTS_FORMAT,
+        )
 
 
 def load_run(run_dir: Path) -> StoredRun:
@@ -281,7 +330,7 @@ def load_run(run_dir: Path) -> StoredRun:
     user's environment.
 
     Raises:
-        UserError: If `run_dir` is not a run directory, or has no history.
+        UserError: If `run_dir` is not a run directory in the current format, or has no history.
     """
     if not (run_dir / PLAN_FILE).is_file():
         hint = (
@@ -295,8 +344,9 @@ def load_run(run_dir: Path) -> StoredRun:
             f"{run_dir}: the run has no {HISTORY_FILE}; replay it to create one",
             code=ErrorCode.RESULTS_UNREADABLE,
         )
+    results = load_results(run_dir)
     plan = read_plan(run_dir / PLAN_FILE, environ=UnexpandedEnviron())
-    return StoredRun(plan, load_history(run_dir, load_node_states(run_dir)), load_results(run_dir))
+    return StoredRun(plan, load_history(run_dir, load_node_states(run_dir)), results)
 
 
 def load_history(run_dir: Path, node_states: Mapping[NodeId, NodeState]) -> History:
@@ -352,6 +402,7 @@ def safe_read_json(path: Path, type: type[T]) -> T:
 
 def load_results(run_dir: Path) -> dict[str, Any]:
     """Load and validate a run's results.json, or return {} if the run was never checked."""
+    require_current_format(run_dir)
     path = run_dir / RESULTS_FILE
     if not path.exists():
         return {}

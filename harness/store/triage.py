@@ -37,10 +37,10 @@ RESOLVED_DISPLAY_SESSIONS = 7  # For how many sessions a resolved failure is sti
 RETENTION_PERIOD = timedelta(days=90)  # Counted from the last occurrence.
 
 _WEAKLINK_COMMAND = re.compile(
-    r'((?:\w+=(?:"\$\{\w+\?\}"|\.\.\.) '  # Earlier releases wrote NAME=... for a variable.
+    r'((?:\w+="\$\{\w+\?\}" '
     # A plain value, of a variable that cannot make the command load other code.
     r"|(?!LD_|DYLD_|PYTHON|OPENSSL|WEAKLINK|\w*(?:PATH|HOME|DIR|ENV|RC)=)\w+=[\w-]+ )*)"
-    r"(\S*weaklink( (?:run|fuzz|explore|replay|maelstrom) .*))"
+    r"(\S*weaklink( (?:run|fuzz|replay|maelstrom) .*))"
 )
 
 
@@ -62,7 +62,6 @@ class FailureRecord(Struct):
         link: A URL that the user may add, such as that of an issue.
         examples: Plans that triggered it, smallest first. Different bugs can share a signature, so
             the example of a fixed bug is kept along with newer ones.
-        former_signatures: The signatures that earlier releases gave this failure.
     """
 
     first: str = ""
@@ -71,7 +70,6 @@ class FailureRecord(Struct):
     system: str = ""
     link: str = ""
     examples: list[FailureExample] = []
-    former_signatures: list[str] = []
 
 
 class SessionSummary(Struct, frozen=True):
@@ -127,7 +125,6 @@ class FailureGroup(Struct, frozen=True):
     report: Path | None
     failure_report: Path | None
     link: str
-    former_signatures: tuple[str, ...] = ()
 
 
 class TriageReport(Struct, frozen=True):
@@ -303,7 +300,6 @@ def _build_failure_group(
         report=_existing_file(run_dir, "report.html"),
         failure_report=_existing_file(run_dir, FAILURE_REPORT_FILE),
         link=record.link,
-        former_signatures=tuple(record.former_signatures),
     )
 
 

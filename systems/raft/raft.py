@@ -75,7 +75,7 @@ from weaklink.systems.raft.message import (
     make_position,
 )
 
-FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "follower", "trial", "candidate", "leader"
+FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "follower", "pre-candidate", "candidate", "leader"
 ELECTION_TIMER, HEARTBEAT_TIMER = "election", "heartbeat"
 UNENROLLED, FOUNDER, JOINER = "new", "first", "later"  # See RaftIdentity.
 UNKNOWN_DISK_ID = -1  # Claimed by an unenrolled node.

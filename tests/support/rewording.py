@@ -98,11 +98,10 @@ def _make_plan(system: Any, workload: str = "register", **keys: Any) -> dict[str
 
 
 def _simulated_plans() -> dict[str, Any]:
-    saved = DATA / "project_of_14927e07/results"
     return {
-        "stale read": min(saved.glob("toy/*/plan.yaml")),
-        "invariant": min(saved.glob("layouts/*/plan.yaml")),
-        "fault not scheduled": min(saved.glob("early/*/plan.yaml")),
+        "stale read": DATA / "rewording/toy.yaml",
+        "invariant": DATA / "rewording/layouts.yaml",
+        "fault not scheduled": DATA / "rewording/early.yaml",
         "assertion in a bundled node": _make_plan(
             {
                 "name": "raft",
@@ -131,8 +130,7 @@ def _simulated_plans() -> dict[str, Any]:
 
 
 def _live_plans() -> dict[str, Any]:
-    saved = DATA / "project_of_14927e07/results"
-    return {name: min(saved.glob(f"{name}/*/plan.yaml")) for name in ("orders", "crash", "nostart")}
+    return {name: DATA / f"rewording/{name}.yaml" for name in ("orders", "crash", "nostart")}
 
 
 def _run_plans(plans: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
@@ -211,7 +209,7 @@ def main() -> None:
     if sys.argv[1] == "reworded":
         install_import_hook()
     if "live" in sys.argv[2:]:
-        os.chdir(DATA / "project_of_14927e07")
+        os.chdir(DATA / "rewording")
         summaries = dict(_run_plans(_live_plans()))
     else:
         summaries = dict(_run_plans(_simulated_plans())) | dict(_check_histories())

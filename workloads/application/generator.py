@@ -59,7 +59,7 @@ class SmokeOpGenerator(CustomOpGenerator):
     def on_event(self, event: Op) -> None:
         """Record a completion. An operation that only waited for the login is repeated."""
         super().on_event(event)
-        is_waiting = event.code == "not-asked" and self._attempts[event.f] < MAX_LOGIN_WAITS
+        is_waiting = event.code == "not-sent" and self._attempts[event.f] < MAX_LOGIN_WAITS
         if event.type != INVOKE and not is_waiting:
             self._finished.add(event.f)
 

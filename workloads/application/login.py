@@ -78,7 +78,7 @@ class SessionKeeper:
         if not attempt.done():
             await asyncio.wait([attempt], timeout=wait_s)
         if not attempt.done():
-            raise DefiniteFailureError("not-asked", "the login is still in progress")
+            raise DefiniteFailureError("not-sent", "the login is still in progress")
         if isinstance(result := attempt.result(), str):
             raise DefiniteFailureError("unavailable", f"the login failed: {result}")
         return result

@@ -144,7 +144,7 @@ class LockHolderClient(RecipeClient):
         if op.f == "prepare":
             return (yield from self.prepare(op))
         if self.token is None:
-            return fail(op, ["not-asked", "the client does not hold the lock"])
+            return fail(op, ["not-sent", "the client does not hold the lock"])
         if op.f == "write":
             return (yield from self.write(op))
         if op.f == "release":

@@ -64,7 +64,7 @@ class ElectionCandidate(ScalableLock):
                 else completion
             )
         if self.token is None:
-            return fail(op, ["not-asked", NOT_LEADER_MESSAGE])
+            return fail(op, ["not-sent", NOT_LEADER_MESSAGE])
         if op.f == "write":
             completion = yield from self.write(op)
             return self._step_down(op) if completion.type == FAIL and self.must_stop else completion
@@ -89,7 +89,7 @@ class ElectionOpGenerator(LockOpGenerator):
         super().on_event(event)
         has_stopped = event.error in (
             ["unavailable", NOT_LEADER_MESSAGE],
-            ["not-asked", NOT_LEADER_MESSAGE],
+            ["not-sent", NOT_LEADER_MESSAGE],
         )
         if event.type == FAIL and event.f == "write" and has_stopped:
             self.abandon_cycle(event.process)

@@ -37,7 +37,7 @@ def report_host_capabilities(
                 echo(str(error), err=True)
             continue
         if as_json:
-            echo_json({"host": host, "able": features, "seen": probes})
+            echo_json({"host": host, "features": features, "probes": probes})
         else:
             echo(
                 ("\n" if index else "")

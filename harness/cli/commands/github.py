@@ -20,7 +20,7 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.report import github as text
 from weaklink.harness.report.github import GitHubLinks
-from weaklink.harness.runner.reports import write_index
+from weaklink.harness.runner.reports import note_skipped_runs, write_index
 from weaklink.harness.store import failure_db
 from weaklink.harness.store.campaign_stats import SESSION_GAP
 from weaklink.harness.store.run_directory import safe_read_bytes
@@ -53,6 +53,7 @@ def publish_to_github(results_dir: Path, *, upload_images: bool, file_issues: bo
         UserError: If there are no runs, or, in GitHub Actions, no recent runs.
     """
     triage = load_triage(results_dir)
+    note_skipped_runs(results_dir)
     if not triage.sessions:
         raise UserError(f"{results_dir}: no saved runs were found")
     in_actions = "GITHUB_STEP_SUMMARY" in os.environ
@@ -229,8 +230,7 @@ def _file_issues(
     }
     remaining = MAX_NEW_ISSUES
     for group in unreported:
-        markers = map(text.format_issue_marker, (group.signature, *group.former_signatures))
-        if url := next(filter(None, map(url_by_marker.get, markers)), None):
+        if url := url_by_marker.get(text.format_issue_marker(group.signature)):
             yield group.signature, url
         elif remaining and group.link not in dict(open_issues):
             remaining -= 1

@@ -223,7 +223,7 @@ class LiveCluster(ABC):
         return {
             "node_peak_mb": round(max(member.peak_mb for member in nodes), 1),
             "hosts": self.hosts.kind,
-            "fabric": self.fabric.kind,
+            "network_backend": self.fabric.kind,
             "fsyncs": sum(member.sync_count for member in nodes),  # Of the last incarnations only.
             **traffic,
         }

@@ -134,7 +134,7 @@ class _LiveRun:
             node_states = await cluster.collect_final_states()
             metrics = {"ready_s": round(startup_s, 3), **await cluster.collect_metrics()}
             if missed_time > STALL_THRESHOLD:
-                metrics["stood_still_s"] = round(missed_time / SECOND, 1)
+                metrics["stalled_s"] = round(missed_time / SECOND, 1)
             await cluster.sync_remote_logs()
             self._report_status()
             errors = tuple(cluster.node_failures), tuple(cluster.infrastructure_errors)

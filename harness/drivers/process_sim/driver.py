@@ -76,7 +76,7 @@ PACKAGES_COMPILED_MESSAGE = (
     "Python had to compile installed packages during this run, so a replay may differ. Compile "
     "them in advance with `python -m compileall .venv`"
 )
-OUTSIDE_WRITES_DIR = "elsewhere"  # In the run directory: files that programs wrote outside it.
+OUTSIDE_WRITES_DIR = "outside-writes"  # In the run directory: files that programs wrote outside it.
 MAX_LISTED_FILES = 5  # In the note about files written outside {data}.
 # The entries that Weaklink itself creates in a node's directory.
 HARNESS_FILES = {"data", "data.old", "backup", "node.log", "clock", "disk"}

@@ -109,7 +109,7 @@ class SimCluster:
         try:
             stored = node.disk.load()
         except InfrastructureError as error:
-            self._journal.record(name, "refuses to start:", {"why": error})
+            self._journal.record(name, "refuses to start:", {"reason": error})
             return ActionResult(False, f"{name} cannot start: {error}", {"refused": 1})
         node.incarnation += 1
         node.exited = False

@@ -441,12 +441,12 @@ def _describe_recovery(fault_name: str, metrics: Mapping[str, Any]) -> str:
         f"{sanitize_line(f)} {format_duration(metrics[f'{f}_median_ns'])}"
         + (
             f" (longest {format_duration(metrics[f'{f}_longest_ns'])})"
-            if metrics["times"] > 1
+            if metrics["count"] > 1
             else ""
         )
         for f in sorted(op_names, key=lambda f: -metrics[f"{f}_median_ns"])[:MAX_OUTAGES_PER_FAULT]
     ]
-    times = "once" if metrics["times"] == 1 else f"{metrics['times']} times"
+    times = "once" if metrics["count"] == 1 else f"{metrics['count']} times"
     return f"{fault_name}, {times}: {', '.join(parts)}"
 
 

@@ -15,10 +15,10 @@ _FAULT_COLORS = {  # By fault kind; see contracts.nemesis.FAULT_KINDS.
     "upgrade": "#A0E9B4",
     "restore": "#C8C2B4",
     "replace": "#D9A0E9",
-    "run": "#BFD9E9",
-    "member": "#ACA0E9",
+    "exec": "#BFD9E9",
+    "membership": "#ACA0E9",
     "fault": "#E9A0D8",
-    "move": "#E9C3A0",
+    "move-shards": "#E9C3A0",
     "clock": "#A0E9E3",
     "disk": "#99F2E2",
 }

@@ -15,7 +15,6 @@ from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     REPLACE_NODE,
     TRIGGER_NODE,
-    fault_history_name,
 )
 from weaklink.harness.contracts.request_faults import RequestEffect
 from weaklink.harness.contracts.steps import DISK, StepEvent
@@ -37,7 +36,7 @@ STANDARD_KINDS = ("partition", "kill", "pause", "packet", "restart")
 # Sampled more often than the others.
 FAVORED_KINDS = ("partition", "partition", "kill", "membership", "http", "http")
 # The kinds of base plan faults that may be given a new schedule.
-RESCHEDULABLE_KINDS = frozenset({*STANDARD_KINDS, "member", "move", "http"})
+RESCHEDULABLE_KINDS = frozenset({*STANDARD_KINDS, "membership", "move-shards", "http"})
 # The range of fault durations. Programs take longer than state machines to start and to time out.
 FAULT_DURATIONS_MS = {
     DriverKind.SIM: (20, 3000),
@@ -137,7 +136,7 @@ class FaultSampler:
             get_excluded_faults(plan)
         )
         self._kinds = [
-            *sorted(kinds, key=fault_history_name),
+            *sorted(kinds),
             *(kind for kind in FAVORED_KINDS if kind in kinds),
             *["step"] * (STEP_FAULT_WEIGHT if self._step_cases else 0),
         ]

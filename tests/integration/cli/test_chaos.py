@@ -22,8 +22,6 @@ from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.execution import error_result, run_catching_errors
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search import campaign
-from weaklink.harness.search.random_plans import get_generated_values
-from weaklink.harness.store.campaign_stats import load_tallies
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import load_triage
 
@@ -247,34 +245,6 @@ def test_program_rejecting_generated_settings_is_not_a_failure(
     Path("picky.yaml").write_text(PLAN_WITH_BATCH_FLAG)
     assert main(["fuzz", "picky.yaml", "--max-time", "5s", "--seed", "0", "--jobs", "1"]) == code
     assert capsys.readouterr().out.count(message) == 1
-
-
-@pytest.mark.parametrize("is_fixed", [False, True])
-def test_failure_saved_under_the_former_generated_name_is_still_tracked(
-    is_fixed: bool, monkeypatch: pytest.MonkeyPatch, capsys: Output
-) -> None:
-    with monkeypatch.context() as patch:
-        patch.setattr(
-            "weaklink.harness.search.random_plans._generated_plan_name",
-            lambda base: f"explore-{base.name}",
-        )
-        assert main(["fuzz", "split.yaml", "--max-time", "0.1s", "--seed", "0"]) == 1
-    ((signature, failure),) = load_known_failures().items()
-    example = Path("results") / failure["examples"][0]["plan"]
-    assert example.parts[1] == "explore-split"
-    saved, base = load_plan(example), load_plan(Path("split.yaml"))
-    assert get_generated_values(replace(saved, nodes=7), [base])["nodes"] == 7
-    if is_fixed:  # A single node cannot diverge.
-        for path in (Path("split.yaml"), example):
-            path.write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}"))
-        monkeypatch.setattr(
-            "weaklink.harness.search.fuzz.generate_plan",
-            lambda plans, seed, steps: replace(plans[0], name="fuzz-split", seed=seed),
-        )
-    capsys.readouterr()
-    assert main(["fuzz", "split.yaml", "--max-time", "3s"]) == (0 if is_fixed else 1)
-    assert f"\n{'resolved' if is_fixed else 'ongoing'}: " in capsys.readouterr().out
-    assert any(signature in tally.retried for tally in load_tallies(Path("results")).values())
 
 
 def test_progress_line_is_not_printed_just_before_the_totals(

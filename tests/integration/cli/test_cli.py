@@ -428,11 +428,7 @@ def test_run_error_exits_255_and_next_plan_still_runs(
         "weaklink.harness.report.write_report", lambda *_, error, **__: errors.append(error) or []
     )
     assert main(["report", bad["directory"]]) == 0
-    saved = json.loads(log.with_name("results.json").read_text())
-    del saved["error"]  # Earlier versions saved only a message, as the first note.
-    log.with_name("results.json").write_text(json.dumps(saved | {"notes": ["no such luck"]}))
-    assert main(["report", bad["directory"]]) == 0
-    assert [error.code for error in errors] == ["user-code-error", "unclassified"]
+    assert [error.code for error in errors] == ["user-code-error"]
 
 
 @pytest.mark.parametrize(
@@ -635,7 +631,10 @@ def test_replay_detects_a_different_history(
 
 @pytest.mark.parametrize(
     ("old", "new", "exit_code"),
-    [(b'"shape":"', b'"shape":"reworded ', 0), (b'"state":"installed"', b'"state":"skipped"', 1)],
+    [
+        (b'"description":"', b'"description":"reworded ', 0),
+        (b'"state":"installed"', b'"state":"skipped"', 1),
+    ],
 )
 def test_replay_compares_the_effects_of_faults_but_not_their_descriptions(
     skip_rendering: list[Path], old: bytes, new: bytes, exit_code: int

@@ -55,15 +55,13 @@ def test_moved_command_names_its_replacement(
     assert f"python -m {module}" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(
-    "saved", ["weaklink explore raft --budget 0s", "weaklink fuzz raft --max-time 0s"]
-)
-def test_saved_command_is_offered_in_either_spelling(saved: str) -> None:
+@pytest.mark.parametrize("saved", ["weaklink run a.yaml", "weaklink fuzz raft --max-time 0s"])
+def test_saved_command_is_offered(saved: str) -> None:
     assert _safe_repro_command(saved, None, "weaklink") == saved
 
 
 def test_saved_command_may_name_variables_but_not_run_other_programs() -> None:
-    for assignment in ('BUG="${BUG?}"', "BUG=...", "BUG=1"):
+    for assignment in ('BUG="${BUG?}"', "BUG=1"):
         saved = f"{assignment} weaklink run a.yaml"
         assert _safe_repro_command(saved, None, "weaklink") == saved
     for assignment in ("BUG=$(id)", "PATH=results", "LD_PRELOAD=evil", "PYTHONPATH=results"):

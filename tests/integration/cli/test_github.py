@@ -192,15 +192,6 @@ def test_manually_filed_issue_is_recognized_across_pages(github: FakeGitHub) -> 
     assert manual_issue["html_url"] in run_github_command("--issues") and len(github.issues) == 151
 
 
-def test_issue_filed_under_a_former_signature_is_recognized(github: FakeGitHub) -> None:
-    record_session(0, {STALE: 1})
-    (RESULTS / "failures.json").write_text(
-        json.dumps({STALE: {"first": "", "former_signatures": ["old"]}})
-    )
-    existing = github.create_issue("filed by an earlier release", report.format_issue_marker("old"))
-    assert existing["html_url"] in run_github_command("--issues") and len(github.issues) == 1
-
-
 def test_issues_are_capped_per_call_and_not_filed_for_run_errors(github: FakeGitHub) -> None:
     write_run(RESULTS, NOW_HOURS - 2, "kv: error", "b", exit_code=255)
     record_session(0, {f"kv: bug {letter}": 1 for letter in "abcdefg"})

@@ -136,3 +136,19 @@ def test_removed_native_option_points_to_the_documentation() -> None:
     process = run_cli("init", "compose.yaml", "--native", "-o", str(PLAN))
     assert process.returncode and not PLAN.exists()
     assert "docs/how-to/compose.md#simulate-the-project" in process.stderr
+
+
+@pytest.mark.real
+@pytest.mark.needs("system: postgres", "system: valkey")
+def test_documented_translation_of_the_shop_passes_and_finds_the_seeded_bug(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(shutil.copytree(ROOT / "docs/examples", tmp_path / "all") / "compose-shop")
+    section = (ROOT / "docs/how-to/compose.md").read_text().partition("## Simulate the project")[2]
+    system = section.split("```")[1].removeprefix("yaml")
+    workload = Path("plan.yaml").read_text().partition("\nworkload:")[2]
+    PLAN.write_text(f"{system}workload:{workload}")
+    assert run_cli("run", str(PLAN), BUG="").returncode == 0
+    process = run_cli("run", str(PLAN), BUG="lost")
+    assert process.returncode == 1
+    assert 'breaks "every accepted order is charged"' in process.stdout

@@ -14,7 +14,10 @@ from weaklink.harness.cli.main import main
 
 @pytest.fixture
 def saved_run(tmp_path: Path) -> Path:
-    return shutil.copytree(ROOT / "tests/data/run_of_5af1fd2", tmp_path / "run")
+    plan = tmp_path / "plan.yaml"
+    plan.write_text("{system: toy, workload: register, time_limit: 1s}")
+    assert main(["run", str(plan), f"--results-dir={tmp_path / 'results'}"]) == EXIT_OK
+    return shutil.copytree(tmp_path / "results/latest", tmp_path / "run")
 
 
 @pytest.mark.parametrize(

@@ -125,7 +125,7 @@ def test_parallel_fuzzing_passes_correct_service(engine: EngineSession) -> None:
 @on_engines(DOCKER, DOCKER_GROUP, PODMAN)
 def test_doctor_finds_all_container_faults(engine: EngineSession) -> None:
     report = json.loads(engine.run("weaklink", "doctor", "--json").stdout)
-    found = [it["available"] for it in report["able"] if it["group"] == "Containers"]
+    found = [it["available"] for it in report["features"] if it["group"] == "Containers"]
     assert found == [True] * 5
 
 

@@ -41,8 +41,8 @@ def test_doctor_reports_capabilities_of_each_host(
     output = [msgspec.json.decode(line) for line in capsys.readouterr().out.splitlines()]
     assert [host["host"] for host in output] == servers.hosts[:2]
     for host in output:
-        assert host["seen"]["root"] == ["yes", "root"]
-        assert "driver: sim" not in [row["name"] for row in host["able"]]
+        assert host["probes"]["root"] == ["yes", "root"]
+        assert "driver: sim" not in [row["name"] for row in host["features"]]
     assert not servers.wait_for_leftovers("")
 
 

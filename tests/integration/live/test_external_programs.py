@@ -63,7 +63,7 @@ def test_unprivileged_user_gets_network_namespaces(tmp_path: Path) -> None:
     )
     assert process.returncode in (0, 2)  # A slow machine may give an unknown verdict.
     metrics = json.loads((tmp_path / "kvd/latest/results.json").read_text())["metrics"]
-    assert (metrics["hosts"], metrics["fabric"]) == ("namespaces", "nft")
+    assert (metrics["hosts"], metrics["network_backend"]) == ("namespaces", "nft")
 
 
 @pytest.mark.parametrize(

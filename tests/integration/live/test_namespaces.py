@@ -251,7 +251,7 @@ def test_missing_nft_falls_back_to_proxy_unless_plan_requires_nft(
     run_end = run_scenario(
         LiveDriver(), empty_scenario, directory=tmp_path / "a", hosts="namespaces"
     ).driver_result
-    assert run_end.metrics["fabric"] == "proxy"
+    assert run_end.metrics["network_backend"] == "proxy"
     with pytest.raises(InfrastructureError) as error:
         run_in_namespaces(empty_scenario, tmp_path / "b")
     assert str(error.value) == (
@@ -287,7 +287,7 @@ def test_unsupported_effect_falls_back_to_proxy_except_for_databases(
         recovery_time=0,
     )
     result = run_until_conclusive(plan, tmp_path / "a")
-    assert result.metrics["fabric"] == "proxy"
+    assert result.metrics["network_backend"] == "proxy"
     monkeypatch.syspath_prepend(str(ROOT / "docs" / "examples"))
     external_plan = replace(plan, system=ComponentSpec("tiny:Tiny"))
     with pytest.raises(

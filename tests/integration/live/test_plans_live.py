@@ -69,4 +69,4 @@ def test_plan_in_namespaces_has_expected_verdict(name: str, tmp_path: Path) -> N
     }
     needs_netem = name in ("craq-packet", "raft-storm")  # They duplicate packets.
     is_direct = not needs_netem or probe_capabilities()["packet delay (netem)"].available
-    assert outcome.metrics["fabric"] == ("nft" if is_direct else "proxy")
+    assert outcome.metrics["network_backend"] == ("nft" if is_direct else "proxy")

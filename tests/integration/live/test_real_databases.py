@@ -99,7 +99,7 @@ def test_slow_etcd_member_answers_late_and_is_linearizable(tmp_path: Path, run_t
         make_plan("etcd", REGISTER, slow, time_limit=6 * SECOND), tmp_path
     )
     assert verdicts_by_check(result) == dict.fromkeys(result.results, "valid"), result.results
-    assert result.metrics["fabric"] == "nft"
+    assert result.metrics["network_backend"] == "nft"
     assert result.results["faults-applied"].data["packet slow"]["delayed"] > 0
     # The request and the response are each delayed by at least 40 ms.
     assert min(list_latencies_during_fault(tmp_path / "latest", "n3")) >= 80 * MS

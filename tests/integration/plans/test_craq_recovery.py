@@ -57,7 +57,7 @@ def test_reads_continue_and_writes_stall_until_failure_is_detected() -> None:
     assert sorted(outages) == ["kill head", "kill middle", "kill tail"]
     timeouts = CraqTimeouts()
     for metrics in outages.values():
-        assert metrics["times"] == 1
+        assert metrics["count"] == 1
         assert metrics["read_longest_ns"] < timeouts.failure_timeout // 2
         assert timeouts.failure_timeout - timeouts.heartbeat < metrics["write_median_ns"]
         assert metrics["write_longest_ns"] < timeouts.failure_timeout + timeouts.lease_expiry_wait

@@ -196,7 +196,7 @@ open("old", "a").write(", new"), os.unlink("gone"), subprocess.run(["cat", "old"
         pytest.skip(skip_reasons[0])
     assert sorted(os.listdir()) == ["gone", "old", "plan.yaml", "results", "store.py"]
     assert (Path("old").read_text(), read_node_log(result)) == ("old", "old, new")
-    assert Path(f"{result.directory}/elsewhere/{tmp_path}/old").read_text() == "old, new"
+    assert Path(f"{result.directory}/outside-writes/{tmp_path}/old").read_text() == "old, new"
     listed_paths = f"n1/mine, ~/.mine of n1, {tmp_path}/db, {tmp_path}/gone, {tmp_path}/old"
     assert any(
         note.message.endswith(f"discarded after the run: {listed_paths}") for note in result.notes

@@ -79,7 +79,7 @@ class CleanEnvironment:
 
     def find_native_features(self) -> set[str]:
         """Return those of the NATIVE_FEATURES that `weaklink doctor` reports as available."""
-        features = json.loads(self.weaklink("doctor", "--json").stdout)["able"]
+        features = json.loads(self.weaklink("doctor", "--json").stdout)["features"]
         available = {feature["name"]: feature["available"] for feature in features}
         return {name for name in NATIVE_FEATURES if available[name]}
 

@@ -106,7 +106,7 @@ def stale_read_example(*, key: Any = 5, extra_reads: int = 8) -> tuple[History, 
             "fault": "partition",
             "state": "installed",
             "targets": ["n1"],
-            "shape": "[n1] | [n2 n3]",
+            "description": "[n1] | [n2 n3]",
         },
     )
     old = builder.add_op(1, "write", 4, 11_900 * ms, 11_912 * ms, key=key, node="n2")
@@ -126,7 +126,7 @@ def stale_read_example(*, key: Any = 5, extra_reads: int = 8) -> tuple[History, 
     builder.add_fault(
         "stop-partition",
         12_900 * ms,
-        {"fault": "partition", "state": "healed", "proof": {"dropped": 214}},
+        {"fault": "partition", "state": "healed", "evidence": {"dropped": 214}},
     )
     history = builder.build_history()
     anomaly = builder.build_anomaly(
@@ -200,7 +200,7 @@ def microsecond_ops_example() -> tuple[History, Anomaly]:
     }
     ends = {"partition": "stop-partition", "pause": "resume", "packet": "stop-packet"}
     for name, (f, start, end, shape) in shapes.items():
-        builder.add_fault(f, start * s, {"fault": name, "state": "installed", "shape": shape})
+        builder.add_fault(f, start * s, {"fault": name, "state": "installed", "description": shape})
         if name in ends:
             builder.add_fault(ends[name], end * s, {"fault": name, "state": "healed"})
     history = builder.build_history()

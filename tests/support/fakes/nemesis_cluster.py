@@ -41,7 +41,6 @@ from weaklink.harness.contracts.nemesis import (
     StrobeClock,
     TerminateNode,
     WipeNode,
-    fault_history_name,
 )
 from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, info, ok
 from weaklink.harness.injection.actions import (
@@ -223,9 +222,7 @@ REQUIRED_FAULT_OPTIONS: dict[str, dict[str, Any]] = {  # options, by fault
 def make_fault_package(fault: str, name: str = "", seed: int = 1, **options: Any) -> NemesisPackage:
     """Build a package from the options of a plan's entry."""
     entry = REQUIRED_FAULT_OPTIONS.get(fault, {}) | options
-    return build_package(
-        REGISTRY[fault], entry, Random(seed), 5 * SECOND, name or fault_history_name(fault)
-    )
+    return build_package(REGISTRY[fault], entry, Random(seed), 5 * SECOND, name or fault)
 
 
 def run_fault_packages(

@@ -51,11 +51,13 @@ def test_unreadable_backup_leaves_cluster_unchanged():
     cluster.unrestorable.add("n1")
     cluster.inject_fault(fault, "backup", "one")
     healed = cluster.inject_fault(fault, "restore")
-    assert healed.why == "the backup cannot be read" and "restored" not in healed.proof
+    assert healed.reason == "the backup cannot be read" and "restored" not in healed.evidence
     assert cluster.is_healed and not cluster.restored
 
 
 def test_without_a_backup_nothing_is_restored():
     cluster, fault = FakeFaultCluster(3), BackupRestoreNemesis(SECOND)
-    assert cluster.inject_fault(fault, "backup", "leader").why == "no node has the role leader"
-    assert cluster.inject_fault(fault, "restore").why == "nothing to heal" and not cluster.actions
+    assert cluster.inject_fault(fault, "backup", "leader").reason == "no node has the role leader"
+    assert (
+        cluster.inject_fault(fault, "restore").reason == "nothing to heal" and not cluster.actions
+    )

@@ -20,21 +20,22 @@ from weaklink.nemesis.clock import ClockJump, ClockNemesis, ClockStrobe
 def test_bumped_clock_is_reset_at_the_end() -> None:
     cluster, fault = FakeFaultCluster(3), ClockNemesis(ClockJump(-2 * SECOND))
     installed = cluster.inject_fault(fault, "bump-clock", ["n2"])
-    assert (installed.state, installed.targets, installed.shape) == (
+    assert (installed.state, installed.targets, installed.description) == (
         "installed",
         ("n2",),
         "n2 -2 s",
     )
-    assert installed.proof == {"moved_ms": 5}
+    assert installed.evidence == {"moved_ms": 5}
     healed = cluster.inject_fault(fault, "reset-clock")
-    assert (healed.state, healed.targets, healed.proof) == ("healed", ("n2",), {"off_ms": 5})
+    assert (healed.state, healed.targets, healed.evidence) == ("healed", ("n2",), {"off_ms": 5})
     assert cluster.actions == [BumpClock("n2", -2 * SECOND), ResetClock("n2")] and cluster.is_healed
 
 
 def test_strobe_reports_delta_and_period() -> None:
     cluster, fault = FakeFaultCluster(3), ClockNemesis(ClockStrobe(200 * MS, 10 * MS))
     assert (
-        cluster.inject_fault(fault, "strobe-clock", ["n1"]).shape == "n1 +200 ms every other 10 ms"
+        cluster.inject_fault(fault, "strobe-clock", ["n1"]).description
+        == "n1 +200 ms every other 10 ms"
     )
     assert cluster.actions == [StrobeClock("n1", 200 * MS, 10 * MS)]
 
@@ -46,9 +47,9 @@ def test_clock_bumped_by_another_package_is_skipped() -> None:
         ClockNemesis(ClockJump(MS)),
     )
     cluster.inject_fault(first, "bump-clock", ["n1"])
-    assert cluster.inject_fault(second, "bump-clock", ["n1"]).why == "n1's clock is already off"
+    assert cluster.inject_fault(second, "bump-clock", ["n1"]).reason == "n1's clock is already off"
     assert cluster.inject_fault(second, "bump-clock", "all").targets == ("n2", "n3")
-    assert cluster.inject_fault(first, "bump-clock", "one").why == "no eligible node is left"
+    assert cluster.inject_fault(first, "bump-clock", "one").reason == "no eligible node is left"
     assert cluster.inject_fault(second, "reset-clock").targets == ("n2", "n3")
     assert cluster.node_faults.active == {("n1", "clock")}
 

@@ -34,8 +34,8 @@ from weaklink.nemesis.process import make_kill_nemesis
 def test_slow_disk_is_healed() -> None:
     cluster, fault = FakeFaultCluster(3), disk.make_slow_disk_nemesis(20 * MS)
     installed = cluster.inject_fault(fault, "slow-disk", ["n1"])
-    assert (installed.state, installed.shape) == ("installed", "n1 syncs +20 ms")
-    assert cluster.inject_fault(fault, "mend-disk").targets == ("n1",)
+    assert (installed.state, installed.description) == ("installed", "n1 syncs +20 ms")
+    assert cluster.inject_fault(fault, "heal-disk").targets == ("n1",)
     assert (
         cluster.actions == [SlowDisk("n1", 20 * MS), HealDisk("n1", "slow")] and cluster.is_healed
     )
@@ -45,8 +45,8 @@ def test_node_that_exited_on_full_disk_is_restarted_on_heal() -> None:
     cluster, fault = FakeFaultCluster(3), disk.make_fill_disk_nemesis()
     cluster.inject_fault(fault, "fill-disk", ["n1", "n2"])
     cluster.write("n1")
-    healed = cluster.inject_fault(fault, "mend-disk")
-    assert healed.proof == {"refused": 1, "ended": 1} and healed.targets == ("n1", "n2")
+    healed = cluster.inject_fault(fault, "heal-disk")
+    assert healed.evidence == {"refused": 1, "ended": 1} and healed.targets == ("n1", "n2")
     assert cluster.actions == [
         FillDisk("n1"),
         FillDisk("n2"),
@@ -61,7 +61,7 @@ def test_disk_heal_does_not_start_node_killed_by_another_package() -> None:
     cluster, fault, other = FakeFaultCluster(3), disk.make_fill_disk_nemesis(), make_kill_nemesis()
     cluster.inject_fault(fault, "fill-disk", ["n1"])
     cluster.inject_fault(other, "kill", ["n1"])
-    cluster.inject_fault(fault, "mend-disk")
+    cluster.inject_fault(fault, "heal-disk")
     assert "n1" not in cluster.up
     cluster.inject_fault(other, "start")
     assert cluster.is_healed
@@ -72,9 +72,9 @@ def test_failed_restart_is_retried() -> None:
     cluster.inject_fault(fault, "fill-disk", ["n1"])
     cluster.write("n1")
     cluster.unstartable.add("n1")
-    cluster.inject_fault(fault, "mend-disk")
+    cluster.inject_fault(fault, "heal-disk")
     cluster.unstartable.clear()
-    assert cluster.inject_fault(fault, "mend-disk").targets == ("n1",) and cluster.is_healed
+    assert cluster.inject_fault(fault, "heal-disk").targets == ("n1",) and cluster.is_healed
 
 
 @pytest.mark.parametrize(("make_fault", "f", "torn"), [
@@ -84,8 +84,8 @@ def test_failed_restart_is_retried() -> None:
 def test_crashed_nodes_restart_on_disk_heal(make_fault: object, f: str, torn: bool) -> None:
     cluster, fault = FakeFaultCluster(3), make_fault()  # type: ignore[operator]
     installed = cluster.inject_fault(fault, f, "all")
-    assert installed.fault == "disk" and installed.proof == {"killed": 3, "lost": 6}
-    cluster.inject_fault(fault, "mend-disk")
+    assert installed.fault == "disk" and installed.evidence == {"killed": 3, "lost": 6}
+    cluster.inject_fault(fault, "heal-disk")
     nodes = ("n1", "n2", "n3")
     assert (
         cluster.actions == [*(PowerFailure(n, torn) for n in nodes), *map(StartNode, nodes)]
@@ -96,10 +96,10 @@ def test_crashed_nodes_restart_on_disk_heal(make_fault: object, f: str, torn: bo
 def test_corrupted_node_fails_to_start_and_rejoins_as_new_member() -> None:
     cluster, fault = FakeFaultCluster(3), CorruptionNemesis()
     installed = cluster.inject_fault(fault, "corrupt", ["n1"])
-    assert (installed.state, installed.shape) == ("installed", "n1 record damaged")
-    assert installed.proof == {"killed": 1, "damaged": 1, "refused": 1}
-    healed = cluster.inject_fault(fault, "mend-disk")
-    assert healed.proof == {"removed": 1, "wiped": 1, "records": 10, "added": 1}
+    assert (installed.state, installed.description) == ("installed", "n1 record damaged")
+    assert installed.evidence == {"killed": 1, "damaged": 1, "refused": 1}
+    healed = cluster.inject_fault(fault, "heal-disk")
+    assert healed.evidence == {"removed": 1, "wiped": 1, "records": 10, "added": 1}
     killed, damaged, *rest = cluster.actions
     assert killed == KillNode("n1") and isinstance(damaged, CorruptRecord)
     assert rest == [
@@ -116,9 +116,11 @@ def test_corrupted_node_stays_down_until_removal_succeeds() -> None:
     cluster, fault = FakeFaultCluster(3), CorruptionNemesis()
     cluster.inject_fault(fault, "corrupt", ["n1"])
     cluster.membership_outcomes = ["fail"] * 3
-    report = cluster.inject_fault(fault, "mend-disk")
-    assert "remove-node n1" in report.why and "n1" not in cluster.up and not cluster.wiped_members
-    assert cluster.inject_fault(fault, "mend-disk").proof["wiped"] == 1 and cluster.is_healed
+    report = cluster.inject_fault(fault, "heal-disk")
+    assert (
+        "remove-node n1" in report.reason and "n1" not in cluster.up and not cluster.wiped_members
+    )
+    assert cluster.inject_fault(fault, "heal-disk").evidence["wiped"] == 1 and cluster.is_healed
 
 
 @pytest.mark.parametrize(("tail_epoch", "is_corrupted"), [(2, True), (1, False)])
@@ -132,7 +134,7 @@ def test_last_member_of_a_chain_is_not_corrupted(tail_epoch: int, is_corrupted: 
 def test_corrupting_last_record_needs_no_membership_change() -> None:
     cluster, fault = FakeFaultCluster(3), CorruptionNemesis(last_record=True)
     installed = cluster.inject_fault(fault, "corrupt", ["n1"])
-    assert installed.shape == "n1 last record damaged" and "n1" not in cluster.up
+    assert installed.description == "n1 last record damaged" and "n1" not in cluster.up
     assert fault.required_operations == frozenset()
 
 
@@ -141,8 +143,8 @@ def test_corruption_preserves_a_running_majority() -> None:
     cluster.inject_fault(other, "kill", ["n5"])
     assert cluster.inject_fault(fault, "corrupt", ["n1", "n2", "n3"]).targets == ("n1",)
     report = cluster.inject_fault(fault, "corrupt", ["n4"])
-    assert report.why == "too few other nodes are running for a corrupted node to rejoin"
-    cluster.inject_fault(fault, "mend-disk")
+    assert report.reason == "too few other nodes are running for a corrupted node to rejoin"
+    cluster.inject_fault(fault, "heal-disk")
     cluster.inject_fault(other, "start")
     assert cluster.is_healed
 
@@ -150,7 +152,7 @@ def test_corruption_preserves_a_running_majority() -> None:
 def test_corruption_skips_managers() -> None:
     cluster = FakeFaultCluster(3, managers=1)
     report = cluster.inject_fault(CorruptionNemesis(), "corrupt", "manager")
-    assert (report.state, report.why) == (
+    assert (report.state, report.reason) == (
         "skipped",
         "m1 is not a replica, so it could not rejoin the cluster after its disk was corrupted"
     )  # fmt: skip
@@ -183,8 +185,8 @@ def test_disk_fault_without_effect_is_reported_as_not_applied(
     history = build_history(
         [],
         [
-            *fault_op(1, f, **report, state="installed", targets=["n1"], proof=evidence),
-            *fault_op(2, "mend-disk", **report, state="healed", targets=["n1"]),
+            *fault_op(1, f, **report, state="installed", targets=["n1"], evidence=evidence),
+            *fault_op(2, "heal-disk", **report, state="healed", targets=["n1"]),
         ],
     )
     assert (

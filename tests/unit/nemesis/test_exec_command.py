@@ -18,8 +18,8 @@ def test_other_faults_are_injected_while_command_runs():
         make_fault_package("kill", targets="n1", at="4s", duration="2s"),
     ]
     reports = run_fault_packages(cluster, faults, 30 * SECOND)
-    command = StartCommand("run", ("migrate", "{n1}"), 9 * SECOND)
-    assert cluster.actions == [command, KillNode("n1"), StartNode("n1"), AwaitCommand("run")]
+    command = StartCommand("exec", ("migrate", "{n1}"), 9 * SECOND)
+    assert cluster.actions == [command, KillNode("n1"), StartNode("n1"), AwaitCommand("exec")]
     assert [op.time // SECOND for op, _ in reports[:4]] == [2, 4, 6, 11]
 
 

@@ -18,14 +18,14 @@ from weaklink.nemesis.process import make_kill_nemesis
 def test_shrink_removes_one_and_grow_adds_it_again() -> None:
     cluster, fault = FakeFaultCluster(5, roles={"n2": Role("leader", 3)}), MembershipNemesis()
     installed = cluster.inject_fault(fault, "shrink", "leader")
-    assert (installed.state, installed.targets, installed.proof) == (
+    assert (installed.state, installed.targets, installed.evidence) == (
         "installed",
         ("n2",),
         {"removed": 1},
     )
-    assert installed.shape == "n2 out, n1 n3 n4 n5 left"
+    assert installed.description == "n2 out, n1 n3 n4 n5 left"
     healed = cluster.inject_fault(fault, "grow")
-    assert (healed.state, healed.targets, healed.proof) == ("healed", ("n2",), {"added": 1})
+    assert (healed.state, healed.targets, healed.evidence) == ("healed", ("n2",), {"added": 1})
     assert (
         cluster.actions == [make_remove_action("n2"), make_add_action("n2")] and cluster.is_healed
     )
@@ -36,7 +36,7 @@ def test_shrink_respects_min_members() -> None:
     assert cluster.inject_fault(fault, "shrink", "minority").targets != ()
     report = cluster.inject_fault(fault, "shrink", "one")
     assert report.state == "skipped" and len(cluster.members) == 2
-    assert report.why.endswith("would leave 1 member(s), fewer than 2")
+    assert report.reason.endswith("would leave 1 member(s), fewer than 2")
     assert (
         len(cluster.inject_fault(MembershipNemesis(min_members=3), "shrink", ["n1", "n2"]).targets)
         == 0
@@ -54,7 +54,7 @@ def test_shrink_preserves_a_running_majority() -> None:
     cluster.apply_action(KillNode("n1"))
     cluster.apply_action(PauseNode("n2"))
     report = cluster.inject_fault(MembershipNemesis(), "shrink", ["n3"])
-    assert (report.state, report.why) == (
+    assert (report.state, report.reason) == (
         "skipped",
         "removing n3 would leave only 2 of 4 members running",
     )
@@ -76,7 +76,7 @@ def test_non_member_is_not_removed_again() -> None:
     cluster, fault = FakeFaultCluster(5), MembershipNemesis()
     cluster.inject_fault(fault, "shrink", ["n1"])
     report = cluster.inject_fault(MembershipNemesis(), "shrink", ["n1"])
-    assert (report.state, report.why) == ("skipped", "n1 is not a member")
+    assert (report.state, report.reason) == ("skipped", "n1 is not a member")
 
 
 def test_removal_of_unknown_outcome_is_undone_by_the_next_grow() -> None:
@@ -92,7 +92,7 @@ def test_rejected_removal_is_not_undone() -> None:
     cluster, fault = FakeFaultCluster(3), MembershipNemesis()
     cluster.membership_outcomes = ["fail"]
     report = cluster.inject_fault(fault, "shrink", ["n1"])
-    assert (report.state, report.why) == ("skipped", "remove-node n1: refused")
+    assert (report.state, report.reason) == ("skipped", "remove-node n1: refused")
     assert cluster.inject_fault(fault, "grow").state == "skipped"
 
 
@@ -101,7 +101,7 @@ def test_failed_add_is_retried() -> None:
     cluster.inject_fault(fault, "shrink", ["n1"])
     cluster.membership_outcomes = ["lost"]
     report = cluster.inject_fault(fault, "grow")
-    assert report.targets == ("n1",) and "add-node n1: timeout" in report.why
+    assert report.targets == ("n1",) and "add-node n1: timeout" in report.reason
     cluster.inject_fault(fault, "shrink", ["n1"])
     cluster.membership_outcomes = ["lost", "fail", "lost"]
     assert cluster.inject_fault(fault, "grow").targets == ()
@@ -122,7 +122,7 @@ def test_down_node_is_added_only_after_restart() -> None:
     cluster.inject_fault(membership, "shrink", ["n1"])
     cluster.inject_fault(other, "kill", ["n1"])
     report = cluster.inject_fault(membership, "grow")
-    assert (report.state, report.why) == (
+    assert (report.state, report.reason) == (
         "skipped",
         "n1 is not running",
     ) and "n1" not in cluster.members
@@ -143,7 +143,7 @@ def test_all_are_members_again_after_a_run_with_every_fault(seed: int) -> None:
     reports = [report for _, report in run_fault_packages(cluster, faults, 120 * SECOND)]
     assert cluster.is_healed and not cluster.wiped_members
     removed_counts = [
-        report.proof.get("removed", 0) for report in reports if report.fault == "member"
+        report.evidence.get("removed", 0) for report in reports if report.fault == "membership"
     ]
     assert sum(removed_counts) > 5
 

@@ -26,7 +26,7 @@ def apply_fault(
 
     Returns the `(f, value)` of each request that got an outcome, and the completion's value.
     """
-    op = Op(0, 0, "nemesis", "info", f, {"package": "move", "targets": "one"})
+    op = Op(0, 0, "nemesis", "info", f, {"package": "move-shards", "targets": "one"})
     planned = fault.plan_actions(op, FakeFaultCluster(3).view(), Random(seed))
     actions: list[RunAdminOp] = []
     delivered: list[ActionResult] = []
@@ -46,11 +46,14 @@ def apply_fault(
 def test_move_is_started_and_then_awaited() -> None:
     fault = ShardMoveNemesis()
     started, report = apply_fault(fault, "start-move", MOVED)
-    assert (report["state"], report["shape"]) == ("installed", "slots 3 to 9 from chain 0 to 1")
+    assert (report["state"], report["description"]) == (
+        "installed",
+        "slots 3 to 9 from chain 0 to 1",
+    )
     finished, report = apply_fault(fault, "stop-move", MOVED)
     assert [f for f, _ in started + finished] == ["begin-move", "move-range"]
     assert started[0][1] == finished[0][1]
-    assert (report["state"], report["proof"]) == ("healed", {"moved": 1})
+    assert (report["state"], report["evidence"]) == ("healed", {"moved": 1})
 
 
 def test_range_already_at_destination_moves_to_another_shard() -> None:

@@ -228,7 +228,7 @@ def test_any_combination_of_packages_is_healed_at_end_of_run(entries, nodes, man
     for op, report in reports:
         kind = find_fault_kind(op.f)
         assert kind is not None and report.fault == kind.name
-        assert report.state != "skipped" or report.why
+        assert report.state != "skipped" or report.reason
 
 
 @settings(max_examples=10, deadline=None)

@@ -52,7 +52,7 @@ def test_explicit_links_are_affected_in_both_directions():
     (action,) = cluster.actions
     assert isinstance(action, ShapeLinks) and action.loss == 0.5 and action.delay == 0
     assert set(action.links) == {("n1", "n2"), ("n2", "n1"), (CLIENTS, "n3"), ("n3", CLIENTS)}
-    assert report.state == "installed" and "loss 50%" in report.shape
+    assert report.state == "installed" and "loss 50%" in report.description
 
 
 def test_report_has_description_and_evidence():
@@ -61,9 +61,9 @@ def test_report_has_description_and_evidence():
         PacketNemesis({**DELAY_SHAPE, "loss": 0.1, "reorder": 0.25}),
     )
     installed = cluster.inject_fault(fault, "start-packet", ["n2"])
-    assert installed.shape == "n2: delay 50 ms ± 10 ms, loss 10%, reorder 25%"
+    assert installed.description == "n2: delay 50 ms ± 10 ms, loss 10%, reorder 25%"
     healed = cluster.inject_fault(fault, "stop-packet")
-    assert (healed.state, healed.targets, healed.proof) == ("healed", ("n2",), {"delayed": 3})
+    assert (healed.state, healed.targets, healed.evidence) == ("healed", ("n2",), {"delayed": 3})
 
 
 def test_default_effect_is_a_50_ms_delay():
@@ -73,7 +73,7 @@ def test_default_effect_is_a_50_ms_delay():
     cluster = FakeFaultCluster(3)
     assert cluster.inject_fault(
         make_fault_package("slow").nemesis, "start-packet", ["n1"]
-    ).shape.endswith("50 ms ± 10 ms")
+    ).description.endswith("50 ms ± 10 ms")
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ def start_partition(
     links = {
         link for action in cluster.actions if isinstance(action, DropLinks) for link in action.links
     }
-    return cluster, links, report.shape
+    return cluster, links, report.description
 
 
 def visible_nodes(cluster: FakeFaultCluster, links: set, node: str) -> set[str]:
@@ -167,8 +167,8 @@ def test_clients_keep_their_links_by_default():
 def test_impossible_partition_is_skipped_with_reason(targets, nodes, reason):
     cluster = FakeFaultCluster(nodes)
     report = cluster.inject_fault(PartitionNemesis(), "start-partition", targets)
-    assert (report.state, report.targets, report.shape) == ("skipped", (), "")
-    assert reason in report.why
+    assert (report.state, report.targets, report.description) == ("skipped", (), "")
+    assert reason in report.reason
     assert not cluster.link_faults
 
 
@@ -176,7 +176,7 @@ def test_partition_heals_once_and_reports_evidence():
     cluster, fault = FakeFaultCluster(3), PartitionNemesis()
     assert cluster.inject_fault(fault, "start-partition", "one").state == "installed"
     healed = cluster.inject_fault(fault, "stop-partition")
-    assert (healed.state, healed.proof) == ("healed", {"dropped": 3}) and healed.targets
+    assert (healed.state, healed.evidence) == ("healed", {"dropped": 3}) and healed.targets
     assert cluster.inject_fault(fault, "stop-partition").state == "skipped"
     assert cluster.is_healed
 
@@ -185,4 +185,7 @@ def test_second_start_is_skipped_while_partition_is_active():
     cluster, fault = FakeFaultCluster(3), PartitionNemesis()
     cluster.inject_fault(fault, "start-partition", "one")
     second = cluster.inject_fault(fault, "start-partition", "one")
-    assert (second.state, second.why) == ("skipped", "the previous partition fault is still active")
+    assert (second.state, second.reason) == (
+        "skipped",
+        "the previous partition fault is still active",
+    )

@@ -12,7 +12,7 @@ HEAD_ROLES = {"n1": Role("head", 1)}
 def test_kill_targets_role_and_start_restarts_it():
     cluster, fault = FakeFaultCluster(3, roles=HEAD_ROLES), make_kill_nemesis()
     installed = cluster.inject_fault(fault, "kill", "head")
-    assert (installed.state, installed.targets, installed.proof) == (
+    assert (installed.state, installed.targets, installed.evidence) == (
         "installed",
         ("n1",),
         {"killed": 1},
@@ -25,19 +25,19 @@ def test_kill_targets_role_and_start_restarts_it():
 def test_majority_is_paused_and_resumed():
     cluster, fault = FakeFaultCluster(5), make_pause_nemesis()
     installed = cluster.inject_fault(fault, "pause", "majority")
-    assert installed.proof == {"stopped": 3} and len(cluster.paused) == 3
+    assert installed.evidence == {"stopped": 3} and len(cluster.paused) == 3
     cluster.inject_fault(fault, "resume")
     assert cluster.is_healed
 
 
 def test_vacant_role_is_skipped():
     report = FakeFaultCluster(3).inject_fault(make_kill_nemesis(), "kill", "tail")
-    assert (report.state, report.why) == ("skipped", "no node has the role tail")
+    assert (report.state, report.reason) == ("skipped", "no node has the role tail")
 
 
 def test_heal_without_active_fault_is_skipped():
     report = FakeFaultCluster(3).inject_fault(make_kill_nemesis(), "start")
-    assert (report.state, report.why) == ("skipped", "nothing to heal")
+    assert (report.state, report.reason) == ("skipped", "nothing to heal")
 
 
 def test_count_target_prefers_eligible_nodes():
@@ -51,7 +51,7 @@ def test_count_target_prefers_eligible_nodes():
 def test_start_leaves_a_node_that_another_package_killed():
     cluster, fault, other = FakeFaultCluster(3), make_kill_nemesis(), make_kill_nemesis()
     cluster.inject_fault(other, "kill", ["n1"])
-    assert cluster.inject_fault(fault, "kill", ["n1"]).why == "n1 is down"
+    assert cluster.inject_fault(fault, "kill", ["n1"]).reason == "n1 is down"
     cluster.inject_fault(fault, "start")
     assert cluster.up == {"n2", "n3"}
     cluster.inject_fault(other, "start")
@@ -62,7 +62,7 @@ def test_node_paused_then_killed_by_another_comes_back_running():
     cluster, pauser, killer = FakeFaultCluster(3), make_pause_nemesis(), make_kill_nemesis()
     cluster.inject_fault(pauser, "pause", ["n1"])
     cluster.inject_fault(killer, "kill", ["n1"])
-    assert cluster.inject_fault(pauser, "resume").why == "nothing to heal"
+    assert cluster.inject_fault(pauser, "resume").reason == "nothing to heal"
     cluster.inject_fault(killer, "start")
     assert cluster.is_healed
 
@@ -72,7 +72,7 @@ def test_failed_restart_is_retried_at_next_heal():
     cluster.inject_fault(fault, "kill", ["n1"])
     cluster.unstartable.add("n1")
     failed = cluster.inject_fault(fault, "start")
-    assert (failed.state, failed.targets, failed.why) == ("healed", (), "it does not start")
+    assert (failed.state, failed.targets, failed.reason) == ("healed", (), "it does not start")
     cluster.unstartable.clear()
     assert cluster.inject_fault(fault, "start").targets == ("n1",)
     assert cluster.is_healed
@@ -81,5 +81,5 @@ def test_failed_restart_is_retried_at_next_heal():
 def test_already_paused_node_is_not_paused_again():
     cluster, fault = FakeFaultCluster(3), make_pause_nemesis()
     cluster.inject_fault(fault, "pause", ["n1"])
-    assert cluster.inject_fault(fault, "pause", ["n1"]).why == "the fault already affects n1"
+    assert cluster.inject_fault(fault, "pause", ["n1"]).reason == "the fault already affects n1"
     assert cluster.actions == [PauseNode("n1")]

@@ -95,7 +95,7 @@ def test_upgrade_stops_and_reverts_node_that_fails_to_start():
     cluster.rejected_options.append(NEW_VERSION)
     reports = run_fault_packages(cluster, [make_fault_package("upgrade", targets="all", at="2s")])
     assert cluster.is_healed and [*cluster.node_options.values()] == [{}]
-    assert (reports[0][1].state, reports[0][1].why) == ("skipped", "it does not start")
+    assert (reports[0][1].state, reports[0][1].reason) == ("skipped", "it does not start")
 
 
 def test_failed_rollback_leaves_all_nodes_upgraded():
@@ -106,4 +106,4 @@ def test_failed_rollback_leaves_all_nodes_upgraded():
     )
     assert cluster.is_healed and cluster.node_options == dict.fromkeys(cluster.nodes, NEW_VERSION)
     assert [op.f for op, _ in reports] == ["upgrade"] * 3 + ["roll-back"] * 2
-    assert (reports[3][1].targets, reports[3][1].why) == ((), "it does not start")
+    assert (reports[3][1].targets, reports[3][1].reason) == ((), "it does not start")

@@ -15,10 +15,10 @@ from weaklink.nemesis.membership import KillAndWipeNemesis, make_add_action, mak
 def test_killed_node_is_removed_wiped_started_and_added() -> None:
     cluster, fault = FakeFaultCluster(3), KillAndWipeNemesis()
     installed = cluster.inject_fault(fault, "kill", ["n1"])
-    assert (installed.state, installed.proof) == ("installed", {"killed": 1, "to be wiped": 1})
+    assert (installed.state, installed.evidence) == ("installed", {"killed": 1, "to be wiped": 1})
     healed = cluster.inject_fault(fault, "start")
     assert (healed.state, healed.targets) == ("healed", ("n1",))
-    assert healed.proof == {"removed": 1, "wiped": 1, "records": 10, "added": 1}
+    assert healed.evidence == {"removed": 1, "wiped": 1, "records": 10, "added": 1}
     assert cluster.actions == [
         KillNode("n1"),
         make_remove_action("n1"),
@@ -35,10 +35,10 @@ def test_node_with_unconfirmed_removal_keeps_its_disk(outcome: str) -> None:
     cluster.inject_fault(fault, "kill", ["n1"])
     cluster.membership_outcomes = [outcome]
     report = cluster.inject_fault(fault, "start")
-    assert "wiped" not in report.proof and "remove-node n1" in report.why
+    assert "wiped" not in report.evidence and "remove-node n1" in report.reason
     assert cluster.is_healed and not cluster.wiped_members
     cluster.inject_fault(fault, "kill", ["n1"])
-    assert cluster.inject_fault(fault, "start").proof["wiped"] == 1 and cluster.is_healed
+    assert cluster.inject_fault(fault, "start").evidence["wiped"] == 1 and cluster.is_healed
 
 
 def test_killed_majority_is_not_wiped_until_quorum_is_restored() -> None:
@@ -46,14 +46,14 @@ def test_killed_majority_is_not_wiped_until_quorum_is_restored() -> None:
     cluster.inject_fault(fault, "kill", ["n1", "n2"])
     report = cluster.inject_fault(fault, "start")
     assert cluster.is_healed and not cluster.wiped_members
-    assert report.proof["wiped"] == 1  # Only n2 can be removed, once n1 is up again.
+    assert report.evidence["wiped"] == 1  # Only n2 can be removed, once n1 is up again.
 
 
 def test_node_removed_by_another_package_is_not_added_back() -> None:
     cluster, fault = FakeFaultCluster(5), KillAndWipeNemesis()
     cluster.apply_action(make_remove_action("n1"))
     cluster.inject_fault(fault, "kill", ["n1"])
-    assert cluster.inject_fault(fault, "start").proof["wiped"] == 1
+    assert cluster.inject_fault(fault, "start").evidence["wiped"] == 1
     assert "n1" not in cluster.members and "n1" in cluster.up
 
 
@@ -63,7 +63,7 @@ def test_failed_add_is_retried_at_next_heal() -> None:
     cluster.membership_outcomes = ["ok", "lost", "lost", "lost"]
     cluster.inject_fault(fault, "start")
     assert "n1" not in cluster.members
-    assert cluster.inject_fault(fault, "start").proof == {"added": 1} and cluster.is_healed
+    assert cluster.inject_fault(fault, "start").evidence == {"added": 1} and cluster.is_healed
 
 
 def test_node_is_added_only_after_it_starts() -> None:
@@ -81,10 +81,10 @@ def test_silent_wipe_does_not_change_membership() -> None:
     fault = KillAndWipeNemesis(reconfigure=False)
     assert (
         not fault.required_operations
-        and cluster.inject_fault(fault, "kill", ["n1"]).proof["to be wiped"] == 1
+        and cluster.inject_fault(fault, "kill", ["n1"]).evidence["to be wiped"] == 1
     )
     healed = cluster.inject_fault(fault, "start")
-    assert healed.proof == {"wiped": 1, "records": 10}
+    assert healed.evidence == {"wiped": 1, "records": 10}
     assert cluster.actions == [KillNode("n1"), WipeNode("n1"), StartNode("n1")]
 
 
@@ -98,10 +98,10 @@ def test_wipe_is_an_option_of_kill() -> None:
 
 def test_wipe_that_never_happened_gives_unknown_verdict() -> None:
     installed = fault_op(
-        0, "kill", fault="kill", state="installed", proof={"killed": 1, "to be wiped": 1}
+        0, "kill", fault="kill", state="installed", evidence={"killed": 1, "to be wiped": 1}
     )
-    healed = fault_op(5, "start", fault="kill", state="healed", proof={"removed": 1})
-    wiped = fault_op(5, "start", fault="kill", state="healed", proof={"wiped": 1, "records": 3})
+    healed = fault_op(5, "start", fault="kill", state="healed", evidence={"removed": 1})
+    wiped = fault_op(5, "start", fault="kill", state="healed", evidence={"wiped": 1, "records": 3})
     result = FaultsAppliedChecker().check(build_history(installed, healed), UnlimitedBudget())
     assert (result.verdict, result.message) == (
         "unknown",

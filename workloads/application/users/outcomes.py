@@ -25,7 +25,7 @@ from weaklink.workloads.application.users.assertions import is_instrumented
 from weaklink.workloads.application.users.http_tracking import RequestLog
 
 # The error codes that an exception from another client library can get.
-LIBRARY_ERRORS = ("timeout", "connection-lost", "odd-answer", "failed")
+LIBRARY_ERRORS = ("timeout", "connection-lost", "malformed-response", "failed")
 # No response of the system can cause these.
 _BUG_TYPES = (NameError, ImportError, SyntaxError, ApiMisuseError, SystemExit)
 # These are bugs, unless the system returned something unexpected.
@@ -85,11 +85,11 @@ def classify_operation(
     elif isinstance(error, OSError | EOFError | httpx.TransportError) and not _names_file(error):
         code = "connection-lost"
     elif isinstance(error, JSONDecodeError):  # A crash can truncate a body that has no length.
-        code = "odd-answer"
+        code = "malformed-response"
     elif requests.has_only_successes and (not uses_other_clients or _is_users_own(error)):
         code = UNEXPLAINED_EXCEPTION
     else:
-        code = "odd-answer" if may_be_bug(error) else "failed"
+        code = "malformed-response" if may_be_bug(error) else "failed"
     return OperationOutcome(outcome, (code, describe_user_exception(error)), may_be_bug(error))
 
 

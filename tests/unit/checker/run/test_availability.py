@@ -70,7 +70,7 @@ def test_gap_around_each_fault_is_reported_per_function() -> None:
     ]
     assert data["without_ok"] == {
         "kill tail": {
-            "times": 2,
+            "count": 2,
             "read_median_ns": MS,
             "read_longest_ns": MS,
             "write_median_ns": 355 * MS,

@@ -20,7 +20,7 @@ from weaklink.harness.history.history import History
 
 def nemesis_step(start: float, end: float, f: str) -> list[Any]:
     state = "installed" if f == "backup" else "healed"
-    report = {"fault": "restore", "state": state, "proof": {"restored": 3}}
+    report = {"fault": "restore", "state": state, "evidence": {"restored": 3}}
     return [(start, "nemesis", "info", f, None), (end, "nemesis", "info", f, report)]
 
 

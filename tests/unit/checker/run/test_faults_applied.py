@@ -23,8 +23,8 @@ def run_checker(checker: Checker, history: History) -> CheckResult:
 def partition_events(start: float, end: float, package: str = "", **evidence: int) -> list[Any]:
     report = {"fault": "partition", "package": package}
     return [
-        *fault_op(start, "start-partition", **report, state="installed", shape="[n1] | [n2]"),
-        *fault_op(end, "stop-partition", **report, state="healed", proof=evidence),
+        *fault_op(start, "start-partition", **report, state="installed", description="[n1] | [n2]"),
+        *fault_op(end, "stop-partition", **report, state="healed", evidence=evidence),
     ]
 
 
@@ -48,7 +48,7 @@ def test_applied_faults_are_valid_with_metrics() -> None:
             "partition was never healed, so there is no evidence that it had an effect",
         ),
         (
-            fault_op(0, "kill", fault="kill", state="skipped", why="n1 is down"),
+            fault_op(0, "kill", fault="kill", state="skipped", reason="n1 is down"),
             "kill was attempted once but never applied (n1 is down)",
         ),
         (
@@ -62,14 +62,16 @@ def test_applied_faults_are_valid_with_metrics() -> None:
         (
             [
                 *fault_op(0, "start-packet", fault="packet", state="installed"),
-                *fault_op(5, "stop-packet", fault="packet", state="healed", proof={"dropped": 3}),
+                *fault_op(
+                    5, "stop-packet", fault="packet", state="healed", evidence={"dropped": 3}
+                ),
             ],
             "packet was applied once but did not delay, drop, duplicate or reorder any message",
         ),
         (
             [
                 *partition_events(0, 10, dropped=3),
-                *fault_op(20, "start", fault="kill", state="skipped", why="nothing to heal"),
+                *fault_op(20, "start", fault="kill", state="skipped", reason="nothing to heal"),
             ],
             "the run ended before the first `kill` fault "
             "(increase --time-limit or schedule the fault earlier)",
@@ -87,8 +89,10 @@ def test_unapplied_faults_are_unknown(rows: list[Any], cause: str) -> None:
 
 def test_kills_and_pauses_count_as_applied_when_started() -> None:
     rows = [
-        *fault_op(0, "kill", fault="kill", state="skipped", why="n1 is down"),
-        *fault_op(2, "kill", fault="kill", state="installed", targets=["n1"], proof={"signal": 9}),
+        *fault_op(0, "kill", fault="kill", state="skipped", reason="n1 is down"),
+        *fault_op(
+            2, "kill", fault="kill", state="installed", targets=["n1"], evidence={"signal": 9}
+        ),
         *fault_op(9, "pause", fault="pause", state="installed", targets=["n2"]),
     ]
     assert run_checker(FaultsAppliedChecker(), build_history(rows)).verdict == Verdict.VALID

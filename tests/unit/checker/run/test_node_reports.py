@@ -37,7 +37,7 @@ def role_event(node: str, *value: Any) -> Op:
 
 
 def fault_event(f: str, **evidence: int) -> Op:
-    return Op(-1, -1, NEMESIS, INFO, f, {"proof": evidence})
+    return Op(-1, -1, NEMESIS, INFO, f, {"evidence": evidence})
 
 
 def assertion_event(

@@ -49,15 +49,21 @@ def order_ops(process: int, number: int, at: int, complete: Any, duration_s: int
 
 def query_result(at: int, rows: Any, sent_at: int | None = None, **fields: Any) -> Op:
     """Return a query's result at second `at`. By default it was sent one second earlier."""
-    line = {"promise": "each order is there", "asked": (sent_at or at - 1) * SECOND, **fields}
+    line = {"property": "each order is there", "started": (sent_at or at - 1) * SECOND, **fields}
     return replace(
-        observation(PROPERTY_F, line if fields else {**line, "answer": rows}), time=at * SECOND
+        observation(PROPERTY_F, line if fields else {**line, "phase": "final", "result": rows}),
+        time=at * SECOND,
     )
 
 
 def check_property(spec: dict[str, Any], *ops: Op) -> CheckResult:
     (prop,) = parse_properties([spec], OPERATIONS)
     assert isinstance(prop, QueryProperty)
+    if "eventually" in spec and ops and ops[-1].f == PROPERTY_F:
+        # Repeat the last result until it decides the property.
+        last, delay = ops[-1], prop.within + SECOND
+        value = last.value | {"started": last.value["started"] + delay}
+        ops += (replace(last, time=last.time + delay, value=value),)
     return PropertyChecker(prop).check(build_history(*ops), default_budget())
 
 
@@ -87,7 +93,7 @@ def test_plot_of_lost_order_extends_to_the_next_fault() -> None:
             type="info",
             f="kill",
             time=at * SECOND,
-            value={"shape": target},
+            value={"description": target},
         )
         for at, target in ((5, "worker1"), (5, "worker1"), (9, "worker2"), (9, "worker2"))
     ]
@@ -163,11 +169,18 @@ def test_shape_error_gives_the_status_error() -> None:
     assert compare_with_expected("p", result, {"p": "invalid"}).exit_code == EXIT_ERROR
 
 
-def test_lookups_of_an_earlier_release_are_checked() -> None:
+def test_lookups_are_checked() -> None:
     query = {"get": "/{order.id}", "expect": "{order.id}"}
     spec, orders = {"name": "each order is there", "eventually": query}, order_ops(0, 1, 1, ok)
-    assert check_property(spec, *orders, query_result(9, [[{"id": 1}, 1]])).verdict == "valid"
-    result = check_property(spec, *orders, query_result(9, [[{"id": 1}, None]]))
+    assert (
+        check_property(
+            spec, *orders, query_result(9, None, lookups=[{"fields": {"id": 1}, "result": 1}])
+        ).verdict
+        == "valid"
+    )
+    result = check_property(
+        spec, *orders, query_result(9, None, lookups=[{"fields": {"id": 1}, "result": None}])
+    )
     assert result.findings[0].identity == {"found": "nothing"}
 
 
@@ -183,12 +196,12 @@ def test_failed_queries_of_always_count_only_without_a_fault(
         query_result(2 * n + 1, None, phase="poll", error="500", evaluated=n, failed=n)
         for n in range(1, 6)
     ]
-    final = query_result(30, None, phase="final", answer=[], evaluated=6, failed=5)
+    final = query_result(30, None, phase="final", result=[], evaluated=6, failed=5)
     spec = {"name": "each order is there", "always": {"sql": "select", "expect": "empty"}}
     assert check_property(spec, *faults.ops, *failures, final).verdict == verdict
 
 
-NOT_FOUND = {"answer": None, "not_found": True}
+NOT_FOUND = {"result": None, "not_found": True}
 
 
 @pytest.mark.parametrize(
@@ -199,14 +212,14 @@ NOT_FOUND = {"answer": None, "not_found": True}
         ({"expect": "empty", "get": "/orders/{order.id}"}, [NOT_FOUND], "valid", True),
         ({"expect": "empty", "get": "/oders/{order.id}"}, [NOT_FOUND], "unknown", False),
         ({"expect": "empty", "get": "/drafts/{order.id}"}, [NOT_FOUND], "unknown", False),
-        ({"expect": "empty"}, [{"answer": {"id": 1}}, NOT_FOUND], "valid", False),
-        ({"expect": "empty"}, [{"answer": []}], "valid", False),
+        ({"expect": "empty"}, [{"result": {"id": 1}}, NOT_FOUND], "valid", False),
+        ({"expect": "empty"}, [{"result": []}], "valid", False),
         ({}, [NOT_FOUND], "invalid", False),
-        ({}, [{"answer": {"id": 1, "error": None}}], "valid", False),
-        ({}, [{"answer": {"id": 1, "error": "not found"}}], "unknown", False),
-        ({}, [{"answer": {"id": 1, "error": "not found", "shard": 3}}], "valid", True),
-        ({}, [{"answer": {"id": 1, "error": "introuvable"}}], "valid", True),
-        ({"ok_if": {"path": "id"}}, [{"answer": {"id": 1, "error": "not found"}}], "valid", False),
+        ({}, [{"result": {"id": 1, "error": None}}], "valid", False),
+        ({}, [{"result": {"id": 1, "error": "not found"}}], "unknown", False),
+        ({}, [{"result": {"id": 1, "error": "not found", "shard": 3}}], "valid", True),
+        ({}, [{"result": {"id": 1, "error": "introuvable"}}], "valid", True),
+        ({"ok_if": {"path": "id"}}, [{"result": {"id": 1, "error": "not found"}}], "valid", False),
     ],
 )
 def test_lookups_that_may_have_found_nothing_do_not_pass_silently(

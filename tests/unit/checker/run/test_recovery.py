@@ -71,7 +71,7 @@ def test_permanently_unresponsive_node_is_reported(leader: str) -> None:
 
 def test_node_is_not_blamed_for_unsent_requests() -> None:
     def n2_never_sends(at: int, node: str, f: str) -> Any:
-        return ["not-asked", "it does not hold the lock"] if node == "n2" and at > KILL_MS else None
+        return ["not-sent", "it does not hold the lock"] if node == "n2" and at > KILL_MS else None
 
     assert availability_cause(n2_never_sends) is None
 
@@ -143,8 +143,10 @@ def test_pause_of_a_node_that_was_then_killed_does_not_disable_the_check() -> No
 
 
 def test_removed_member_need_not_respond() -> None:
-    removal = fault_op(500, "shrink", fault="member", state="installed", proof={"removed": 1})
-    healed = fault_op(600, "grow", fault="member", state="healed")
+    removal = fault_op(
+        500, "shrink", fault="membership", state="installed", evidence={"removed": 1}
+    )
+    healed = fault_op(600, "grow", fault="membership", state="healed")
     assert (
         availability_cause(
             lambda at, node, f: (node == "n2" and at > KILL_MS) or None, removal, healed

@@ -77,7 +77,7 @@ def test_each_violated_level_reports_a_reason() -> None:
     result = ZooKeeperChecker().check(
         build_history(write_op(0, 0, 1), read_op(2, 0, None)), UNLIMITED
     )
-    assert result.data["why_not"]["session guarantees"] == "read your writes does not hold"
+    assert result.data["violated_levels"]["session guarantees"] == "read your writes does not hold"
     assert set(result.data["models"].values()) == {"invalid"}
 
 

@@ -44,7 +44,7 @@ def run_checker(checker: Any, *parts: list[Any]) -> CheckResult:
 def test_one_wakeup_per_acquire_is_not_a_herd_effect():
     result = run_checker(HerdEffectChecker(1.5), *lock_cycles(20, 1))
     assert result.verdict == "valid"
-    assert result.data["events"] == {"all": 20, "most": 1, "mean": 1.0}
+    assert result.data["events"] == {"all": 20, "max": 1, "mean": 1.0}
 
 
 def test_many_wakeups_per_acquire_are_a_herd_effect():

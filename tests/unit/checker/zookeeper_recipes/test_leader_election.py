@@ -120,7 +120,7 @@ def test_reports_failover_time_for_crashed_and_paused_leaders():
     failed_write = unsuccessful_write(1010, 3000, 1, 3, ["unavailable", "stopped"])
     last = [lead(1500, 3005, 2, 11, held_zxid=13), write(3006, 3007, 2, 4, 14)]
     result = check_leader(*crashed, *paused, failed_write, *last)
-    assert (result.verdict, result.data["died"], result.data["stopped"]) == ("valid", 1, 1)
+    assert (result.verdict, result.data["crashed"], result.data["stopped"]) == ("valid", 1, 1)
     vacant = result.data["vacant_ns"]
     assert vacant == {"count": 2, "p50": 2_000_000_000, "longest": 2_000_000_000}
 

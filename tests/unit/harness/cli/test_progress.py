@@ -26,7 +26,7 @@ def make_op(process: int | str, type_: str, f: str, value: Any = None) -> Op:
 
 
 def partition_ops(f: str, state: str, shape: str) -> list[Op]:
-    report = {"fault": "partition", "state": state, "shape": shape}
+    report = {"fault": "partition", "state": state, "description": shape}
     return [make_op("nemesis", "info", f), make_op("nemesis", "info", f, report)]
 
 

@@ -92,7 +92,7 @@ def test_only_declared_responses_give_definite_write_outcome() -> None:
         "fail",
         ["refused", "NOT_STORED"],
     )
-    malformed = ["odd-answer", "SERVER_ERROR"]
+    malformed = ["malformed-response", "SERVER_ERROR"]
     assert run_op(CACHE_PROTOCOL, WRITE, {SET: "SERVER_ERROR\r\n"}) == ("info", malformed)
     assert run_op(CACHE_PROTOCOL, READ, {GET: "SERVER_ERROR\r\n"}) == ("fail", malformed)
     # The response is for another key.

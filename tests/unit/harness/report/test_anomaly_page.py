@@ -86,7 +86,7 @@ def make_stale_read(value: Any = 4) -> tuple[History, Anomaly]:
     """Return a history with a partition and a stale read, and the checker's anomaly for it."""
     b = AnomalyBuilder()
     b.add_fault(
-        "start-partition", 50 * MS, {"fault": "partition", "state": "installed", "shape": "x"}
+        "start-partition", 50 * MS, {"fault": "partition", "state": "installed", "description": "x"}
     )
     b.add_op(0, "write", value, 1 * MS, 2 * MS, node="n1")
     b.add_op(1, "write", 7, 30 * MS, 90 * MS)

@@ -40,7 +40,9 @@ def test_warns_when_reads_never_see_written_values() -> None:
 
 def test_warns_when_read_responses_have_no_value() -> None:
     invocation = invoke("read", None, process=0, key=1)
-    malformed = fail(invocation, ["odd-answer", "there is no 'value' in the answer to GET /1: ''"])
+    malformed = fail(
+        invocation, ["malformed-response", "there is no 'value' in the answer to GET /1: ''"]
+    )
     [note] = warn_unchecked_reads(
         History([*make_history(5).ops, invocation, malformed, invocation, malformed])
     )

@@ -36,7 +36,12 @@ PLAN = Plan(
     ComponentSpec("register"),
     nemesis=(ComponentSpec("partition"),),
 )
-KILL_COMPLETION = {"fault": "kill", "state": "installed", "targets": ["n2"], "proof": {"killed": 1}}
+KILL_COMPLETION = {
+    "fault": "kill",
+    "state": "installed",
+    "targets": ["n2"],
+    "evidence": {"killed": 1},
+}
 
 
 def write_failure_report(
@@ -80,7 +85,7 @@ def test_ops_are_ordered_and_annotated_with_node_roles_and_faults(
         "fault": "partition",
         "state": "installed",
         "targets": ["n1"],
-        "shape": "[n1] | [n2 n3]",
+        "description": "[n1] | [n2 n3]",
     }
     builder.add_fault("start-partition", 2 * SECOND, partition)
     old = builder.add_op(1, "write", 4, SECOND, SECOND + MS, key=5, node="n1")
@@ -297,7 +302,7 @@ def test_untrusted_text_is_escaped_in_markdown_and_html(tmp_path: Path) -> None:
         tmp_path,
         results,
         notes=[
-            RunNote(NoteCode.UNCLASSIFIED, text) for text in (payload, "[report.html]: http://e")
+            RunNote(NoteCode.RANDOM_SETTINGS, text) for text in (payload, "[report.html]: http://e")
         ],
     )
     text = (tmp_path / "failure.md").read_text()

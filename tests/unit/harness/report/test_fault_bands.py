@@ -28,7 +28,7 @@ def band_spans(history: Any) -> list[tuple[str, int, int, bool]]:
 
 def test_band_spans_from_start_completion_to_stop_completion(builder: Any) -> None:
     builder.add_fault(
-        "start-partition", 10 * MS, fault_value("partition", "installed", shape="[n1] | [n2]")
+        "start-partition", 10 * MS, fault_value("partition", "installed", description="[n1] | [n2]")
     )
     builder.add_fault("stop-partition", 30 * MS, fault_value("partition", "healed"))
     assert band_spans(builder.build_history()) == [("partition [n1] | [n2]", 11, 31, True)]
@@ -41,7 +41,7 @@ def test_unhealed_fault_lasts_to_end_of_history(builder: Any) -> None:
 
 
 def test_skipped_fault_has_an_event_but_no_band(builder: Any) -> None:
-    builder.add_fault("kill", 10 * MS, fault_value("kill", "skipped", why="no leader"))
+    builder.add_fault("kill", 10 * MS, fault_value("kill", "skipped", reason="no leader"))
     history = builder.build_history()
     assert list_fault_bands(history) == []
     assert [(e.f, e.state, e.reason) for e in list_display_events(history)] == [
@@ -145,7 +145,9 @@ def test_leader_bands_end_when_leaders_report_no_epoch(builder: Any) -> None:
 
 
 def test_pending_fault_affects_no_nodes() -> None:
-    invocation = Op(0, MS, NEMESIS, "info", "start-move", {"package": "move", "targets": "one"})
+    invocation = Op(
+        0, MS, NEMESIS, "info", "start-move", {"package": "move-shards", "targets": "one"}
+    )
     assert [
         (event.target, event.nodes) for event in list_display_events(History([invocation]))
     ] == [("one", ())]

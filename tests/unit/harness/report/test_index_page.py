@@ -12,12 +12,14 @@ import pytest
 
 from tests.support.browser import Browser
 from weaklink.harness import report
+from weaklink.harness.store.run_directory import FORMAT_VERSION
 
 
 def write_run(root: Path, plan: str, started: str, **overrides: Any) -> Path:
     directory = root / plan / started
     directory.mkdir(parents=True)
     fields = {
+        "format_version": FORMAT_VERSION,
         "plan": plan, "title": "A <title>", "seed": 3, "driver": "sim", "started": started,
         "duration_s": 1.5, "reproduce": "", "exit_code": 0, "ops": 1234, "signature": "",
         "results": {"linearizable": {"verdict": "valid", "expected": "valid", "message": None}},
@@ -47,17 +49,12 @@ class TableRowParser(HTMLParser):
 
 def test_runs_are_listed_newest_first_with_their_details(tmp_path: Path) -> None:
     write_run(tmp_path, "old", "2026-01-01T10:00:00+00:00")
-    invalid_result = {
-        "verdict": "invalid",
-        "expected": "valid",
-        "message": "key 5 is not linearizable",
-    }
     new = write_run(
         tmp_path,
         "new one",
         "20260201T100000.250+0000",
         exit_code=1,
-        results={"linearizable": invalid_result},
+        summary="key 5 is not linearizable",
     )
     (new / "report.html").write_text("")
     table = TableRowParser(report.write_results_index(tmp_path).with_name("runs.html").read_text())
@@ -74,13 +71,15 @@ def test_corrupt_and_partial_run_directories_are_listed_as_unfinished(tmp_path: 
     for name, text in (
         ("cut", '{"plan": "x", "exi'),
         ("list", "[1, 2]"),
-        ("odd", '{"exit_code": "x", "results": [], "ops": null, "duration_s": {}}'),
-        ("deep", '{"exit_code": 0, "results": {"a": null, "b": 7}, "plan": {"x": 1}}'),
+        ("odd", '{VERSION, "exit_code": "x", "results": [], "ops": null, "duration_s": {}}'),
+        ("deep", '{VERSION, "exit_code": 0, "results": {"a": null, "b": 7}, "plan": {"x": 1}}'),
         ("binary", "\x00\x01"),
     ):
         directory = tmp_path / "p" / name
         directory.mkdir(parents=True)
-        (directory / "results.json").write_text(text)
+        (directory / "results.json").write_text(
+            text.replace("VERSION", f'"format_version": {FORMAT_VERSION}')
+        )
     only_history = tmp_path / "p" / "running"
     only_history.mkdir()
     (only_history / "history.jsonl").write_text("")
@@ -91,7 +90,7 @@ def test_corrupt_and_partial_run_directories_are_listed_as_unfinished(tmp_path: 
         report.write_results_index(tmp_path).with_name("runs.html").read_text()
     ).rows
     assert len(rows) == 6 and all("unfinished" in row for row in rows)
-    assert any("deep/results.json: Expected `object`, got `null`" in row for row in rows)
+    assert any("deep/results.json: Expected `str`, got `object`" in row for row in rows)
     assert sum("results.json" not in row for row in rows) == 1  # The run that is still in progress.
 
 

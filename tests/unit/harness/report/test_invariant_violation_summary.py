@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
-import msgspec
-
 from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.report.html.run_page import (
@@ -13,8 +9,7 @@ from weaklink.harness.report.html.run_page import (
     format_heading,
     summarize_verdicts,
 )
-from weaklink.harness.store.campaign_stats import load_run_summaries
-from weaklink.harness.store.run_result import CheckOutcome
+from weaklink.harness.store.run_result import CheckOutcome, format_headline
 
 VIOLATION_MESSAGE = "n2 is broken; the run was stopped there, at 6.278 s"
 NOT_HEALED_MESSAGE = "packet was never healed"
@@ -58,13 +53,8 @@ def test_page_reports_expected_invariant_violation() -> None:
     assert format_heading(invariants_only).startswith("As expected: an invariant was violated: ")
 
 
-def test_run_list_shows_invariant_violation_as_summary(tmp_path: Path) -> None:
-    directory = tmp_path / "a-plan" / "20260101T100000.000+0000"
-    directory.mkdir(parents=True)
-    run_result = {"plan": "a-plan", "exit_code": 1, "results": msgspec.to_builtins(RESULTS)}
-    (directory / "results.json").write_bytes(msgspec.json.encode(run_result))
-    (run,) = load_run_summaries(tmp_path)
-    assert VIOLATION_MESSAGE.partition(";")[0] in run.summary
+def test_summary_of_the_run_shows_the_invariant_violation() -> None:
+    assert VIOLATION_MESSAGE.partition(";")[0] in format_headline(RESULTS)
 
 
 def test_completed_run_does_not_attribute_unhealed_fault_to_early_stop() -> None:

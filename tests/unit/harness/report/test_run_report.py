@@ -295,7 +295,13 @@ def test_page_shows_outage_duration_of_each_fault(tmp_path: Path) -> None:
         (0, 1, INVOKE, "write", 1),
         (90, 1, OK, "write", 1),
         (95, NEMESIS, "info", "kill", {"package": "kill", "targets": "tail"}),
-        (100, NEMESIS, "info", "kill", {"fault": "kill", "state": "installed", "shape": "n3"}),
+        (
+            100,
+            NEMESIS,
+            "info",
+            "kill",
+            {"fault": "kill", "state": "installed", "description": "n3"},
+        ),
         (101, 1, INVOKE, "write", 2),
         (813, 1, OK, "write", 2),
     ]

@@ -11,7 +11,10 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.history.op import NEMESIS, Op, fail, info, invoke, ok
 from weaklink.harness.runner.health_check import OperationHealthCheck
 
-MALFORMED_RESPONSE_ERROR = ["odd-answer", "there is no 'value' in the answer to GET /kv/3: '{}'"]
+MALFORMED_RESPONSE_ERROR = [
+    "malformed-response",
+    "there is no 'value' in the answer to GET /kv/3: '{}'",
+]
 
 
 def failed_ops(count: int, error: Any, f: str = "read") -> list[Op]:

@@ -125,7 +125,7 @@ def test_doctor_probes_local_host_without_leaking_namespaces(
     before = list_namespaces()
     assert main.main(["doctor", "--json"]) == 0
     output = msgspec.json.decode(capsys.readouterr().out)
-    assert output["seen"]["root"][0] == ("yes" if os.geteuid() == 0 else "no")
+    assert output["probes"]["root"][0] == ("yes" if os.geteuid() == 0 else "no")
     assert list_namespaces() == before
     assert main.main(["doctor"]) == 0
     text = capsys.readouterr().out

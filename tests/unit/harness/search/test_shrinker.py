@@ -59,7 +59,7 @@ def applied_faults(history: History) -> list[tuple[str, str, int]]:
             requested_at[op.value["package"]] = op.time // 1_000_000
         elif op.process == "nemesis" and op.value["state"] == "installed":
             name = op.value.get("package") or op.value["fault"]
-            applied.append((op.value["fault"], op.value["shape"], requested_at[name]))
+            applied.append((op.value["fault"], op.value["description"], requested_at[name]))
     return sorted(applied, key=lambda fault: fault[2])
 
 

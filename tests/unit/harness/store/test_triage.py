@@ -12,7 +12,7 @@ import pytest
 
 from weaklink.harness.store.campaign_stats import TALLIES_DIRECTORY, RunTally, SavedRunSummary
 from weaklink.harness.store.failure_db import prune_old_results
-from weaklink.harness.store.run_directory import format_directory_name, write_json
+from weaklink.harness.store.run_directory import FORMAT_VERSION, format_directory_name, write_json
 from weaklink.harness.store.triage import FAILURES_FILE, FailureGroup, load_triage
 
 START = datetime(2027, 1, 4, 23, 30, tzinfo=UTC)
@@ -32,6 +32,7 @@ def write_run(
     directory.mkdir(parents=True)
     (directory / "plan.yaml").touch()
     result = {
+        "format_version": FORMAT_VERSION,
         "plan": plan,
         "driver": "sim",
         "started": hours_after_start(hours).isoformat(),
@@ -166,7 +167,7 @@ def test_failure_is_unresolved_while_its_example_fails_differently(tmp_path: Pat
 @pytest.mark.parametrize(
     ("campaigns", "runs"),
     [
-        ([(0, "a", "chaos", 0.4), (1, "b", "chaos", 1), (7, "a", "explore", 1)], [3]),  # Overnight.
+        ([(0, "a", "chaos", 0.4), (1, "b", "chaos", 1), (7, "a", "fuzz", 1)], [3]),  # Overnight.
         ([(0, "a", "chaos 1/2", 0.01), (0.02, "a", "chaos 2/2", 0.01)], [2]),
         ([(0, "a", "chaos", 0.1), (0.05, "a", "chaos", 0.1)], [2]),  # Concurrent.
         ([(hour, "a", "chaos", 0.999) for hour in range(6)], [6]),  # A shell loop.
@@ -211,11 +212,8 @@ def test_replays_do_not_inflate_the_failure_rate(tmp_path: Path) -> None:
     assert find_group(tmp_path).state == "not seen"
 
 
-def test_results_from_an_earlier_version_are_grouped(tmp_path: Path) -> None:
-    failed_checks = {
-        "set": {"verdict": "invalid", "expected": "valid", "message": "3 elements are lost"}
-    }
-    write_run(tmp_path, 0, summary="", results=failed_checks)
+def test_failure_that_predates_the_saved_sessions_is_ongoing(tmp_path: Path) -> None:
+    write_run(tmp_path, 0, summary="3 elements are lost")
     known = {
         "first": hours_after_start(-48).isoformat(),
         "last": hours_after_start(0).isoformat(),

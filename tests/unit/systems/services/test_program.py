@@ -151,7 +151,10 @@ def test_http_response_maps_to_op_outcome() -> None:
     assert run_op(KV_CLIENT, http_response(500, "?")) == ("fail", ["status-500", "?"])
     assert run_op(KV_CLIENT, b"", "write", 7)[0] == "info"
     assert run_op(KV_CLIENT, b"")[0] == "fail"
-    malformed = ["odd-answer", """'data.0' is missing from the response to GET /3: '{"date": 1}'"""]
+    malformed = [
+        "malformed-response",
+        """'data.0' is missing from the response to GET /3: '{"date": 1}'""",
+    ]
     assert run_op(KV_CLIENT, http_response(200, '{"date": 1}')) == ("fail", malformed)
     _, (_, message) = run_op(KV_CLIENT, http_response(200, r'{"data": ["\ud800"]}'))
     assert "unpaired surrogate" in message and "missing" not in message
@@ -160,7 +163,7 @@ def test_http_response_maps_to_op_outcome() -> None:
     truncated = b"HTTP/1.1 200 X\r\n\r\n"
     assert run_op(KV_CLIENT, truncated) == (
         "fail",
-        ["odd-answer", malformed[1].replace('{"date": 1}', "")],
+        ["malformed-response", malformed[1].replace('{"date": 1}', "")],
     )
     assert run_op(KV_CLIENT, b"SSH-2.0\r\n", "write", 7)[0] == "info"
 
@@ -258,7 +261,7 @@ def test_redis_response_maps_to_op_outcome() -> None:
     assert run_op(spec, b"", "write", 7)[0] == "info"
     assert run_op(spec, b"HTTP/1.1 400 Bad\r\n\r\n", "write", 7) == (
         "info",
-        ["odd-answer", r"b'HTTP/1.1 400 Bad\r\n' is not a valid Redis protocol reply"],
+        ["malformed-response", r"b'HTTP/1.1 400 Bad\r\n' is not a valid Redis protocol reply"],
     )
     assert run_op(spec, b"$x\r\n")[0] == "fail"
     assert run_op(spec, b"*2\r\n-ERR no\r\n:1\r\n", "write", 7)[0] == "info"  # Partially applied.

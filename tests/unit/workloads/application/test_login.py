@@ -258,7 +258,7 @@ def test_slow_login_outlives_the_operation_that_started_it() -> None:
             return attempts[-1]
 
         keeper, requests = SessionKeeper(log_in_slowly), [ServiceRequest(get="/")]
-        with pytest.raises(DefiniteFailureError, match="not-asked"):
+        with pytest.raises(DefiniteFailureError, match="not-sent"):
             await keeper.get_session(requests, wait_s=0)
         await keeper.get_session([ServiceRequest(sql="select 1")])  # Needs no login.
         response.set()

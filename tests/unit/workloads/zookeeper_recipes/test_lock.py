@@ -111,7 +111,7 @@ def test_write_without_the_lock_is_never_sent(kind: str):
     scenario = LockScenario(kind)
     scenario.schedule(20, 0, "write", 7)
     (failed,) = scenario.run_to_completion()
-    assert (failed.type, failed.error[0]) == ("fail", "not-asked")
+    assert (failed.type, failed.error[0]) == ("fail", "not-sent")
     assert (
         scenario.world.server.request_counts["setData"]
         == scenario.world.server.request_counts["getData"]

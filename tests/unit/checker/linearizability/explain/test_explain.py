@@ -30,7 +30,7 @@ def edge_set(anomaly: Anomaly) -> set[tuple[int, str, int]]:
     return {(e.source, e.kind, e.target) for e in anomaly.edges}
 
 
-PARTITION = {"fault": "partition", "state": "installed", "shape": "[n1] | [n2 n3]"}
+PARTITION = {"fault": "partition", "state": "installed", "description": "[n1] | [n2 n3]"}
 
 
 def stale_read_history(*extra: list[Any]) -> History:

@@ -171,9 +171,9 @@ def test_counter_says_how_many_increments_were_possible() -> None:
 def test_lost_element_message_uses_the_times_of_its_add() -> None:
     history = build_history(
         keyed_op(1_000, 1_100, 0, "add", 7, 7, node="n1"),  # Not lost: n1 still has it.
-        fault_op(8_999, "start-partition", state="installed", shape="[n2]"),
+        fault_op(8_999, "start-partition", state="installed", description="[n2]"),
         keyed_op(10_000, 10_100, 0, "add", 353, 353, node="n2"),
-        fault_op(11_999, "kill", state="installed", shape="n2"),
+        fault_op(11_999, "kill", state="installed", description="n2"),
         keyed_op(16_000, 16_691, 1, "elements", None, [7], node="n1"),
         keyed_op(16_000, 16_691, 2, "elements", None, [], node="n2"),
     )

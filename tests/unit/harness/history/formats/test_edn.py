@@ -87,10 +87,17 @@ def test_nothing_may_follow_a_vector_of_ops() -> None:
 
 
 def test_ops_are_encoded_in_jepsen_format_with_extra_fields_last() -> None:
-    op = Op(7, 12, "nemesis", "info", "start-partition", {"shape": "[n1]", "proof": {"dropped": 3}})
+    op = Op(
+        7,
+        12,
+        "nemesis",
+        "info",
+        "start-partition",
+        {"description": "[n1]", "evidence": {"dropped": 3}},
+    )
     assert encode_edn(op) == (
         "{:process :nemesis, :type :info, :f :start-partition, "
-        ':value {"shape" "[n1]", "proof" {"dropped" 3}}, :time 12, :index 7}'
+        ':value {"description" "[n1]", "evidence" {"dropped" 3}}, :time 12, :index 7}'
     )
     keyed = Op(0, 1, 2, "fail", "cas", [1, 2], "precondition-failed", "k", "n1", observed=3)
     assert encode_edn(keyed) == (

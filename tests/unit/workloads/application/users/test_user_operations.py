@@ -139,10 +139,10 @@ def summarize(op: Op) -> str:
         (f"{POST}; raise RuntimeError('wrong')", [200], "info unexplained-exception"),
         ("next(iter(()))", [], "info unexplained-exception"),
         ("self.url(); next(iter(()))", [], "info unexplained-exception"),
-        ("self.url(); import json; json.dumps(self)", [], "info odd-answer"),
+        ("self.url(); import json; json.dumps(self)", [], "info malformed-response"),
         ("open('/no/such/fixture')", [], "info unexplained-exception"),
         (f"{POST}; raise TimeoutError", [200], "info timeout"),
-        (f"{POST}.json()", [200], "info odd-answer"),
+        (f"{POST}.json()", [200], "info malformed-response"),
         (f"self.url(); {POST}; raise RuntimeError", [200], "info failed"),
         (f"{POST}; {POST}; raise RuntimeError", [500, 200], "info failed"),
         # Redirects.

@@ -1,8 +1,4 @@
-"""Files from an older version still work, or give an error that says what to change.
-
-The saved run is from commit 5af1fd2, when `harness`, `checker` and the other subpackages were
-top-level packages.
-"""
+"""Weaklink's subpackages cannot be imported under their top-level names."""
 
 from __future__ import annotations
 
@@ -11,17 +7,12 @@ from runpy import run_path
 
 import pytest
 
-from tests.support.paths import DATA, ROOT
+from tests.support.paths import ROOT
 from weaklink.checker.lookup import resolve_model
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.plugins import LEGACY_PACKAGE_NAMES
+from weaklink.harness.base.plugins import SUBPACKAGE_NAMES
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.runner import components
-
-OLD_RUN = DATA / "run_of_5af1fd2"
-
-
-Output = pytest.CaptureFixture[str]
 
 
 @pytest.fixture
@@ -32,13 +23,13 @@ def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_import_by_an_old_top_level_name_suggests_the_package(project_dir: Path) -> None:
+def test_import_by_a_top_level_name_suggests_the_package(project_dir: Path) -> None:
     (project_dir / "account_then.py").write_text("from checker.model import Model\n")
     with pytest.raises(UserError, match="import its public names from `weaklink`"):
         resolve_model("account_then:A")
 
 
-def test_user_package_may_have_an_old_top_level_name(project_dir: Path) -> None:
+def test_user_package_may_have_a_top_level_name(project_dir: Path) -> None:
     (project_dir / "systems").mkdir()
     (project_dir / "systems/__init__.py").write_text("")
     (project_dir / "mine_beside.py").write_text("from systems.nowhere import thing\n")
@@ -47,7 +38,7 @@ def test_user_package_may_have_an_old_top_level_name(project_dir: Path) -> None:
 
 
 def test_packages_cannot_be_imported_by_top_level_name_from_checkout() -> None:
-    for package in sorted(LEGACY_PACKAGE_NAMES):
+    for package in sorted(SUBPACKAGE_NAMES):
         with pytest.raises(
             ModuleNotFoundError, match=f"{package} is imported as weaklink.{package}"
         ):
