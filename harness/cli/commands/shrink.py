@@ -11,7 +11,7 @@ from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.search.events import SearchEvent, ShrinkStarted, run_search
-from weaklink.harness.search.shrink import shrink_search
+from weaklink.harness.search.shrink import ShrinkOutcome, shrink_search
 
 
 def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
@@ -26,7 +26,8 @@ def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
     """
     time_limit = parse_duration_option("--max-time", max_time)
     run_dir = plan_loader.find_run_directory(name, results_dir)
-    outcome = run_search(shrink_search(run_dir, time_limit, results_dir), _print_event)
+    search = shrink_search(run_dir, time_limit, results_dir)
+    outcome: ShrinkOutcome = run_search(search, _print_event)
     if (shrunk := outcome.shrunk) is None:
         echo(
             f"no smaller failing plan was found in {format_duration(time_limit)}: the plan is "
