@@ -6,8 +6,8 @@ The environment variable WEAKLINK_NATIVE selects what happens:
 - `must`: fail if anything cannot be compiled. Use this for wheels that you distribute.
 - `no`: compile nothing.
 
-An editable installation gets its binaries beside their sources. A wheel is built in a temporary
-directory, so it neither uses nor changes those.
+An editable installation gets its binaries beside their sources, and keeps the up-to-date ones.
+A wheel is built in a temporary directory, so it neither uses nor changes those.
 """
 
 from __future__ import annotations
@@ -177,6 +177,8 @@ class NativeBuildHook(BuildHookInterface):
         """Build the binaries. `version` is "standard" for a wheel, or "editable"."""
         self._scratch = tempfile.TemporaryDirectory(prefix="weaklink-build-")
         binaries = [] if read_mode() == "no" else list_binaries()
+        if version == "editable":
+            binaries = [binary for binary in binaries if not _is_up_to_date(binary)]
         with ThreadPoolExecutor(os.cpu_count()) as pool:
             outputs = list(pool.map(self._build, binaries))
         for binary, output in zip(binaries, outputs, strict=True):
@@ -203,6 +205,12 @@ class NativeBuildHook(BuildHookInterface):
             self.app.display_warning(f"{binary.path} was not built, and is left out: {error}")
             return None
         return output
+
+
+def _is_up_to_date(binary: Binary) -> bool:
+    # The name has a hash of the sources, but not of the compiler options in this file.
+    path = ROOT / binary.path
+    return path.exists() and path.stat().st_mtime >= Path(__file__).stat().st_mtime
 
 
 def _install_in_tree(binary: Binary, output: Path) -> None:
