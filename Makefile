@@ -3,8 +3,8 @@ PYTHON ?= python3
 BIN := .venv/bin
 PYTEST_ARGS := -q -n auto --maxprocesses 8 --dist loadgroup $(PYTEST_FLAGS)
 TESTS := $(BIN)/pytest $(PYTEST_ARGS)
+INSTALL := $(BIN)/python scripts/install.py
 BUDGET ?= 30m
-ONLY ?= real
 # The other benchmarks in bench/performance take hours, or need an older commit to compare with.
 BENCHMARKS := checker transaction_checker simulator live_driver
 # Installing the package compiles these, so a change to one of them installs it again.
@@ -13,23 +13,26 @@ NATIVE_SOURCES := hatch_build.py harness/drivers/live/c_sources.py $(wildcard ha
 # Allow bytecode caching. Without it, each of hundreds of processes recompiles all its imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo test real check coverage docs bench night claims format constraints clean
+.PHONY: demo test test-slow real check coverage docs bench night claims format constraints clean
 
 demo: .venv/ready
-	@$(BIN)/weaklink run plans/demo/demo-zookeeper.yaml plans/demo/demo-craq.yaml --driver live
+	@$(BIN)/weaklink run demo-zookeeper demo-craq --driver live
 
 test: .venv/ready-dev
-	@$(TESTS)
+	@$(TESTS) --suite quick
+
+test-slow: .venv/ready-dev
+	@$(TESTS) --suite slow -rs
 
 real: .venv/ready-dev
-	@$(TESTS) --real -m $(ONLY) -rs
+	@$(TESTS) --real -rs
 
 check: .venv/ready-dev
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/mypy
-	$(TESTS) -m "not live"
+	$(TESTS) --suite quick -m "not live"
 
 coverage: .venv/ready-dev
 	@rm -rf build/coverage
@@ -67,18 +70,18 @@ constraints: | .venv/bin/python
 	@$(PYTHON) -m venv .venv
 
 .venv/ready: pyproject.toml $(NATIVE_SOURCES) | .venv/bin/python
-	@echo "installing weaklink and its dependencies into .venv; this can take a few minutes ..."
-	@$(BIN)/python -m pip install -q --disable-pip-version-check -e .
+	@echo "installing weaklink and its dependencies into .venv ..."
+	@$(INSTALL) -e .
 	@touch $@
 
 .venv/ready-dev: pyproject.toml constraints.txt $(NATIVE_SOURCES) | .venv/bin/python
-	@echo "installing weaklink and the test tools into .venv; this can take a few minutes ..."
-	@$(BIN)/python -m pip install -q --disable-pip-version-check -c constraints.txt -e '.[dev]'
+	@echo "installing weaklink and the test tools into .venv ..."
+	@$(INSTALL) -c constraints.txt -e '.[dev]'
 	@touch $@ .venv/ready
 
 .venv/ready-docs: pyproject.toml | .venv/bin/python
 	@echo "installing weaklink and the documentation tools into .venv ..."
-	@$(BIN)/python -m pip install -q --disable-pip-version-check -e '.[docs]'
+	@$(INSTALL) -e '.[docs]'
 	@touch $@
 
 clean:

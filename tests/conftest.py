@@ -1,7 +1,7 @@
 """Command-line options, markers and fixtures shared by all tests.
 
-`--rewrite` regenerates the golden traces (see tests/golden). `--real` enables the slow tests, most
-of which use real databases or hosts (`make real`). Seeded random cases are in support/seeds.py,
+`--rewrite` regenerates the golden traces (see tests/golden). The quick, slow and real suites are
+defined in support/suites_plugin.py. Seeded random cases are in support/seeds.py,
 progress output in support/reporting_plugin.py, and the Chromium fixture in support/browser.py.
 
 A test marked `needs("system: etcd", "hosts: namespaces")` is skipped unless `weaklink doctor`
@@ -41,9 +41,9 @@ pytest_plugins = [
     "tests.support.seeds",
     "tests.support.reporting_plugin",
     "tests.support.skips_plugin",
+    "tests.support.suites_plugin",
 ]
 
-SLOW_MARKS = [pytest.mark.real, pytest.mark.ci]  # Run by CI, `make real` and nightly runs.
 NEEDS_COMPILED_KERNELS = pytest.mark.skipif(
     not are_kernels_compiled(),
     reason=f"needs compiled kernels: {explain_uncompiled_kernels()}",
@@ -58,8 +58,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="regenerate the golden traces from the current behavior (not allowed in CI)",
     )
-
-    parser.addoption("--real", action="store_true", help="also run the tests marked `real`")
 
 
 @functools.cache
@@ -76,11 +74,6 @@ def pytest_collection_finish() -> None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    config = item.config
-    if item.get_closest_marker("real") and not (
-        config.getoption("--real") or config.getoption("--night")
-    ):
-        pytest.skip("slow test: run it with `make real` or `pytest --real`")
     for mark in item.iter_markers("needs"):
         for capability in mark.args:
             row = probe_capabilities()[capability]

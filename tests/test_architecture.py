@@ -17,7 +17,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.support.paths import ROOT
+from tests.support.paths import ROOT, list_tracked_files
 from tests.support.text_matching import find_matches_on_own_text
 from weaklink.checker.base.kernels import KERNEL_MODULES
 
@@ -76,6 +76,12 @@ def engine_modules() -> list[str]:
 
 def is_within(module: str, *packages: str) -> bool:
     return any(f"{module}.".startswith(f"{package}.") for package in packages)
+
+
+def test_repository_has_the_fixed_top_level_entries() -> None:
+    required = {"pyproject.toml", "README.md", "results/README.md"}
+    required |= {f"{package}/__init__.py" for package in PACKAGES}
+    assert required <= {path for path in list_tracked_files() if (ROOT / path).exists()}
 
 
 def test_harness_has_at_most_five_top_level_modules() -> None:
@@ -218,7 +224,7 @@ def test_product_imports_are_declared() -> None:
     ("directory", "extra"), [("tests", "dev"), ("bench", "dev"), ("docs/site", "docs")]
 )
 def test_development_imports_are_declared(directory: str, extra: str) -> None:
-    local_modules = {"bench", "docs", "tests", "tiny"}  # The last is docs/examples/tiny.py.
+    local_modules = {"bench", "docs", "scripts", "tests", "tiny"}  # See docs/examples/tiny.py.
     applications = ROOT / "bench/applications"  # They have their own requirements.txt.
     paths = (path for path in (ROOT / directory).rglob("*.py") if applications not in path.parents)
     undeclared = find_undeclared_imports(paths, [extra])

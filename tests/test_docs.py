@@ -1,7 +1,7 @@
 """Check that the documentation's links resolve and its commands work as described.
 
 Commands are in `sh` code blocks. `make test` checks that the options, plans and models of every
-command exist, and runs the fast commands. `make real` runs the others.
+command exist. `make test-slow` runs the fast commands, and `make real` runs the others.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from tests.support.paths import list_tracked_files
 from weaklink.harness.cli.app import app
 from weaklink.harness.cli.commands import check
 from weaklink.harness.runner import plan_loader
@@ -27,7 +28,7 @@ from weaklink.harness.runner.build import find_plan_errors
 from weaklink.harness.scaffold.maelstrom_plan import MaelstromFlags, plan_from_flags
 
 ROOT = Path(__file__).parents[1]
-PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
+PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "results/README.md"]
 PAGES.remove(ROOT / "CHANGELOG.md")  # It names deprecated commands.
 CODE_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -89,7 +90,7 @@ def command_id(command: DocumentedCommand) -> str:
 
 def to_marked_param(command: DocumentedCommand) -> Any:
     marks = (
-        []
+        [pytest.mark.slow]
         if re.search(FAST_COMMANDS, command.line)
         else [pytest.mark.real, pytest.mark.timeout(600)]
     )
@@ -251,3 +252,19 @@ def test_paths_mentioned_in_code_and_docs_exist() -> None:
         for mentioned in re.findall(path, file.read_text())
         if not (ROOT / mentioned).exists()
     ]
+
+
+@pytest.mark.parametrize("page", ["ARCHITECTURE.md", "CONTRIBUTING.md"])
+def test_contributor_pages_name_only_existing_files(page: str) -> None:
+    """A name may be the end of a path, as in `plan/parser.py`."""
+    tracked = "".join(f"/{path}/\n" for path in list_tracked_files())
+    text = CODE_BLOCK.sub("", (ROOT / page).read_text())
+    words = [word for span in re.findall(r"`([^`\n]+)`", text) for word in span.split()]
+    paths = [
+        word.partition("<")[0].rstrip("/")
+        for word in words
+        if re.search(r"\w/|\.(py|c|md|toml|txt)$", word)
+        and not word.startswith((".venv/", "build/", "results/"))
+    ]
+    assert paths
+    assert [path for path in paths if f"/{path}/" not in tracked] == []

@@ -2,8 +2,8 @@
 
     python -m bench.performance.fresh_clone BASELINE [--target demo] [--repeats 3]
 
-The two commits take turns, and each measurement uses a new clone. Times cover the whole process
-tree. They include the installation, except for `--target test`, which installs first.
+The two commits take turns, and each measurement uses a new clone and empty caches. Times cover the
+whole process tree, and include the installation.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from bench.performance.process_tree import measure_command
 ROOT = Path(__file__).parents[2]
 TIMEOUT_S = 2 * 3600
 MEMORY_LIMIT_MB = 16_000
+CACHE_VARIABLES = ("XDG_CACHE_HOME", "PIP_CACHE_DIR", "UV_CACHE_DIR")
 
 
 class CloneSample(NamedTuple):
@@ -37,14 +38,16 @@ def measure_target(revision: str, target: str) -> CloneSample:
     """Run `make target` in a new clone of `revision`, and exit if that fails."""
     commit = subprocess.check_output(["git", "rev-parse", revision], cwd=ROOT, text=True).strip()
     with tempfile.TemporaryDirectory() as scratch:
-        clone = Path(scratch)
+        clone = Path(scratch, "clone")
         subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, clone], check=True)
         subprocess.run(["git", "checkout", "--quiet", commit], cwd=clone, check=True)
         initial_mb = _measure_size_mb(clone)
-        if target == "test":
-            subprocess.run(["make", "--silent", "test", "TESTS=true"], cwd=clone, check=True)
+        caches = [f"{name}={scratch}/{name}" for name in CACHE_VARIABLES]
         usage = measure_command(
-            ["make", target], cwd=clone, timeout_s=TIMEOUT_S, memory_limit_mb=MEMORY_LIMIT_MB
+            ["env", *caches, "make", target],
+            cwd=clone,
+            timeout_s=TIMEOUT_S,
+            memory_limit_mb=MEMORY_LIMIT_MB,
         )
         if usage.exit_code:
             raise SystemExit(f"{usage.output}\n`make {target}` failed at {revision}")

@@ -27,7 +27,10 @@ PROGRAM_OPTIONS = {
     "system": "tests.conformance.echo_program:EchoProgram",
     "required_actions": ALL_ACTIONS,
 }
-DRIVERS = [SimDriver, pytest.param(LiveDriver, marks=pytest.mark.live)]
+DRIVERS = [
+    pytest.param(SimDriver, marks=pytest.mark.quick),
+    pytest.param(LiveDriver, marks=pytest.mark.live),
+]
 
 
 @pytest.mark.parametrize("group", CONFORMANCE_CHECKS)
@@ -37,12 +40,14 @@ def test_driver_passes_conformance_suite(driver: Any, group: str, tmp_path: Path
 
 
 @pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.quick
 def test_pipelined_processes_share_one_client(driver: Any, tmp_path: Path) -> None:
     run_conformance_checks(driver, tmp_path, check_pipelined_processes_share_client, pipeline=2)
 
 
 @pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler: apt-get install gcc")
 @pytest.mark.parametrize("group", [*CONFORMANCE_CHECKS, "pipeline"])
+@pytest.mark.quick
 def test_process_simulator_passes_conformance_suite(group: str, tmp_path: Path) -> None:
     if group == "pipeline":
         run_conformance_checks(

@@ -2,8 +2,7 @@
 
 Use the `browser` fixture:
 
-    @pytest.mark.real
-    @pytest.mark.ci
+    @pytest.mark.slow
     def test_report_is_readable(browser: Browser, tmp_path: Path) -> None:
         assert browser.find_problems(tmp_path / "report.html") == []
 

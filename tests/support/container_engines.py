@@ -101,7 +101,7 @@ def on_engines(*situations: str, ci: str = "") -> pytest.MarkDecorator:
         pytest.mark.xdist_group("containers"),
     ]
     parameters = [
-        pytest.param(name, marks=[*marks, pytest.mark.ci] if name == ci else marks)
+        pytest.param(name, marks=[*marks, pytest.mark.slow] if name == ci else marks)
         for name in situations
     ]
     return pytest.mark.parametrize("engine", parameters, indirect=True)

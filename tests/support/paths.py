@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import re
+import subprocess
 from pathlib import Path
+
+import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 DATA = ROOT / "tests" / "data"
@@ -20,3 +23,10 @@ def repository_plans() -> list[Path]:
     """Return every plan file of the project, without the saved runs in tests/data."""
     paths = [path for top in ("plans", "bench", "docs") for path in (ROOT / top).rglob("*.yaml")]
     return sorted(path for path in paths if re.search(r"^workload:", path.read_text(), re.M))
+
+
+def list_tracked_files() -> list[str]:
+    """Return the files that a clone would have, relative to ROOT. Skip the test outside Git."""
+    if not (ROOT / ".git").exists():
+        pytest.skip("not a Git checkout")
+    return subprocess.check_output(["git", "ls-files"], cwd=ROOT, text=True).splitlines()

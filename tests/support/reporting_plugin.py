@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-PROGRESS_LINE_COUNT = 10  # Progress lines per session when the output is not a terminal.
+PROGRESS_INTERVAL_S = 10  # The time between progress lines when the output is not a terminal.
 
 
 @pytest.hookimpl(trylast=True)  # The terminal reporter must be registered first.
@@ -32,6 +32,7 @@ class ProgressReporter:
         self.reporter = reporter
         self.is_terminal = reporter.isatty()
         self.finished_count = 0
+        self.next_line_s = 0.0
         self.failed: list[pytest.TestReport] = []
         self.start_time = time.monotonic()
 
@@ -53,10 +54,8 @@ class ProgressReporter:
         )
         if self.is_terminal:
             self.reporter.rewrite(progress, erase=True)
-        elif (
-            self.finished_count * PROGRESS_LINE_COUNT // total
-            > (self.finished_count - 1) * PROGRESS_LINE_COUNT // total
-        ):
+        elif elapsed_s >= self.next_line_s or self.finished_count == total:
+            self.next_line_s = elapsed_s + PROGRESS_INTERVAL_S
             self.reporter.write_line(progress)
 
     def pytest_terminal_summary(self) -> None:

@@ -6,9 +6,9 @@ A test generates its cases from the `seeds` fixture:
         for seed in seeds(3):
             assert is_valid(run_with_faults(seed))
 
-In `make test`, this uses the seeds 0, 1 and 2. `make night` (`pytest --night 30m`) runs only these
+In `make test`, this uses the seeds 0, 1 and 2. `make night` (`pytest --night 30m`) runs these
 tests and the Hypothesis tests, each with fresh seeds until its time slice ends. A failure reports
-its seed, and `pytest TEST --seed SEED` reproduces it.
+its seed, and `pytest TEST --seed SEED` reproduces it. Tests marked `nightly` also run, once.
 
 Assertions after the loop, such as the number of invalid cases, apply only to the default seeds.
 With other seeds, the test ends when the loop does.
@@ -86,7 +86,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--night",
         metavar="DURATION",
-        help="run only the randomized tests, with fresh seeds, for this total time",
+        help="run the nightly tests, and the randomized ones with fresh seeds for this total time",
     )
     parser.addoption("--seed", type=int, metavar="N", help="run randomized tests with this seed")
 
@@ -98,16 +98,20 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     budget = config.getoption("--night")
     if budget:
-        deselected = [item for item in items if not _is_randomized(item)]
+        deselected = [item for item in items if not _is_nightly(item)]
         config.hook.pytest_deselected(items=deselected)
-        items[:] = [item for item in items if _is_randomized(item)]
+        items[:] = [item for item in items if _is_nightly(item)]
         nightly = config.stash[_NIGHTLY_BUDGET_KEY] = NightlyBudget(
-            parse_duration_flag(budget) / SECOND, len(items)
+            parse_duration_flag(budget) / SECOND, sum(map(_is_randomized, items))
         )
         for item in items:
             item.add_marker(
                 pytest.mark.timeout(nightly.deadline - time.monotonic() + HANG_TIMEOUT_S)
             )
+
+
+def _is_nightly(item: pytest.Item) -> bool:
+    return _is_randomized(item) or item.get_closest_marker("nightly") is not None
 
 
 def _is_randomized(item: pytest.Item) -> bool:

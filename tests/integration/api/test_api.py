@@ -32,6 +32,8 @@ from weaklink.harness.base.errors import HistoryError, PlanError, UserError
 from weaklink.harness.generator import log
 from weaklink.systems.toy import ToySystem
 
+pytestmark = pytest.mark.quick
+
 RunPlanFixture = Any  # The type of the `weaklink` fixture.
 
 

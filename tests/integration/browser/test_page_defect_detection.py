@@ -4,11 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
-
 from tests.support.browser import Browser
-
-pytestmark = [pytest.mark.real, pytest.mark.ci]
 
 DEFECTIVE_PAGE = """<!doctype html><meta name="viewport" content="width=device-width">
 <style>@media (prefers-color-scheme: dark) { .night { background: #333 } }</style>

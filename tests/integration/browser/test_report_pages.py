@@ -12,8 +12,6 @@ from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 
-pytestmark = [pytest.mark.real, pytest.mark.ci]
-
 PARTITION = {"fault": "partition", "targets": ["n1"], "at": "1s", "duration": "2s"}
 SHORT_RUN_SETTINGS = {"time_limit": "4s", "rate": 40, "concurrency": 6, "nemesis": PARTITION}
 PLANS: dict[str, dict[str, Any]] = {

@@ -9,6 +9,8 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.compat.command_renames import translate_arguments
 from weaklink.harness.store.triage import _safe_repro_command
 
+pytestmark = pytest.mark.quick
+
 
 @pytest.mark.parametrize(
     ("old", "new", "warning_count"),

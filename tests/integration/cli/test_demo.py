@@ -12,6 +12,8 @@ from weaklink.harness.cli.commands import demo
 from weaklink.harness.cli.main import main
 from weaklink.harness.runner import demos
 
+pytestmark = pytest.mark.quick
+
 Output = pytest.CaptureFixture[str]
 PYTHON = ("yes", sys.version)
 

@@ -73,8 +73,6 @@ def read_history(results: str) -> bytes:
     return next(Path(results).glob("*/2*/history.jsonl")).read_bytes()
 
 
-@pytest.mark.real
-@pytest.mark.ci
 def test_cli_workers_replay_and_library_give_the_same_history():
     run_command("1", WEAKLINK, "run", "sets.yaml", "--results-dir", "one")
     run_command(
@@ -101,8 +99,6 @@ def test_cli_workers_replay_and_library_give_the_same_history():
     assert read_history("code") != read_history("one")
 
 
-@pytest.mark.real
-@pytest.mark.ci
 @pytest.mark.parametrize("campaign", ["fuzz", "chaos"])
 def test_campaign_history_is_independent_of_hash_seed_and_jobs(campaign: str):
     kill = {"fault": "kill", "targets": "n1", "at": "300ms", "duration": "50ms", "every": "300ms"}

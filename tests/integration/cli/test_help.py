@@ -14,6 +14,8 @@ from weaklink.harness.cli.app import app
 from weaklink.harness.cli.help_format import COMMAND_SECTIONS
 from weaklink.harness.cli.main import main
 
+pytestmark = pytest.mark.quick
+
 
 def walk_commands(name: str, command: Any) -> Iterator[tuple[str, Any]]:
     if not hasattr(command, "commands"):

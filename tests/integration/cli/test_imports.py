@@ -13,6 +13,8 @@ import weaklink
 from weaklink.checker.base.kernels import EXTENSION_MODULES, extension_path
 from weaklink.harness.drivers.process_sim.driver import CONTROLLER_MODULE, PRELOADED_PACKAGES
 
+pytestmark = pytest.mark.quick
+
 LARGE_LIBRARIES = {"numpy", "networkx", "matplotlib", "rich", "pygments", "paramiko"}
 PLAN_MACHINERY = {
     "yaml",

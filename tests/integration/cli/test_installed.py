@@ -131,8 +131,6 @@ assert weaklink.check(sys.argv[1], "register").verdict == "invalid"
 }
 
 
-@pytest.mark.real
-@pytest.mark.ci
 @pytest.mark.timeout(900)  # Starts a dozen processes with cold imports.
 def test_wheel_works_in_project_with_clashing_package_names(tmp_path: Path) -> None:
     pip = [sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w", str(tmp_path), str(ROOT)]

@@ -5,12 +5,15 @@ from __future__ import annotations
 import shlex
 from itertools import takewhile
 
+import pytest
 import yaml
 
 from tests.support.paths import ROOT
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.runner import plan_loader
 from weaklink.systems import REGISTRY
+
+pytestmark = pytest.mark.quick
 
 
 def test_nightly_chaos_command_runs_all_plans_for_bundled_systems() -> None:

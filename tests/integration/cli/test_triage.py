@@ -20,8 +20,6 @@ from weaklink.harness import report
 from weaklink.harness.cli.main import main
 from weaklink.harness.store.triage import load_triage
 
-pytestmark = [pytest.mark.real, pytest.mark.ci]
-
 SYSTEM_TEMPLATE = """
 from weaklink import plugin
 from bench.bugs.craq import VARIANTS

@@ -18,7 +18,7 @@ SOURCE = Path(__file__).with_name("service.py").read_text()
 EFFECTS = [effect.value for effect in RequestEffect]
 DELAY_S = 0.1
 SIMULATED = {"driver": "sim"}
-# `make test` covers live HTTP faults more cheaply, in tests/integration/cluster.
+# `make test-slow` covers live HTTP faults more cheaply, in tests/integration/cluster.
 LIVE_DRIVERS = [
     pytest.param(
         {"driver": "live", "driver_options": {"network_backend": "proxy"}},

@@ -145,7 +145,7 @@ CI_PLANS = (
 @pytest.mark.parametrize(
     "name",
     [
-        pytest.param(path.stem, marks=[pytest.mark.ci] if path.stem in CI_PLANS else [])
+        pytest.param(path.stem, marks=[pytest.mark.slow] if path.stem in CI_PLANS else [])
         for path in sorted(ROOT.glob("plans/programs/*.yaml"))
     ],
 )

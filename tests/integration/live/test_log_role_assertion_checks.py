@@ -19,7 +19,7 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.store.run_directory import load_run
 from weaklink.harness.store.run_result import RunResult
 
-pytestmark = [pytest.mark.live, pytest.mark.real, pytest.mark.ci, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 FAKE_NODE = str(Path(__file__).with_name("fake_node.py"))
 
 

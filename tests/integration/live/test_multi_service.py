@@ -142,7 +142,7 @@ VIOLATIONS_BY_BUG = {
 @pytest.mark.parametrize(
     "bugs",
     [
-        pytest.param([], marks=pytest.mark.ci),
+        pytest.param([], marks=pytest.mark.slow),
         ["twice", "money", "gap", "lost", "miscounted"],
         ["oversold", "lazy", "forgetful", "unbooked"],
     ],

@@ -112,7 +112,7 @@ def test_driver_conformance_in_namespaces(group: str, tmp_path: Path) -> None:
     run_conformance_checks(ProxyNamespaceDriver, tmp_path, *CONFORMANCE_CHECKS[group])
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_node_conformance_with_nft_backend(tmp_path: Path) -> None:
     run_conformance_checks(NftNamespaceDriver, tmp_path, *CONFORMANCE_CHECKS["nodes"])
 

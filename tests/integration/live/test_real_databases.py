@@ -48,7 +48,7 @@ REGISTER = ComponentSpec("cas-register", {"keys": 3})
 pytestmark = [pytest.mark.real, pytest.mark.live]
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "system",
     [
@@ -89,7 +89,7 @@ def test_partitioned_etcd_member_serves_stale_serializable_reads(
     assert not find_processes(run_token)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.needs("system: etcd", "network isolation", "packet delay (NFQUEUE)")
 def test_slow_etcd_member_answers_late_and_is_linearizable(tmp_path: Path, run_token: str) -> None:
     slow = ComponentSpec(
@@ -122,7 +122,7 @@ def list_latencies_during_fault(run_dir: Path, node: str) -> list[int]:
 @pytest.mark.needs("system: etcd", "hosts: namespaces", "partitions (nftables)")
 @pytest.mark.parametrize(
     ("read_mode", "verdict", "exit_code"),
-    [pytest.param("strong", "valid", 0, marks=pytest.mark.ci), ("serializable", "invalid", 1)],
+    [pytest.param("strong", "valid", 0, marks=pytest.mark.slow), ("serializable", "invalid", 1)],
 )
 def test_run_of_etcd_writes_a_robustness_report_with_the_same_verdict(
     read_mode: str, verdict: str, exit_code: int, tmp_path: Path, run_token: str
@@ -168,7 +168,7 @@ def test_bundled_tree_workload_runs_unchanged_on_zookeeper(tmp_path: Path, run_t
     assert not find_processes(run_token)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "system",
     [
@@ -186,7 +186,7 @@ def test_primary_without_faults_is_linearizable(
     assert not find_processes(run_token)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.needs("system: rabbitmq")
 def test_rabbitmq_quorum_queue_loses_nothing_under_partition(
     tmp_path: Path, run_token: str
@@ -205,7 +205,7 @@ def test_rabbitmq_quorum_queue_loses_nothing_under_partition(
     assert not find_processes(run_token)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("system", "options"),
     [

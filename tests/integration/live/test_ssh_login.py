@@ -83,7 +83,7 @@ def login_error(address: str, options: SshOptions = SshOptions()) -> str:  # noq
     return str(error.value)[len(address) + 2 :]
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_login_to_known_host_uses_default_key(sshd: SshTestServers) -> None:
     assert fetch_host_ip(sshd.hosts[0]) == sshd.addresses[0]
     assert sshd.wait_for_leftovers("t" * 12) == {}

@@ -71,7 +71,7 @@ def sshd(
 @pytest.mark.parametrize(
     "group",
     [
-        pytest.param(group, marks=[pytest.mark.ci] * (group == "runs"))
+        pytest.param(group, marks=[pytest.mark.slow] * (group == "runs"))
         for group in CONFORMANCE_CHECKS
     ],
 )

@@ -38,8 +38,7 @@ RECEIPTS = {
     "value_path": "[*].receipt",
     "expect": {"contains_each": "{order.receipt}"},
 }
-LIVE = pytest.param("live", marks=[pytest.mark.real, pytest.mark.ci])
-each_driver = pytest.mark.parametrize("driver", ["sim", LIVE])
+each_driver = pytest.mark.parametrize("driver", ["sim", "live"])
 
 
 class ShopRun(NamedTuple):
@@ -103,8 +102,6 @@ def test_correct_shop_passes_although_its_sessions_expire(run_shop: RunShop, dri
     assert main(["check", "latest"]) == 0
 
 
-@pytest.mark.real
-@pytest.mark.ci
 @each_driver
 def test_lost_order_is_reported_by_its_pseudonym(run_shop: RunShop, driver: str) -> None:
     run = run_shop(driver, behavior="lossy")
@@ -115,8 +112,6 @@ def test_lost_order_is_reported_by_its_pseudonym(run_shop: RunShop, driver: str)
     assert main(["check", "latest"]) == 1
 
 
-@pytest.mark.real
-@pytest.mark.ci
 @each_driver
 def test_wrong_password_is_named_and_does_not_pass(run_shop: RunShop, driver: str) -> None:
     run = run_shop(driver, password="another")
@@ -136,8 +131,6 @@ def test_smoke_run_shows_the_login_and_each_request(run_shop: RunShop, driver: s
     assert not any(path.endswith("history.jsonl") for path in run.files)
 
 
-@pytest.mark.real
-@pytest.mark.ci
 @each_driver
 def test_smoke_run_explains_a_failed_login(run_shop: RunShop, driver: str) -> None:
     run = run_shop(driver, "--smoke", "--json", password="another")

@@ -7,7 +7,6 @@ from datetime import UTC, datetime
 import pytest
 from msgspec.structs import replace
 
-from tests.conftest import SLOW_MARKS
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import find_bundled_plan
@@ -15,7 +14,6 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 
 # These measure the plans' detection power, which changes only with the plans.
-pytestmark = SLOW_MARKS
 MAX_SEEDS = 20
 KNOWN_FAILING_SEEDS = {  # Tried first.
     **{"mid_read": [2], "no_resend": [1], "no_lease": [1], "dirty_newest": [4]},

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tests.conftest import SLOW_MARKS
 from tests.support.paths import ROOT, bundled_system_plans
 from tests.support.seeds import Seeds
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE
@@ -21,7 +20,7 @@ from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run
 
 PLANS = bundled_system_plans()
-# Covers each system and kind of fault. `make real`, CI and the nightly workflow run all plans.
+# Covers each system and kind of fault. `make test-slow` and the nightly workflow run all plans.
 QUICK_PLANS = set(
     """
     toy-split-brain chain-storm craq-storm craq-member craq-lost-disk shard-storm raft-storm
@@ -35,7 +34,10 @@ STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 
 @pytest.mark.parametrize(
     "path",
-    [pytest.param(p, id=p.stem, marks=[] if p.stem in QUICK_PLANS else SLOW_MARKS) for p in PLANS],
+    [
+        pytest.param(p, id=p.stem, marks=pytest.mark.quick if p.stem in QUICK_PLANS else [])
+        for p in PLANS
+    ],
 )
 def test_plan_gives_its_expected_verdicts(path: Path, seeds: Seeds) -> None:
     for seed in seeds([1]):

@@ -11,11 +11,9 @@ import yaml
 from msgspec.structs import replace
 
 from bench.bugs.search import disable_invariants, inject_bug, run_trial
-from tests.conftest import SLOW_MARKS
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_plan
 
-pytestmark = SLOW_MARKS
 MAX_EXTRA_SEEDS = 50  # Tried after the plan's own seed, which is known to expose the bug.
 COMMON_SETTINGS = {
     "time_limit": "3s",

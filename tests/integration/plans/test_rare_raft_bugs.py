@@ -12,12 +12,10 @@ from textwrap import dedent
 import pytest
 
 from bench.bugs.search import inject_bug, run_trial
-from tests.conftest import SLOW_MARKS
 from weaklink.harness.contracts.system import NullInvariantChecker
 from weaklink.harness.runner.build import load_plan
 from weaklink.systems.raft.kv_store import RaftStore
 
-pytestmark = SLOW_MARKS
 MAX_EXTRA_SEEDS = 12  # Tried after the seed that is known to expose the bug.
 COMMON_SETTINGS = """
 recovery_time: 2s

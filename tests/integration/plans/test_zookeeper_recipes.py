@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tests.conftest import SLOW_MARKS
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from weaklink.harness.contracts.driver_kind import DriverMode
@@ -19,16 +18,9 @@ from weaklink.harness.runner.run_options import RunOptions
 PLANS = sorted((ROOT / "plans/zookeeper/recipes").glob("*.yaml"))
 STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 MAX_OPS = 2000
-SLOW_PLANS = (
-    *("list-append", "config", "config-without-watch", "lock-orphan", "lock-simple"),
-    *("barrier", "counter", "lock-scalable"),
-)
 
 
-@pytest.mark.parametrize(
-    "path",
-    [pytest.param(p, id=p.stem, marks=SLOW_MARKS if p.stem in SLOW_PLANS else []) for p in PLANS],
-)
+@pytest.mark.parametrize("path", PLANS, ids=lambda path: path.stem)
 def test_recipe_plan_gives_its_expected_verdicts(path: Path, seeds: Seeds) -> None:
     for seed in seeds([1]):
         plan = replace(load_plan(path), seed=seed, driver=DriverMode.SIM)

@@ -46,7 +46,6 @@ def serve(line):
 while True:
     threading.Thread(target=serve, args=[server.accept()[0].makefile("rw")]).start()
 """
-SLOW_MARKS = [pytest.mark.real, pytest.mark.ci]
 
 
 @pytest.fixture(autouse=True)
@@ -97,9 +96,9 @@ def run_with_history(plan: Plan) -> tuple[RunResult, History]:
     ("driver", "trigger", "description"),
     [
         ("sim", {"writes": "value"}, "n1 writes value"),
-        pytest.param("sim", {"logs": "^sav"}, "n1 logs 'sav'", marks=SLOW_MARKS),
-        pytest.param("live", {"writes": "value"}, "n1 writes value", marks=SLOW_MARKS),
-        pytest.param("live", {"logs": "^sav"}, "n1 logs 'sav'", marks=SLOW_MARKS),
+        ("sim", {"logs": "^sav"}, "n1 logs 'sav'"),
+        ("live", {"writes": "value"}, "n1 writes value"),
+        ("live", {"logs": "^sav"}, "n1 logs 'sav'"),
     ],
 )
 def test_triggered_kill_exposes_non_atomic_file_write(driver, trigger, description):
@@ -114,8 +113,8 @@ def test_triggered_kill_exposes_non_atomic_file_write(driver, trigger, descripti
     ("driver", "trigger"),
     [
         ("sim", {"writes": "*"}),
-        pytest.param("sim", {"creates": "value"}, marks=SLOW_MARKS),
-        pytest.param("live", {"creates": "value"}, marks=SLOW_MARKS),
+        ("sim", {"creates": "value"}),
+        ("live", {"creates": "value"}),
     ],
 )
 def test_a_program_that_renames_its_file_into_place_passes(driver, trigger):
@@ -124,8 +123,6 @@ def test_a_program_that_renames_its_file_into_place_passes(driver, trigger):
     assert [event for event in nemesis_events(history) if event.trigger]
 
 
-@pytest.mark.real
-@pytest.mark.ci
 def test_same_seed_and_explicit_faults_reproduce_trigger_times():
     plan = make_store_plan({"writes": "value"})
     (_, first), (_, second) = run_with_history(plan), run_with_history(plan)

@@ -44,6 +44,8 @@ from weaklink.harness.properties import (
 from weaklink.harness.properties.syntax import QueryProperty, parse_properties
 from weaklink.workloads.application.poller import PropertyPoller
 
+pytestmark = pytest.mark.quick
+
 # The first five seeds expose mutants that the others miss. If a mutant survives after a change to
 # the generator, widen the range to 10,000 to find a new seed.
 SEEDS = (2504, 2671, 2981, 5080, 6701, *range(1000))
@@ -344,6 +346,8 @@ def draw_default_scenarios() -> list[Scenario]:
 
 
 @pytest.mark.parametrize("rule", MUTANTS)
+@pytest.mark.real
+@pytest.mark.nightly
 def test_oracle_detects_broken_rule(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     function, old, new, behavior = MUTANTS[rule]
     source = textwrap.dedent(inspect.getsource(function))

@@ -146,6 +146,7 @@ def test_request_without_a_route_is_recorded_and_noted(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("driver", DRIVERS[:2])
+@pytest.mark.quick
 def test_call_is_applied_although_its_response_is_lost(
     driver: dict[str, Any], tmp_path: Path
 ) -> None:

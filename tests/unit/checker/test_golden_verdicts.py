@@ -3,9 +3,9 @@
 Each line of `frozen.txt` has one symbol per history of a kind: `.` is valid, `?` is unknown, and a
 digit or letter is the size of the counterexample (`a` is 10, `+` is 36 or more). Refactoring must
 not change any symbol. To change one, prove that the new verdict is right, and regenerate the file
-with `pytest tests/unit/checker/test_golden_verdicts.py --real --rewrite`.
+with `pytest tests/unit/checker/test_golden_verdicts.py --rewrite`.
 
-Without `--real` (as in `make test`), a tenth of the histories are checked.
+`make test` checks a tenth of the histories, and `make test-slow` checks all.
 """
 
 from __future__ import annotations
@@ -109,11 +109,11 @@ GENERATED_CASES: dict[str, tuple[int, Callable[[Random], CheckResult]]] = {
 }
 
 
-@pytest.mark.ci
+@pytest.mark.parametrize("percent", [10, pytest.param(100, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("kind", GENERATED_CASES)
-def test_generated_histories_match_golden_verdicts(kind: str, request: Any) -> None:
+def test_generated_histories_match_golden_verdicts(kind: str, percent: int, request: Any) -> None:
     count, check_case = GENERATED_CASES[kind]
-    count = count if request.config.getoption("--real") else count // 10
+    count = count * percent // 100
     compare_with_golden(kind, (check_case(Random(f"{kind}/{i}")) for i in range(count)), request)
 
 
@@ -141,7 +141,7 @@ def compare_with_golden(
     actual = "".join(map(result_symbol, results))
     lines = dict(line.rsplit(" ", 1) for line in GOLDEN_FILE.read_text().splitlines())
     if request.config.getoption("--rewrite"):
-        lines[kind] = actual
+        lines[kind] = actual + lines.get(kind, "")[len(actual) :]
         GOLDEN_FILE.write_text("".join(f"{kind} {symbols}\n" for kind, symbols in lines.items()))
     changed = [
         i for i, (old, new) in enumerate(zip(lines[kind], actual, strict=False)) if old != new

@@ -120,6 +120,7 @@ def test_trigger_that_never_fires_changes_nothing():
 
 
 @pytest.mark.live
+@pytest.mark.slow
 def test_triggers_fire_with_the_live_driver():
     faults = [
         {"fault": "pause", "trigger": {verb: name}, "not_before": "0s", "duration": "10ms"}

@@ -252,6 +252,7 @@ def test_mutation_is_permitted_only_where_documented(
 @pytest.mark.parametrize(
     ("name", "options", "mutation"), [case[:3] for case in CASES if case[3] == "detected"]
 )
+@pytest.mark.slow
 def test_mutation_is_detected(name: str, options: dict[str, Any], mutation: str) -> None:
     first_seed = FIRST_DETECTING_SEEDS.get((name, mutation), 0)
     runs = (run_mutation(name, options, mutation, first_seed + n) for n in range(MAX_SEEDS))
@@ -261,6 +262,7 @@ def test_mutation_is_detected(name: str, options: dict[str, Any], mutation: str)
 @pytest.mark.parametrize(
     ("name", "options", "mutation", "expected"), [case for case in CASES if case[3] != "detected"]
 )
+@pytest.mark.slow
 def test_permitted_or_inapplicable_mutation_fails_no_check(
     name: str, options: dict[str, Any], mutation: str, expected: str, seeds: Seeds
 ) -> None:

@@ -150,8 +150,7 @@ def test_page_starts_with_failure_groups_and_has_no_broken_links(tmp_path: Path)
     assert runs.split()[1:] == ["5", *["6"] * 13]
 
 
-@pytest.mark.real
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["index.html", "runs.html"])
 def test_pages_support_mobile_keyboard_and_dark_mode(
     name: str, browser: Browser, tmp_path: Path
@@ -159,8 +158,7 @@ def test_pages_support_mobile_keyboard_and_dark_mode(
     assert browser.find_problems(write_triage_page(tmp_path).with_name(name)) == []
 
 
-@pytest.mark.real
-@pytest.mark.ci
+@pytest.mark.slow
 def test_run_list_can_be_opened_filtered_and_sorted_by_keyboard(
     browser: Browser, tmp_path: Path
 ) -> None:

@@ -16,7 +16,6 @@ import pytest
 import yaml
 from jsonschema import Draft7Validator
 
-from tests.conftest import SLOW_MARKS
 from tests.support.paths import ROOT, repository_plans
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import OptionCode, OptionPath, format_path
@@ -192,7 +191,9 @@ def error_codes(plan: dict[str, Any]) -> set[str]:
 
 @pytest.mark.filterwarnings("ignore::weaklink.PlanDeprecationWarning")
 @pytest.mark.parametrize("section", ["", *SECTIONS])
-@pytest.mark.parametrize("step", [5, pytest.param(1, marks=SLOW_MARKS)], ids=["sample", "all"])
+@pytest.mark.parametrize(
+    "step", [5, pytest.param(1, marks=pytest.mark.slow)], ids=["sample", "all"]
+)
 def test_schema_and_validator_agree_on_mutated_plans(
     step: int, section: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -128,6 +128,7 @@ def find_failing_plan(bug: str, workload: str) -> Plan:
 @pytest.mark.parametrize(
     ("bug", "workload"), [("reads-without-round", "cas-register"), ("txn-reads-apart", "bank")]
 )
+@pytest.mark.slow
 def test_shrinking_removes_faults_and_ops_without_a_false_positive(bug: str, workload: str) -> None:
     """The shrunk plan lists full operations for cas-register, but only times for bank."""
     first, runner = start_shrinking(find_failing_plan(bug, workload))
@@ -166,8 +167,7 @@ def test_listed_operations_give_the_same_history(workload: str) -> None:
     assert before == after and len(before) > 100
 
 
-@pytest.mark.real
-@pytest.mark.ci
+@pytest.mark.slow
 def test_lowering_a_threshold_reduces_the_operations_needed() -> None:
     """The bug needs a snapshot, which takes 60 entries unless the setting is lowered."""
     system = {"name": "raft", "bug": "image-forgets-vote", "snapshot_every": 60}
@@ -260,6 +260,7 @@ def test_plan_is_unchanged_if_the_final_run_is_larger(
     )
 
 
+@pytest.mark.slow
 def test_shrunk_plan_reproduces_the_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

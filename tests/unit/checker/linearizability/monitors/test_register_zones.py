@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.conftest import SLOW_MARKS
 from tests.support.oracles.state_tables import (
     CASES_PER_SEED,
     MAX_OPS,
@@ -24,7 +23,7 @@ from weaklink.checker.linearizability.monitors.block_table import allocate_block
 from weaklink.checker.linearizability.monitors.failed_cas import GAVE_UP, PLACED, place_failed_cas
 from weaklink.checker.linearizability.monitors.register_zones import NO_VIOLATION, check_zones
 
-pytestmark = SLOW_MARKS
+pytestmark = pytest.mark.slow
 
 VALUE_COUNT = MAX_OPS + 2  # The initial value, one per write, and one that is never written.
 

@@ -10,7 +10,6 @@ from random import Random
 
 import pytest
 
-from tests.conftest import SLOW_MARKS
 from tests.support.oracles.state_tables import CASES_PER_SEED, VALID, generate_case
 from tests.support.seeds import Seeds
 from weaklink.checker.linearizability.search.native import depth_first_kernel
@@ -23,7 +22,7 @@ from weaklink.checker.linearizability.search.native.frontier_kernel import (
     TRUNCATE,
 )
 
-pytestmark = SLOW_MARKS
+pytestmark = pytest.mark.slow
 
 BEAMS = [(UNLIMITED, TRUNCATE), (1, TRUNCATE), (2, TRUNCATE), (1, MERGE), (2, MERGE)]
 

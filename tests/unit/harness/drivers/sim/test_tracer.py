@@ -146,8 +146,7 @@ def failed_run_dir(tmp_path: Path) -> Path:
     return directory
 
 
-@pytest.mark.real
-@pytest.mark.ci
+@pytest.mark.slow
 def test_invariant_violation_has_a_plot_and_a_readable_failure_report(
     failed_run_dir: Path, browser: Browser
 ) -> None:

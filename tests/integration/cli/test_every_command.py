@@ -1,0 +1,103 @@
+"""One short end-to-end test of each command, for `make test`. Other modules test the details."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from tests.support.paths import ROOT
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.cli.app import app
+
+pytestmark = [pytest.mark.quick, pytest.mark.live, pytest.mark.xdist_group("commands")]
+
+PLANS = {
+    "good": "{system: raft, workload: register, time_limit: 2s, rate: 50}",
+    "stale": """
+        system: zookeeper
+        workload: {name: register, keys: 1, readers: {node: n3, threads: 2}}
+        nemesis: {fault: partition, targets: [n3], at: 1s, duration: 2s}
+        time_limit: 3s
+        rate: 50
+    """,
+    "site": """
+        system:
+          services:
+            web: {command: [python3, -m, http.server, "{client}"]}
+        workload: {operations: {browse: {get: /}}}
+        checkers: [availability]
+        driver: sim
+        concurrency: 1
+        rate: 4
+        time_limit: 2s
+    """,
+}
+
+
+class Case(NamedTuple):
+    arguments: str
+    output: str
+    exit_code: int = EXIT_OK
+    stdin: str = ""
+
+
+CASES = {
+    "chaos": Case("good --max-time 0s --seed 0", "1 passed"),
+    "check": Case("latest", "Stale read", EXIT_FAILED),
+    "demo": Case("", "redis-failover"),
+    "doctor": Case("", "compiled kernels"),
+    "fuzz": Case("good --max-time 0s --seed 0", "1 passed"),
+    "github": Case("", "Stale read"),
+    "init": Case("--openapi notes-openapi.yaml", "weaklink run"),
+    "list": Case("", "stale"),
+    "maelstrom": Case("test -w echo --bin maelstrom/echo.py --time-limit 2 --rate 200", "PASS"),
+    "mutate": Case("good", "detected"),
+    "replay": Case("latest", "identical", EXIT_FAILED),
+    "report": Case("latest", "report.html"),
+    "run": Case("good", "PASS"),
+    "schema": Case("", '"$schema"'),
+    "shell": Case("zookeeper", "/a", stdin="create /a 1\n"),
+    "shrink": Case("latest --max-time 1ms", "shrunk.yaml", EXIT_FAILED),
+    "sweep": Case("site", "clients -> web: GET /"),
+    "validate": Case("good", "ok"),
+}
+
+
+def run_case(command: str, case: Case, directory: Path) -> None:
+    environment = {name: it for name, it in os.environ.items() if not name.startswith("GITHUB_")}
+    environment["PATH"] = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    process = subprocess.run(
+        ["weaklink", command, *shlex.split(case.arguments)],
+        cwd=directory,
+        env=environment,
+        input=case.stdin,
+        capture_output=True,
+        text=True,
+    )
+    assert process.returncode == case.exit_code, process.stdout + process.stderr
+    assert case.output in process.stdout, process.stdout + process.stderr
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a directory with the plans, and one failed run."""
+    directory = tmp_path_factory.mktemp("project")
+    (directory / "plans").mkdir()
+    for name, text in PLANS.items():
+        (directory / f"plans/{name}.yaml").write_text(text)
+    shutil.copy(ROOT / "docs/examples/notes-openapi.yaml", directory)
+    shutil.copytree(ROOT / "docs/examples/maelstrom", directory / "maelstrom")
+    run_case("run", Case("stale", "anomalies/", EXIT_FAILED), directory)
+    return directory
+
+
+@pytest.mark.parametrize("command", sorted(app.commands))
+def test_command_works(command: str, project: Path, tmp_path: Path) -> None:
+    run_case(command, CASES[command], shutil.copytree(project, tmp_path / "copy", symlinks=True))

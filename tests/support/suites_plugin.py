@@ -1,0 +1,39 @@
+"""A pytest plugin that assigns each test to one of three suites, which `--suite` selects.
+
+- `quick` (`make test`): the unit tests, and the end-to-end tests that are marked `quick`.
+- `slow` (`make test-slow`): the other end-to-end tests, and whatever is marked `slow`.
+- `real` (`make real`): the tests that are marked `real`. They are skipped without `--real`.
+
+A new end-to-end test is slow by default, so that `make test` grows only by a decision.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+# If a test has several of these markers, the first applies. Thus `slow` has CI run one test of a
+# module that is marked `real`.
+SUITES = ("slow", "real", "quick")
+END_TO_END_DIRECTORIES = ("tests/integration/", "tests/conformance/")
+
+
+def find_suite(item: pytest.Item) -> str:
+    default = "slow" if item.nodeid.startswith(END_TO_END_DIRECTORIES) else "quick"
+    return next((suite for suite in SUITES if item.get_closest_marker(suite)), default)
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--suite", choices=SUITES, help="run only the tests of this suite")
+    parser.addoption("--real", action="store_true", help="also run the tests marked `real`")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if suite := config.getoption("--suite"):
+        config.hook.pytest_deselected(items=[item for item in items if find_suite(item) != suite])
+        items[:] = [item for item in items if find_suite(item) == suite]
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    options = item.config.option
+    if find_suite(item) == "real" and not (options.real or options.night or options.suite):
+        pytest.skip("long test: run it with `make real` or `pytest --real`")
