@@ -44,7 +44,7 @@ from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_built_plan
 from weaklink.harness.runner.execution import run_catching_errors
-from weaklink.harness.runner.plan_info import build_plan_system
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search import sweep_cases
@@ -261,7 +261,7 @@ def generate_sweep_runs(bug: UpstreamBug, indices: range) -> Iterator[tuple[int,
     command = f"weaklink sweep {bug.plan} --driver sim"
     yield 0, recording, command
     result = run_plan(recording, RunOptions(retention=Retention.NONE))
-    system = build_plan_system(recording)
+    system = ResolvedPlan(recording).system
     assert isinstance(system, ExternalSystem)
     targets = sweep_cases.find_sweep_targets(system, is_simulated=True)
     cases = sweep_cases.list_cases(result.steps, targets, recording.time_limit, depth=1)

@@ -133,15 +133,15 @@ def _target_from_plan(
 ) -> _ShellTarget:
     """Return the system and hosts for a shell to start, as configured in a plan file."""
     nodes_override = () if node_count is None else (f"nodes={node_count}",)
-    plans = plan_loader.load_runnable_plans(
+    plans = plan_loader.build_plans(
         [path], plan_loader.PlanOverrides(set_options=(*set_options, *nodes_override), hosts=hosts)
     )
     if len(plans) != 1:
         raise UserError(f"{path}: a shell needs exactly one plan, but found {len(plans)}")
-    (plan,) = plans
+    built, plan = plans[0], plans[0].plan
     return _ShellTarget(
         plan.name,
-        components.system_spec(plan, components.build_workload(plan)),
+        built.spec,
         plan.hosts,
         plan.driver_options,
         SecretRedactor(plan).redact,

@@ -34,10 +34,12 @@ from weaklink.harness.plan.parser import ParsedPlan, PlanSource, parse_plan
 from weaklink.harness.plan.schema import LogRules, Plan
 from weaklink.harness.plan.yaml_source import FieldOverride
 from weaklink.harness.properties.python_declarations import PythonDeclarations, find_declarations
-from weaklink.harness.runner.components import build_driver, build_upgraded_system, system_spec
-from weaklink.harness.runner.plan_builder import BuiltPlan, PlanBuilder, SystemBuilder
+from weaklink.harness.runner.components import build_driver, build_upgraded_system
+from weaklink.harness.runner.plan_builder import BuiltPlan, PlanBuilder
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.seeded_bugs import without_bug
-from weaklink.harness.runner.system_config import log_rules
+from weaklink.harness.runner.system_config import locate_errors, log_rules
+from weaklink.harness.runner.validation import check_driver
 from weaklink.nemesis.package import compose_packages
 from weaklink.nemesis.target import find_first_node
 
@@ -98,14 +100,16 @@ def load_system(source: PlanSource, overrides: Sequence[str] = ()) -> tuple[Plan
         PlanError: If the system is invalid, or does not consist of programs and databases.
     """
     parsed = parse_plan(source, overrides, system_only=True).warn()
-    builder = SystemBuilder(parsed.plan or parsed.require_valid(), imports_plugins=True)
-    parsed.require_valid(builder.errors)
-    if not isinstance(builder.system, ExternalSystem):
-        name = builder.plan.system.name
+    plan = parsed.plan or parsed.require_valid()
+    resolved = ResolvedPlan(plan, system_only=True)
+    system = resolved.valid_system
+    parsed.require_valid(locate_errors(plan, [*resolved.errors, *check_driver(plan, system)]))
+    if not isinstance(system, ExternalSystem):
+        name = plan.system.name
         message = f"{name!r} has no URLs; only programs, services and databases can be started"
         parsed.require_valid([OptionError(("system",), message, OptionCode.UNSUPPORTED)])
-    assert isinstance(builder.system, ExternalSystem)
-    return builder.plan, builder.system
+    assert isinstance(system, ExternalSystem)
+    return plan, system
 
 
 def load_saved_plan(path: Path, overrides: Sequence[str | FieldOverride] = ()) -> BuiltPlan:
@@ -125,7 +129,9 @@ def _build_parsed(parsed: ParsedPlan, *, imports_plugins: bool) -> PlanBuilder:
     Raises:
         PlanError: If parsing or construction found any problem.
     """
-    builder = PlanBuilder(parsed.plan or parsed.require_valid(), imports_plugins=imports_plugins)
+    builder = PlanBuilder(
+        ResolvedPlan(parsed.plan or parsed.require_valid(), imports_plugins=imports_plugins)
+    )
     file_errors, file_issues = check_program_files(builder.plan)
     parsed.issues.extend(file_issues)
     parsed.require_valid([*builder.errors, *file_errors])
@@ -137,12 +143,12 @@ def find_plan_errors(plan: Plan) -> list[OptionError]:
 
     Return the errors, or an empty list if the plan is valid.
     """
-    return PlanBuilder(plan, imports_plugins=False).errors
+    return PlanBuilder(ResolvedPlan(plan, imports_plugins=False)).errors
 
 
-def is_runnable(plan: Plan) -> bool:
+def is_runnable(plan: Plan | ResolvedPlan) -> bool:
     """Return whether a plan is valid, by importing and constructing all its components."""
-    return not PlanBuilder(plan, imports_plugins=True).errors
+    return not PlanBuilder(plan if isinstance(plan, ResolvedPlan) else ResolvedPlan(plan)).errors
 
 
 def build_plan(plan: Plan) -> BuiltPlan:
@@ -151,7 +157,7 @@ def build_plan(plan: Plan) -> BuiltPlan:
     Raises:
         PlanError: If the plan is invalid.
     """
-    builder = PlanBuilder(plan, imports_plugins=True)
+    builder = PlanBuilder(ResolvedPlan(plan))
     _raise_errors(plan, builder.errors)
     return builder.to_built_plan()
 
@@ -196,9 +202,8 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
 def build_driver_config(built: BuiltPlan) -> DriverConfig:
     """Collect what a driver needs to run a plan."""
     plan, system, workload = built.plan, built.system, built.workload
-    spec = system_spec(plan, workload)
     return DriverConfig(
-        spec=spec,
+        spec=built.spec,
         system=system,
         nemesis=compose_packages(built.faults).nemesis,
         seed=plan.seed,
@@ -209,7 +214,7 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
         hosts=plan.hosts,
         properties=built.properties,
         application=built.application,
-        reconfigure=partial(build_upgraded_system, spec),
+        reconfigure=partial(build_upgraded_system, built.spec),
         upgrades=[
             (node, fault.options["to"])
             for fault in plan.nemesis
@@ -262,7 +267,7 @@ def build_recheck_checkers(plan: Plan, history: History) -> dict[str, Checker]:
         _raise_errors(plan, [OptionError((), message, OptionCode.UNSUPPORTED)])
     system, workload = without_bug(plan.system), without_bug(plan.workload)
     plan = replace(plan, driver_options={}, system=system, workload=workload)
-    builder = PlanBuilder(plan, imports_plugins=False, recorded=recorded)
+    builder = PlanBuilder(ResolvedPlan(plan, imports_plugins=False, recorded=recorded))
     _raise_errors(plan, builder.errors)
     reports_state = builder.system.reports_state if builder.system else bool(history.node_states)
     return build_checkers(builder.to_checkable_plan(), reports_state=reports_state)

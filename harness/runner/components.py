@@ -52,8 +52,8 @@ from weaklink.harness.plan.tunables import override_settings
 from weaklink.harness.properties.python_declarations import PythonOperation
 from weaklink.harness.runner.python_code import import_operations
 from weaklink.harness.runner.seeded_bugs import inject_workload_bug, select_bug, system_bugs
-from weaklink.harness.runner.system_config import effective_system, effective_traits
-from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SEEDED_BUG_MODULES
+from weaklink.harness.runner.system_config import effective_name, effective_system, effective_traits
+from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SEEDED_BUG_MODULES, get_system_traits
 
 if TYPE_CHECKING:
     from weaklink.nemesis.package import NemesisPackage
@@ -218,14 +218,16 @@ def _contract_violations(system: object) -> Iterator[str]:
                 yield f"{field}: {error}"
 
 
-def system_spec(plan: Plan, workload: Workload | None = None) -> SystemSpec:
+def system_spec(
+    plan: Plan, workload: Workload | None = None, system: ComponentSpec | None = None
+) -> SystemSpec:
     """Return the name, node count and final options with which to construct a plan's system.
 
     The options come from three sources. In increasing order of precedence, these are `workload`,
     the plan's system options, and the plan's `overrides`. Applying `overrides` to a user-defined
-    system imports that system's code.
+    system imports that system's code. `system` is the effective system, if it is known.
     """
-    system = effective_system(plan)
+    system = system or effective_system(plan)
     options = {**(workload.system_options if workload else {}), **system.options}
     if plan.overrides:
         options = {
@@ -233,7 +235,7 @@ def system_spec(plan: Plan, workload: Workload | None = None) -> SystemSpec:
                 system.name, options, partial(system_defaults, plan), plan.overrides
             )
         }
-    workload_options = plan.workload.options if effective_traits(plan).has_services else {}
+    workload_options = plan.workload.options if get_system_traits(system.name).has_services else {}
     if plan.has_user_class:
         workload_options = {**workload_options, "name": plan.workload.name}
     return SystemSpec(system.name, plan.nodes, options, workload_options)
@@ -312,7 +314,7 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
     if plan.has_user_class:
         return build_python_workload(plan, import_operations(plan))
     name, options = plan.workload.name, plan.workload.options
-    factories = workload_factories(effective_system(plan).name)
+    factories = workload_factories(effective_name(plan))
     if not is_import_path(name) and name not in factories:
         raise _unknown_name_error("workload", name, factories)
     factory = import_plugin(name) if is_import_path(name) else factories[name]
@@ -405,9 +407,7 @@ def build_driver(plan: Plan, system: System | None) -> Driver:
     if kind is DriverKind.PROCESS_SIM:
         from weaklink.harness.drivers.process_sim.driver import ProcessSimDriver
 
-        factory = workload_factories(effective_system(plan).name).import_paths.get(
-            plan.workload.name
-        )
+        factory = workload_factories(effective_name(plan)).import_paths.get(plan.workload.name)
         modules = [factory.partition(":")[0]] if factory else []
         if plan.has_user_class or plan.python_properties:
             modules += PYTHON_WORKLOAD_MODULES

@@ -5,68 +5,27 @@ from __future__ import annotations
 import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from functools import partial
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System, is_import_path
-from weaklink.harness.contracts.workload import SystemInfo, Workload
+from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.plan.tunables import SettingValue, find_settings, strip_service_prefix
-from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variable_values
 from weaklink.harness.runner.components import (
     build_system,
-    build_workload,
-    system_defaults,
     system_spec,
 )
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.seeded_bugs import bugs_in_plan
-from weaklink.harness.runner.system_config import effective_system, effective_traits
-
-
-def build_plan_system(plan: Plan) -> System:
-    """Construct a plan's system, including the system options that its workload sets."""
-    return build_system(system_spec(plan, build_workload(plan)))
-
-
-def tunable_settings(plan: Plan, workload: Workload | None = None) -> dict[str, SettingValue]:
-    """Return the system's numeric settings that a plan's `overrides` may change.
-
-    The result maps each name to its value before any overrides. It omits the settings that the
-    workload controls. It also omits names that come from an environment variable, because they may
-    be part of a secret.
-
-    If the system is user-defined, this function imports it.
-    """
-    system = effective_system(plan)
-    all_settings = find_settings(system.name, system.options, partial(system_defaults, plan))
-    controlled = (workload or build_workload(plan)).system_options
-    secrets = [
-        value
-        for (_, text), template in plan.variables.items()
-        for _, value in extract_variable_values(text, template)
-        if value not in template and not value.isdigit()
-    ]
-
-    def is_secret(name: str) -> bool:
-        return any(
-            name in secret or (len(secret) >= MIN_SECRET_LENGTH and secret in name)
-            for secret in secrets
-        )
-
-    return {
-        name: value
-        for name, value in all_settings.items()
-        if name not in controlled and not is_secret(strip_service_prefix(name))
-    }
+from weaklink.harness.runner.system_config import effective_traits
 
 
 def driver_kind(plan: Plan) -> DriverKind:
     """Return the driver that runs a plan. This may have to build the plan's system."""
     return select_driver(
-        plan.driver, build_plan_system(plan) if plan.driver.deterministic else None
+        plan.driver, ResolvedPlan(plan).system if plan.driver.deterministic else None
     )
 
 

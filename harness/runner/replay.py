@@ -21,11 +21,12 @@ from weaklink.harness.history.replay_comparison import normalize_events
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.build import load_saved_plan
-from weaklink.harness.runner.plan_info import build_plan_system, driver_kind
+from weaklink.harness.runner.plan_info import driver_kind
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.repro_command import (
     format_replay_command,
 )
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.store.replay_result import find_first_difference
 from weaklink.harness.store.run_directory import (
     HISTORY_FILE,
@@ -87,7 +88,7 @@ def _parse_breakpoint(plan: Plan, node: str, time_text: str) -> tuple[str, Nanos
             f"--debug: only external programs can be debugged, and {plan.system.name} has no "
             "processes"
         )
-    nodes = all_node_ids(build_plan_system(plan))
+    nodes = all_node_ids(ResolvedPlan(plan).system)
     if node not in nodes:
         raise UserError(f"--debug: unknown node {node!r}; {suggest_spelling(node, list(nodes))}")
     if not sys.stdin.isatty():

@@ -7,7 +7,7 @@ operations, because only `services` can execute those requests.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from weaklink.harness.base.options import (
@@ -57,9 +57,14 @@ def effective_system(plan: Plan) -> ComponentSpec:
     return ComponentSpec(SERVICES, {"services": {DEFAULT_SERVICE: service}})
 
 
+def effective_name(plan: Plan) -> str:
+    """Return the name of the system that is actually constructed for a plan."""
+    return SERVICES if runs_as_service(plan) else plan.system.name
+
+
 def effective_traits(plan: Plan) -> SystemTraits:
     """Return the static traits of the system that is actually constructed for a plan."""
-    return get_system_traits(SERVICES if runs_as_service(plan) else plan.system.name)
+    return get_system_traits(effective_name(plan))
 
 
 def path_in_plan(plan: Plan, path: OptionPath) -> OptionPath:
@@ -71,6 +76,11 @@ def path_in_plan(plan: Plan, path: OptionPath) -> OptionPath:
         return path
     inner = path[4:] if path[3:4] == (plan.system.name,) else path[3:]
     return ("nodes",) if inner == (REPLICAS,) else ("system", *inner)
+
+
+def locate_errors(plan: Plan, errors: Iterable[OptionError]) -> list[OptionError]:
+    """Return the errors with the paths that the user wrote."""
+    return [OptionError(path_in_plan(plan, it.path), it.message, it.code) for it in errors]
 
 
 def log_rules(plan: Plan) -> LogRules:

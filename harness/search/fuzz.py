@@ -16,9 +16,10 @@ from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import plan_info, plan_loader
+from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.execution import ExecutorConfig
 from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.subprocess_run import run_timeout
@@ -106,7 +107,7 @@ def _record_application_steps(
     recordings = {
         plan.name: replace(make_recording_plan(plan), seed=0)
         for plan in plans
-        if plan.has_custom_operations and not _has_elections(plan_info.build_plan_system(plan))
+        if plan.has_custom_operations and not _has_elections(ResolvedPlan(plan).system)
     }
     if not recordings:
         return {}
@@ -161,7 +162,7 @@ def _excuse_rejected_settings(
     if (
         outcome.error is None
         or not settings
-        or not isinstance(plan_info.build_plan_system(plan), ExternalSystem)
+        or not isinstance(ResolvedPlan(plan).system, ExternalSystem)
     ):
         return outcome
     error = outcome.error

@@ -55,6 +55,7 @@ from weaklink.harness.plan.schema import (
     list_package_names,
 )
 from weaklink.harness.runner import build, components, plan_info
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import RESEED_OPTIONS
 from weaklink.harness.search.random_plans.boundary_values import sample_low_thresholds
 from weaklink.harness.search.random_plans.cluster_config import (
@@ -475,7 +476,7 @@ def _find_reachable_thresholds(run: FailingRun) -> dict[str, int]:
 
     The result maps each setting that can still be lowered to its current value.
     """
-    settings = {**plan_info.tunable_settings(run.plan), **run.plan.overrides}
+    settings = {**ResolvedPlan(run.plan).settings, **run.plan.overrides}
     counts = {
         name: value
         for name, value in settings.items()

@@ -27,8 +27,9 @@ from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.report import sweep_report
 from weaklink.harness.report.sweep_report import CaseReport
-from weaklink.harness.runner import build, plan_info, plan_loader
+from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
@@ -164,7 +165,7 @@ class _SweepSource(CaseSource[SweepResult]):
 
     def __init__(self, plan: Plan, options: CampaignOptions, depth: int, *, resume: bool) -> None:
         overrides, executor = options.overrides, options.executor
-        system = plan_info.build_plan_system(plan)
+        system = ResolvedPlan(plan).system
         if not isinstance(system, ExternalSystem):
             raise UserError(f"{plan.name}: only programs can be swept: use `weaklink fuzz`")
         assigned = {assignment.partition("=")[0] for assignment in overrides.set_options}

@@ -23,12 +23,12 @@ from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import SettingValue
-from weaklink.harness.runner import plan_info
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.cluster_config import (
     configure_for_follow_ups,
     randomize_config,
-    runnable_or,
+    try_changes,
 )
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler, is_cluster_specific
 
@@ -72,7 +72,7 @@ def list_fuzzable_settings(plan: Plan) -> list[str]:
     """Return the names of the settings that the fuzzer may change for this base plan."""
     return [
         name
-        for name in boundary_values.list_fuzzable(plan_info.tunable_settings(plan))
+        for name in boundary_values.list_fuzzable(ResolvedPlan(plan).settings)
         if name not in plan.overrides
     ]
 
@@ -102,7 +102,8 @@ def generate_plan(
     )
     if not plan.driver.deterministic:
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
-    driver = plan_info.driver_kind(plan)
+    current = ResolvedPlan(plan)
+    driver = current.driver
     strategy = KEEP_BASE if keeps_base else rng.choice(WEIGHTED_STRATEGIES)
     if driver is DriverKind.SIM and strategy in (ISOLATE_NODE, MIXED_FAULTS):
         # A separate stream leaves the plans of all other seeds as they were.
@@ -110,20 +111,19 @@ def generate_plan(
         strategy = FOLLOW_UP if is_follow_up else strategy
     base_faults: Sequence[ComponentSpec] = base.nemesis
     if strategy == CROSSOVER and driver is DriverKind.SIM and not is_import_path(plan.system.name):
-        plan, base_faults = _cross_with_other_plan(plan, plans, rng)
+        current, base_faults = _cross_with_other_plan(current, plans, rng)
     if not keeps_base:
-        plan = randomize_config(
-            plan, plans, rng, maximize_observation=strategy in (ISOLATE_NODE, FOLLOW_UP)
+        current = randomize_config(
+            current, plans, rng, maximize_observation=strategy in (ISOLATE_NODE, FOLLOW_UP)
         )
     if strategy == FOLLOW_UP:
-        plan = configure_for_follow_ups(replace(plan, time_limit=base.time_limit), rng)
+        current = configure_for_follow_ups(current.with_changes(time_limit=base.time_limit), rng)
+    plan, options = current.plan, current.plan.driver_options
     if driver.capabilities.controls_schedule and rng.random() < SCHEDULE_SEARCH_PROBABILITY:
-        plan = replace(
-            plan,
-            driver_options={"schedule_depth": rng.choice((1, 2, 2, 2, 3)), **plan.driver_options},
-        )
+        options = {"schedule_depth": rng.choice((1, 2, 2, 2, 3)), **options}
     if driver is DriverKind.SIM:
-        plan = replace(plan, driver_options={**RESEED_OPTIONS, **plan.driver_options})
+        options = {**RESEED_OPTIONS, **options}
+    current = current.with_changes(driver_options=options)
     # The probability of keeping each fault of the base plan.
     keep_probability = {ISOLATE_NODE: 0, FOLLOW_UP: 0, MIXED_FAULTS: rng.choice((0, 0.5))}.get(
         strategy, 1
@@ -133,10 +133,10 @@ def generate_plan(
     )
     for fault in base_faults:
         if rng.random() < keep_probability and (has_base_cluster or not is_cluster_specific(fault)):
-            plan = _add_fault_if_valid(plan, fault)
+            current = _add_fault_if_valid(current, fault)
     sources = plans if driver is DriverKind.SIM else [base]
-    sampler = FaultSampler(plan, sources, rng, steps.get(base.name, ()))
-    return _add_random_faults(plan, strategy, sampler, rng)
+    sampler = FaultSampler(current, sources, rng, steps.get(base.name, ()))
+    return _add_random_faults(current, strategy, sampler, rng)
 
 
 def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, SettingValue]:
@@ -159,51 +159,55 @@ def _generated_plan_name(base: Plan) -> str:
     return f"fuzz-{base.name}"
 
 
-def _add_random_faults(plan: Plan, strategy: str, sampler: FaultSampler, rng: Random) -> Plan:
-    """Return `plan` with random faults added. The fuzzing `strategy` decides how many and which."""
+def _add_random_faults(
+    current: ResolvedPlan, strategy: str, sampler: FaultSampler, rng: Random
+) -> Plan:
+    """Return `current` with random faults added. The `strategy` decides how many and which."""
     if strategy == FOLLOW_UP:
         for fault in sampler.sample_follow_up():
-            plan = _add_fault_if_valid(plan, fault)
-        if plan.nemesis:
-            return plan
+            current = _add_fault_if_valid(current, fault)
+        if current.plan.nemesis:
+            return current.plan
         strategy = MIXED_FAULTS  # The system excludes these faults.
     if strategy == ISOLATE_NODE:
         for fault in (sampler.sample_isolation(), sampler.sample_triggered_kill())[
             : rng.choice((1, 2))
         ]:
-            plan = _add_fault_if_valid(plan, fault)
+            current = _add_fault_if_valid(current, fault)
     extra_counts = {
         KEEP_BASE: (0, 1, 2),
         CROSSOVER: (0, 1, 2),
         ISOLATE_NODE: (0,),
         MIXED_FAULTS: (1, 2, 2, 3, 4),
     }[strategy]
-    target_count = max(1, len(plan.nemesis) + rng.choice(extra_counts))
+    target_count = max(1, len(current.plan.nemesis) + rng.choice(extra_counts))
     for _ in range(MAX_FAULT_ATTEMPTS):
-        if len(plan.nemesis) < target_count:
-            plan = _add_fault_if_valid(plan, sampler.sample_any())
-    if plan_info.driver_kind(plan) is DriverKind.SIM:
+        if len(current.plan.nemesis) < target_count:
+            current = _add_fault_if_valid(current, sampler.sample_any())
+    if current.driver is DriverKind.SIM:
         for probability, sample_fault in (
             (0.25, sampler.sample_duplication),
             (0.4 * (strategy != KEEP_BASE), sampler.sample_slow_network),
         ):
-            plan = _add_fault_if_valid(plan, sample_fault()) if rng.random() < probability else plan
-    return plan
+            if rng.random() < probability:
+                current = _add_fault_if_valid(current, sample_fault())
+    return current.plan
 
 
 def _cross_with_other_plan(
-    plan: Plan, plans: Sequence[Plan], rng: Random
-) -> tuple[Plan, Sequence[ComponentSpec]]:
-    """Mix `plan` with one of `plans`, chosen at random, as in genetic crossover.
+    current: ResolvedPlan, plans: Sequence[Plan], rng: Random
+) -> tuple[ResolvedPlan, Sequence[ComponentSpec]]:
+    """Mix `current` with one of `plans`, chosen at random, as in genetic crossover.
 
     The choice first picks a kind of fault and then a plan that has that kind. Rare kinds are
     therefore as likely as common ones.
 
     Returns:
-        `(mixed plan, faults)`. The mixed plan is `plan` with the other plan's node count and
+        `(mixed plan, faults)`. The mixed plan is `current` with the other plan's node count and
             additional system options. The faults are those of the other plan, for the caller to
                 add.
     """
+    plan = current.plan
     kinds = sorted(
         {
             fault.name
@@ -217,12 +221,12 @@ def _cross_with_other_plan(
         [candidate for candidate in plans if kind in (f.name for f in candidate.nemesis)] or [plan]
     )
     options = {**other.system.options, **plan.system.options}
-    crossed = replace(plan, nodes=other.nodes, system=ComponentSpec(plan.system.name, options))
-    return runnable_or(crossed, plan), [
-        fault for fault in other.nemesis if not is_cluster_specific(fault)
-    ]
+    crossed = try_changes(
+        current, nodes=other.nodes, system=ComponentSpec(plan.system.name, options)
+    )
+    return crossed, [fault for fault in other.nemesis if not is_cluster_specific(fault)]
 
 
-def _add_fault_if_valid(plan: Plan, fault: ComponentSpec) -> Plan:
-    """Return `plan` with `fault` added, or unchanged if the result could not run."""
-    return runnable_or(replace(plan, nemesis=(*plan.nemesis, fault)), plan)
+def _add_fault_if_valid(current: ResolvedPlan, fault: ComponentSpec) -> ResolvedPlan:
+    """Return `current` with `fault` added, or unchanged if the result could not run."""
+    return try_changes(current, nemesis=(*current.plan.nemesis, fault))

@@ -8,7 +8,6 @@ from typing import Any
 
 from weaklink.harness.analysis.fault_intervals import LEADING_ROLES
 from weaklink.harness.base.durations import MS, US, parse_duration, serialize_duration
-from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import (
@@ -22,7 +21,7 @@ from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.injection.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner import plan_info
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.validation import fault_kind
 from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.random_plans import boundary_values
@@ -50,7 +49,7 @@ WEIGHTED_PARTITION_SHAPES = ("one-way", "one-way", "bridge", "majorities-ring")
 
 def get_excluded_faults(plan: Plan) -> Mapping[str, str]:
     """Return the fault kinds that the system's guarantees do not cover, each with the reason."""
-    return plan_info.build_plan_system(plan).capabilities.excluded_faults
+    return ResolvedPlan(plan).system.capabilities.excluded_faults
 
 
 def is_cluster_specific(fault: ComponentSpec) -> bool:
@@ -92,21 +91,24 @@ class FaultSampler:
     """
 
     def __init__(
-        self, plan: Plan, plans: Sequence[Plan], rng: Random, steps: Sequence[StepEvent] = ()
+        self,
+        resolved: ResolvedPlan,
+        plans: Sequence[Plan],
+        rng: Random,
+        steps: Sequence[StepEvent] = (),
     ) -> None:
-        """Prepare to generate random faults for the system of `plan`.
+        """Prepare to generate random faults for the system of a plan.
 
         Besides the standard fault kinds, the faults in `plans`, the fuzzer's base plans, may be
         reused. If an application's `steps` were recorded, faults hit only the services and links
         that had traffic, and start at a step instead of at a log line or a file change.
         """
-        self._plan, self._rng = plan, rng
-        self._system = system = plan_info.build_plan_system(plan)
+        self._plan = plan = resolved.plan
+        self._resolved, self._rng = resolved, rng
+        self._system = system = resolved.system
         self._is_live = not plan.driver.deterministic
-        self._duration_range_ms = FAULT_DURATIONS_MS[select_driver(plan.driver, system)]
-        times = boundary_values.find_system_durations(
-            plan, {**plan_info.tunable_settings(plan), **plan.overrides}
-        )
+        self._duration_range_ms = FAULT_DURATIONS_MS[resolved.driver]
+        times = boundary_values.find_system_durations(plan, {**resolved.settings, **plan.overrides})
         self._system_durations_ms = [time / MS for time in times]
         # (start, end, period) in milliseconds of the last fault that was scheduled with `at`.
         self._last_fixed_schedule: tuple[float, float, float] | None = None
@@ -133,7 +135,7 @@ class FaultSampler:
             (*STANDARD_KINDS, "replace") if REPLACE_NODE in system.supports else STANDARD_KINDS
         )
         kinds = {*self._standard_kinds, *(fault.name for fault in self._base_faults)}.difference(
-            get_excluded_faults(plan)
+            system.capabilities.excluded_faults
         )
         self._kinds = [
             *sorted(kinds),
@@ -248,7 +250,7 @@ class FaultSampler:
 
     def sample_follow_up(self) -> list[ComponentSpec]:
         """Sample pairs of faults, of which the second strikes while the cluster reacts."""
-        faults = FollowUpSampler(self._plan, self._rng).sample()
+        faults = FollowUpSampler(self._resolved, self._rng).sample()
         return [fault for fault in faults if fault.name in self._kinds]
 
     def sample_duplication(self) -> ComponentSpec:

@@ -13,8 +13,8 @@ from typing import Any
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.nemesis import TRIGGER_NODE
 from weaklink.harness.injection.triggers import rare_triggers
-from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner import plan_info
+from weaklink.harness.plan.schema import ComponentSpec
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 
@@ -26,11 +26,11 @@ LATE_DUPLICATES_PROBABILITY = 0.5
 class FollowUpSampler:
     """Samples the faults of one run. All times are in milliseconds."""
 
-    def __init__(self, plan: Plan, rng: Random) -> None:
-        self._system = system = plan_info.build_plan_system(plan)
-        self._time_limit, self._rng = plan.time_limit / MS, rng
+    def __init__(self, resolved: ResolvedPlan, rng: Random) -> None:
+        self._system = system = resolved.system
+        self._time_limit, self._rng = resolved.plan.time_limit / MS, rng
         self._leaders = sorted(system.roles & {"head", "tail"} or system.roles & {"leader"})
-        self._failover = _estimate_failover_time(plan)
+        self._failover = _estimate_failover_time(resolved)
         # The start of the current episode, and the duration of its first fault.
         self._start = self._outage = 0.0
 
@@ -139,13 +139,13 @@ class FollowUpSampler:
         return ComponentSpec(kind, {"targets": targets, "trigger": event, **schedule})
 
 
-def _estimate_failover_time(plan: Plan) -> float:
+def _estimate_failover_time(resolved: ResolvedPlan) -> float:
     """Return the longest plausible timeout for the failure of a node, in milliseconds."""
     settings = {
         name: value
-        for name, value in {**plan_info.tunable_settings(plan), **plan.overrides}.items()
+        for name, value in {**resolved.settings, **resolved.plan.overrides}.items()
         if name not in boundary_values.HARNESS_TIMEOUTS and "session" not in name  # Of clients.
     }
     low, high = FAILOVER_RANGE_MS
-    times = (time / MS for time in boundary_values.find_system_durations(plan, settings))
+    times = (time / MS for time in boundary_values.find_system_durations(resolved.plan, settings))
     return max((time for time in times if low <= time <= high), default=DEFAULT_FAILOVER_MS)

@@ -16,6 +16,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS, DisruptRequests
 from weaklink.harness.contracts.request_faults import RequestEffect
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import find_plan_errors, load_built_plan
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.fault_schedules import FaultSampler
 from weaklink.harness.search.shrinker import _generate_simpler_plans
 
@@ -94,7 +95,7 @@ def test_live_plan_that_cannot_use_relays_is_rejected(keys: dict[str, Any]) -> N
 
 def test_fuzzer_varies_the_effect_and_keeps_the_scope() -> None:
     plan = load_plan(driver="sim")
-    sampler = FaultSampler(plan, [plan], Random(0))
+    sampler = FaultSampler(ResolvedPlan(plan), [plan], Random(0))
     sampled = [fault for _ in range(200) if (fault := sampler.sample_any()).name == "http"]
     assert not find_plan_errors(replace(plan, nemesis=tuple(sampled)))
     faults = [fault.options for fault in sampled]

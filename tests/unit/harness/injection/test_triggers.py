@@ -20,7 +20,8 @@ from weaklink.harness.injection.triggers import (
     parse_triggers,
 )
 from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
-from weaklink.harness.runner import build, plan_info
+from weaklink.harness.runner import build
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.shrinker import extract_applied_faults
@@ -169,7 +170,7 @@ def test_every_fuzzable_trigger_is_valid_in_a_plan(system):
         if system == "program"
         else make_plan(system=system, driver="live")
     )
-    triggers = candidate_triggers(plan_info.build_plan_system(base))
+    triggers = candidate_triggers(ResolvedPlan(base).system)
     fault = replace(base.workload, name="kill", options={"trigger": triggers, "duration": "1s"})
     assert not build.find_plan_errors(replace(base, nemesis=(fault,)))
 

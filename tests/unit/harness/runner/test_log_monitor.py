@@ -17,9 +17,10 @@ from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.antithesis_assertions import AssertionReport, parse_assertion_line
 from weaklink.harness.plan.schema import LogRules, dump_plan
-from weaklink.harness.runner import build, components, plan_info
+from weaklink.harness.runner import build, components
 from weaklink.harness.runner.log_monitor import MAX_REREAD_BYTES, LogMonitor, find_forbidden_lines
 from weaklink.harness.runner.recheck import recheck_run
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.systems import EXTERNAL_SYSTEMS
@@ -196,8 +197,8 @@ def test_each_node_has_the_patterns_of_the_plan_the_system_and_its_service(tmp_p
     file.write_text(dump_plan(build.load_plan(file)))  # Use the form that a run saves.
     rules = build.assemble_test(build.load_plan(file, ["driver=live"])).log_rules
     builtin_patterns = (
-        plan_info.build_plan_system(build.load_plan(file))
-        .service_of("db1")
+        ResolvedPlan(build.load_plan(file))
+        .system.service_of("db1")
         .node_settings.fatal_log_patterns
     )  # type: ignore[attr-defined]
     extra_patterns = {

@@ -13,7 +13,8 @@ from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress
 from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.runner import build, components, plan_info
+from weaklink.harness.runner import build, components
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.systems import EXTERNAL_SYSTEMS
 
 BUILT_IN_DATABASES = sorted(EXTERNAL_SYSTEMS.keys() - {"program", "services", "compose"})
@@ -81,6 +82,6 @@ def test_old_name_of_the_etcd_lock_timeout_still_works() -> None:
     system = {"name": "etcd", "patience": "15s"}
     with pytest.warns(PlanDeprecationWarning):
         plan = build.load_plan({"system": system, "workload": "register", "driver": "live"})
-    etcd = plan_info.build_plan_system(plan)
+    etcd = ResolvedPlan(plan).system
     assert isinstance(etcd, ExternalSystem)
     assert etcd.client_settings.operation_timeouts["lock"] == 15 * SECOND

@@ -12,7 +12,7 @@ from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.runner.build import load_built_plan, load_plan
-from weaklink.harness.runner.plan_info import build_plan_system
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.services.service_options import (
@@ -58,7 +58,7 @@ def plan_issues(**overrides: Any) -> list[tuple[str, str]]:
 
 def test_nodes_are_named_by_service_and_clients_use_http_service() -> None:
     plan = load_plan(shop_plan())
-    system = build_plan_system(plan)
+    system = ResolvedPlan(plan).system
     assert system.name == "api" and system.nodes == ("api1", "api2")
     assert system.managers == ("db1", "queue1", "order-worker1", "order-worker2", "order-worker3")
     assert plan.nodes == 7
@@ -67,7 +67,7 @@ def test_nodes_are_named_by_service_and_clients_use_http_service() -> None:
 def test_database_is_asked_for_its_final_state_only_if_it_has_the_built_in_tables() -> None:
     def reports_state(workload: Any) -> bool:
         plan = shop_plan(system={"services": {"db": "postgres"}}, workload=workload)
-        return build_plan_system(load_plan(plan)).reports_state
+        return ResolvedPlan(load_plan(plan)).system.reports_state
 
     assert reports_state("register")
     assert not reports_state({"operations": {"look": {"sql": "select 1"}}})
@@ -110,7 +110,7 @@ def test_single_system_accepts_custom_operations() -> None:
     plan = shop_plan(
         system="postgres", workload={"operations": {"add": {"sql": "insert {unique}"}}}
     )
-    system = build_plan_system(load_plan(plan | {"nodes": 2}))
+    system = ResolvedPlan(load_plan(plan | {"nodes": 2})).system
     assert (system.name, system.nodes) == ("postgres", ("n1", "n2"))
 
 
@@ -200,7 +200,7 @@ def test_ambiguous_request_must_name_its_service() -> None:
     ]
     operations = {"order": {**ORDER_OPERATIONS["order"], "service": "admin"}}
     plan = shop_plan(system={"services": two_apis}, workload={"operations": operations})
-    assert build_plan_system(load_plan(plan)).nodes == ("admin1",)
+    assert ResolvedPlan(load_plan(plan)).system.nodes == ("admin1",)
 
 
 @pytest.mark.parametrize(

@@ -15,9 +15,9 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.contracts.system import plugin
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.plan.tunables import find_source_durations
-from weaklink.harness.runner import components, plan_info
+from weaklink.harness.runner import components
 from weaklink.harness.runner.build import load_built_plan, load_plan
-from weaklink.harness.runner.plan_info import tunable_settings
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import (
     boundary_values,
     generate_plan,
@@ -40,7 +40,7 @@ def make_plan(system: Any, **extra: Any) -> Plan:
 
 
 def test_settings_are_found_in_command_environment_and_files() -> None:
-    settings = tunable_settings(make_plan(STORE_PROGRAM))
+    settings = ResolvedPlan(make_plan(STORE_PROGRAM)).settings
     assert settings == {
         **{"--snapshot-every": 10000, "--lease-ms": 600, "--port": 90, "PING_MS": 100},
         **{"maxBatch": 64, "timeout": "1s", "startup_timeout": "30s"},
@@ -68,7 +68,7 @@ def test_services_and_databases_have_settings_too() -> None:
     for name in ("db snapshot_every", "api --snapshot-every"):
         assert any(generated.overrides.get(name, 99) <= 30 for generated in plans)
     small = next(generated for generated in plans if "api replicas" in generated.overrides)
-    assert plan_info.build_plan_system(small).services == {
+    assert ResolvedPlan(small).system.services == {
         "db": ("db1", "db2"),
         "api": ("api1", "api2"),
     }  # type: ignore[attr-defined]
@@ -116,7 +116,7 @@ def test_delays_cluster_just_above_durations_in_the_source(tmp_path: Path) -> No
     plan = make_plan(
         {"command": ["python3", str(tmp_path / "kv.py"), "{client}"], "client": HTTP_CLIENT}
     )
-    assert 370 * MS in boundary_values.find_system_durations(plan, tunable_settings(plan))
+    assert 370 * MS in boundary_values.find_system_durations(plan, ResolvedPlan(plan).settings)
     spans = [
         boundary_values.sample_near_boundary([370], 1, 1000, Random(seed)) for seed in range(400)
     ]
@@ -168,7 +168,7 @@ def make_program(*args: Any, **extra: Any) -> dict[str, Any]:
 def test_numbers_with_misleading_names_are_not_fuzzed(args: str) -> None:
     for system in (make_program(*args.split()), make_program("sh", "-c", args)):
         plan = make_plan(system)
-        assert not boundary_values.sample_low_thresholds(tunable_settings(plan), Random(0))
+        assert not boundary_values.sample_low_thresholds(ResolvedPlan(plan).settings, Random(0))
         assert set(list_fuzzable_settings(plan)) <= {"--batch-ttl"}  # A TTL is a duration.
 
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, parse_duration
 from weaklink.harness.runner.build import is_runnable, load_plan
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
 
 
@@ -17,7 +18,7 @@ from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSample
 def test_episodes_have_triggered_overlapping_and_single_faults(system: str) -> None:
     plan, kinds = load_plan({"system": system, "workload": "register", "time_limit": "15s"}), set()
     for seed in range(10):
-        faults = FollowUpSampler(plan, Random(seed)).sample()
+        faults = FollowUpSampler(ResolvedPlan(plan), Random(seed)).sample()
         assert is_runnable(replace(plan, nemesis=tuple(faults))), faults
         kinds |= {"late duplicates" for fault in faults if "duplicate" in fault.options}
         for first, second in pairwise(it.options for it in faults if it.name != "packet"):
@@ -34,6 +35,6 @@ def test_episodes_have_triggered_overlapping_and_single_faults(system: str) -> N
 def test_outages_outlast_an_election_but_ignore_the_timeout_of_clients() -> None:
     system = {"name": "raft", "election_timeout": "100ms", "heartbeat": "20ms", "timeout": "1s"}
     plan = load_plan({"system": system, "workload": "register"})
-    faults = FollowUpSampler(plan, Random(0)).sample()
+    faults = FollowUpSampler(ResolvedPlan(plan), Random(0)).sample()
     longest = max(parse_duration(it.options["duration"]) for it in faults if it.name != "packet")
     assert 0.17 * SECOND <= longest <= 0.3 * SECOND
