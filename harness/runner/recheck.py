@@ -32,6 +32,7 @@ from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_directory import StoredRun, load_run, require_current_format
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import (
+    EVIDENCE_CHECK,
     CheckOutcome,
     compare_all_with_expected,
 )
@@ -112,6 +113,8 @@ def recheck_run(
         or verdicts.get("node-crashes") == Verdict.UNKNOWN
     ):
         checkers = checkers_for_partial_run(checkers)
+    if saved_results and EVIDENCE_CHECK not in saved_results:  # The run ended early.
+        checkers.pop(EVIDENCE_CHECK, None)
     checkers = node_reports.add_node_report_checkers(checkers, run.history)
     suite = CheckSuite(checkers, run.history, budget)
     copied = {}

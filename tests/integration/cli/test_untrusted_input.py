@@ -27,7 +27,12 @@ from weaklink.harness.cli.progress import show_count_progress
 from weaklink.harness.contracts.driver import DriverResult
 from weaklink.harness.report.html.anomaly_index import OUTPUT_SUFFIXES
 from weaklink.harness.runner.run import disk_full_error
-from weaklink.harness.store.run_directory import MAX_BYTES_BY_FILE, RESULTS_FILE, RunDirectory
+from weaklink.harness.store.run_directory import (
+    FORMAT_VERSION,
+    MAX_BYTES_BY_FILE,
+    RESULTS_FILE,
+    RunDirectory,
+)
 
 Output = pytest.CaptureFixture[str]
 SPLIT_BRAIN_PLAN = ROOT / "plans/demo/toy-split-brain.yaml"
@@ -180,7 +185,7 @@ def write_oversized_file(path: Path) -> None:
 
 
 def write_null_duration(path: Path) -> None:
-    path.write_text('{"exit_code": 0, "duration_s": null}')
+    path.write_text(json.dumps({"format_version": FORMAT_VERSION, "duration_s": None}))
 
 
 @pytest.mark.timeout(60)

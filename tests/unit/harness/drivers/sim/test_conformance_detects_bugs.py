@@ -222,12 +222,12 @@ SEEDED_BUGS: tuple[tuple[str, Callable[..., Any], ConformanceCheck], ...] = (
         conformance.check_info_retires_process,
     ),
     (
-        "faults.injection.RoleTracker.clear",
+        "injection.actions.RoleTracker.clear",
         _do_nothing,
         conformance.check_role_with_highest_epoch_wins,
     ),
     (
-        "faults.injection.MembershipTracker.on_membership_report",
+        "injection.actions.MembershipTracker.on_membership_report",
         _trust_latest_report,
         conformance.check_view_has_latest_membership,
     ),
@@ -287,7 +287,7 @@ SEEDED_BUGS: tuple[tuple[str, Callable[..., Any], ConformanceCheck], ...] = (
         conformance.check_corrupt_record_prevents_start,
     ),
     (
-        "faults.injection.NodeFaults.record",
+        "injection.actions.NodeFaults.record",
         _do_nothing,
         conformance.check_redundant_node_faults_are_skipped,
     ),
