@@ -5,6 +5,7 @@ from __future__ import annotations
 import ctypes
 import os
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,9 @@ from weaklink.harness.drivers.live import c_sources, native_build
 from weaklink.harness.drivers.live.hosts import capability_probe
 
 pytestmark = pytest.mark.skipif(not c_sources.glibc_version(), reason="needs Linux with glibc")
+needs_cc = pytest.mark.skipif(
+    not shutil.which("cc"), reason="needs a C compiler: apt-get install gcc"
+)
 
 
 @pytest.fixture
@@ -39,7 +43,44 @@ def test_prebuilt_shim_needs_no_compiler(source: Path) -> None:
     assert " " not in str(binary), "LD_PRELOAD would split the path"
 
 
-@pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler: apt-get install gcc")
+def test_reinstalled_shim_replaces_the_cached_one(source: Path) -> None:
+    before = native_build.ensure_built(source, shared=True)
+    c_sources.prebuilt_shim_path(source, "2.9").write_text("reinstalled")
+    after = native_build.ensure_built(source, shared=True)
+    assert after.read_text() == "reinstalled"
+    assert after != before, "fork servers and initial data are keyed by the path"
+
+
+def test_damaged_copy_is_replaced(source: Path) -> None:
+    native_build.ensure_built(source, shared=True).write_text("")
+    assert native_build.ensure_built(source, shared=True).read_text() == "prebuilt"
+
+
+@needs_cc
+def test_prebuilt_shim_is_preferred_to_one_compiled_earlier(source: Path) -> None:
+    source.write_text("int answer(void) { return 2; }")
+    native_build.ensure_built(source, shared=True)
+    c_sources.prebuilt_shim_path(source, "2.9").write_text("installed")
+    assert native_build.ensure_built(source, shared=True).read_text() == "installed"
+
+
+@needs_cc
+def test_binary_is_compiled_again_only_after_a_library_update(
+    source: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    header, index = source.with_name("library.h"), source.with_name("ld.so.cache")
+    monkeypatch.setattr(native_build, "LIBRARY_INDEX", index)
+    index.touch()
+    source.write_text('#include "library.h"\nint main(void) { return VERSION; }')
+    header.write_text("#define VERSION 1")
+    native_build.ensure_built(source)
+    header.write_text("#define VERSION 2")
+    assert subprocess.call([native_build.ensure_built(source)]) == 1
+    os.utime(index, (1, 1))
+    assert subprocess.call([native_build.ensure_built(source)]) == 2
+
+
+@needs_cc
 def test_edited_shim_is_compiled_again(source: Path) -> None:
     native_build.ensure_built(source, shared=True)
     source.write_text("int answer(void) { return 2; }")
