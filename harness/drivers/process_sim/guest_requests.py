@@ -80,6 +80,7 @@ class GuestRequests:
             "sync": self._sync,
             "terminal": self._claim_terminal,
             "thread": self._thread_delay,
+            "unsupported": self._reject_program,
         }
 
     def restore_terminal(self) -> None:
@@ -108,6 +109,14 @@ class GuestRequests:
             f"{process.name} used a socket in C code{libraries}"
             f"{f' in {location}' if location else ''}, which cannot be simulated. "
             f"Use {alternatives or 'a library in pure Python'}, or run it live (--driver live)",
+            code=ErrorCode.SIMULATION_UNSUPPORTED,
+            node=process.name,
+        )
+
+    def _reject_program(self, process: GuestProcess, reason: str, remedy: str) -> NoReturn:
+        raise InfrastructureError(
+            f"{process.name} cannot be simulated: {reason}. "
+            f"{remedy}, or run it live (--driver live)",
             code=ErrorCode.SIMULATION_UNSUPPORTED,
             node=process.name,
         )

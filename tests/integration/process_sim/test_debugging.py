@@ -164,7 +164,9 @@ def test_debugger_lists_and_enters_child_processes(tmp_path: Path) -> None:
     lines += ["processes 1", "p role.upper()", "processes 3", "b finish", "c", "p kind * 2", "c"]
     prompts = ("(a) ", "(a pid 2) ", "(a pid 3) ", "(a pid 4) ")
     output = run_in_terminal([sys.executable, "scene.py"], prompts, lines, tmp_path)
-    assert "* pid 1 program.py: <module> (program.py:22)" in output
+    # Since Python 3.13, pdb stops on the line of breakpoint(), instead of the next one.
+    line = 21 if sys.version_info >= (3, 13) else 22
+    assert f"* pid 1 program.py: <module> (program.py:{line})" in output
     assert "  pid 3 Worker: work (program.py:5), child of 1" in output
     assert "expected one of the PIDs 1, 2, 3, 4" in output and "(a pid 4) " in output
     for value in ("('fork', 2)", "('pool', 3)", "('subprocess', 4)", "'PARENT'", "'poolpool'"):

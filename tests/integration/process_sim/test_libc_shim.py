@@ -29,7 +29,7 @@ look()
 until, readings = time.monotonic() + 0.001, 0
 while time.monotonic() < until:
     readings += 1
-print("it did not spin for ever", readings > 9000)
+print("it did not spin for ever", 500 < readings < 600)
 """
 
 SQLITE_LOCK_HOLDER = """
@@ -93,6 +93,33 @@ def test_without_compiler_python_clocks_are_simulated_and_gap_is_reported(
     assert world.shim_error == "libc_shim.c needs a C compiler: apt-get install gcc libc6-dev"
     lines = run_programs(tmp_path, (CLOCK_READER,)).splitlines()
     assert lines[:2] == [" ".join([str(START_TIME_S + elapsed_s)] * 3) for elapsed_s in (0, 3600)]
+
+
+CLOCK_POLLER = """
+import time
+due, polls = time.monotonic() + 5, 0
+time.sleep(4.99)
+while time.monotonic() < due:
+    polls += 1
+print(polls)
+for reads in (400, 100_000):
+    time.sleep(1)
+    times = [time.monotonic() for _ in range(reads)]
+    print(times[-1] - times[0])
+"""
+
+
+@pytest.mark.parametrize("has_shim", [pytest.param(True, marks=needs_cc), False])
+def test_short_busy_wait_ends_quickly_but_useful_clock_reads_take_little_time(
+    has_shim: bool, tmp_path: Path
+) -> None:
+    prefix = [] if has_shim else ["env", "-u", "LD_PRELOAD"]
+    log = tmp_path / "log"
+    run_on_simulated_host(log, [*prefix, sys.executable, "-c", CLOCK_POLLER], environment={})
+    polls, few_reads_s, many_reads_s = map(float, log.read_text().split())
+    assert polls <= 1000
+    assert few_reads_s == 0
+    assert many_reads_s < 0.12
 
 
 @needs_cc

@@ -11,6 +11,7 @@ import pytest
 
 import weaklink
 from tests.support.simulated_program import run_on_simulated_host
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 
 BASH_OPEN_SOCKET = "exec 3<>/dev/tcp/127.0.0.1/9"
@@ -69,6 +70,19 @@ def test_python_options_that_bypass_the_simulation_are_rejected(tmp_path: Path) 
     source = "import subprocess, sys; subprocess.run([sys.executable, '-Es', '-c', ''])"
     output, _ = simulate_python(tmp_path, source)
     assert "python -Es cannot be simulated: remove the options -I, -E and -S" in output
+
+
+def test_subinterpreter_is_rejected_on_creation_not_on_import(tmp_path: Path) -> None:
+    if sys.version_info >= (3, 14):
+        imports = "from concurrent.futures import InterpreterPoolExecutor"
+        use = "InterpreterPoolExecutor(1).submit(pow, 3, 4).result()"
+    else:
+        module = "_interpreters" if sys.version_info >= (3, 13) else "_xxsubinterpreters"
+        imports, use = f"import {module}", f"{module}.create()"
+    assert simulate_python(tmp_path, imports) == ("", [])
+    with pytest.raises(InfrastructureError, match="subinterpreter") as caught:
+        simulate_python(tmp_path, f"{imports}; {use}")
+    assert caught.value.code == ErrorCode.SIMULATION_UNSUPPORTED
 
 
 def test_external_addresses_are_rejected_and_noted(tmp_path: Path) -> None:

@@ -42,8 +42,7 @@
 #include <unistd.h>
 
 #define SECOND INT64_C(1000000000)
-#define MONOTONIC_BASE_NS (100000 * SECOND) /* These three constants match clock.py. */
-enum { MAX_CLOCK_READS = 10000, LEAP_NS = 100000 };
+#define MONOTONIC_BASE_NS (100000 * SECOND) /* As in clock.py. */
 
 int64_t weaklink_now = -1, weaklink_wall, weaklink_turn;
 int64_t *weaklink_clock, *weaklink_disk; /* Mapped control files, or NULL. */
@@ -136,20 +135,104 @@ int weaklink_serve_forks(void) {
 
 /* Return whether a function or a static variable belongs to the interpreter. */
 static int is_in_interpreter(const void *address) {
-    Dl_info info, runtime_info;
-    void *runtime = dlsym(RTLD_DEFAULT, "_PyRuntime");
-    return dladdr(address, &info) && dladdr(runtime, &runtime_info) &&
-           info.dli_fbase == runtime_info.dli_fbase;
+    Dl_info info, interpreter;
+    return dladdr(address, &info) && dladdr(dlsym(RTLD_DEFAULT, "Py_Initialize"), &interpreter) &&
+           info.dli_fbase == interpreter.dli_fbase;
+}
+
+/* Private layouts. No public function tells whether a lock is process-shared, or which thread
+ * owns a mutex. The headers are no guide either: a security update of glibc 2.36 moved a field of
+ * pthread_cond_t. The shim therefore finds these fields in sample locks of the loaded libc. */
+
+static struct flag {
+    size_t offset;
+    unsigned char mask;
+} shared_mutex, shared_condition, shared_rwlock, shared_semaphore;
+static size_t owner_index;
+static __thread int is_probing_gil, is_gil_outside_interpreter;
+
+static int has_flag(const void *lock, struct flag flag) {
+    return ((const unsigned char *)lock)[flag.offset] & flag.mask;
+}
+
+/* Return the field with the TID of a mutex's owner, which is 0 while the mutex is unlocked. */
+static const int *owner_field(const pthread_mutex_t *lock) {
+    return (const int *)lock + owner_index;
+}
+
+/* Find the bit that is set only in the second of two samples, each of `size` bytes. Return 0 if
+ * they differ in any other way. */
+static int find_flag(struct flag *flag, const void *samples, size_t size) {
+    const unsigned char *first = samples, *second = first + size;
+    int differences = 0;
+    for (size_t i = 0; i < size; i++) {
+        unsigned char mask = first[i] ^ second[i];
+        differences += __builtin_popcount(mask);
+        if (mask) *flag = (struct flag){i, mask};
+    }
+    return differences == 1 && has_flag(second, *flag);
+}
+
+#define FIND_SHARED_FLAG(flag, type) ({ \
+    static type##_t samples[2]; \
+    type##attr_t attributes; \
+    type##attr_init(&attributes); \
+    type##_init(&samples[0], &attributes); \
+    type##attr_setpshared(&attributes, PTHREAD_PROCESS_SHARED); \
+    type##_init(&samples[1], &attributes); \
+    find_flag(flag, samples, sizeof *samples); })
+
+static int find_shared_semaphore_flag(void) {
+    static sem_t samples[2];
+    sem_init(&samples[0], 0, 0);
+    sem_init(&samples[1], 1, 0);
+    return find_flag(&shared_semaphore, samples, sizeof *samples);
+}
+
+/* The search starts at the usual place, because a TID of 1 also equals the mutex's counters. */
+static int find_owner_field(void) {
+    enum { USUAL_INDEX = 2, FIELD_COUNT = sizeof(pthread_mutex_t) / sizeof(int) };
+    static pthread_mutex_t sample = PTHREAD_MUTEX_INITIALIZER;
+    for (int i = 0; i < FIELD_COUNT; i++) {
+        owner_index = (USUAL_INDEX + i) % FIELD_COUNT;
+        pthread_mutex_lock(&sample);
+        int owner = *owner_field(&sample);
+        pthread_mutex_unlock(&sample);
+        if (owner == syscall(SYS_gettid) && !*owner_field(&sample)) return 1;
+    }
+    return 0;
+}
+
+/* Return whether pthread_mutex_lock can recognize the GIL's mutexes by their addresses. */
+static int is_gil_recognized(void) {
+    void *(*release_gil)(void) = dlsym(RTLD_DEFAULT, "PyEval_SaveThread");
+    void (*acquire_gil)(void *) = dlsym(RTLD_DEFAULT, "PyEval_RestoreThread");
+    if (!release_gil || !acquire_gil) return 0;
+    is_probing_gil = 1;
+    acquire_gil(release_gil());
+    is_probing_gil = 0;
+    return !is_gil_outside_interpreter;
+}
+
+/* Return the name of a structure whose layout is not recognized, or NULL. Python calls this with
+ * the GIL, before it sets weaklink_callback. Until then, nothing depends on a layout. */
+const char *weaklink_probe_layouts(void) {
+    if (!FIND_SHARED_FLAG(&shared_mutex, pthread_mutex)) return "libc's pthread_mutex_t";
+    if (!find_owner_field()) return "libc's pthread_mutex_t";
+    if (!FIND_SHARED_FLAG(&shared_condition, pthread_cond)) return "libc's pthread_cond_t";
+    if (!FIND_SHARED_FLAG(&shared_rwlock, pthread_rwlock)) return "libc's pthread_rwlock_t";
+    if (!find_shared_semaphore_flag()) return "libc's sem_t";
+    return is_gil_recognized() ? NULL : "Python's global interpreter lock";
 }
 
 /* Locks that processes share. The holder may be suspended by the simulator, and cannot resume
  * while this process blocks. A wait is therefore a series of non-blocking attempts, between which
- * simulated time passes. The tests for sharing read glibc's private fields. */
+ * simulated time passes. */
 
 static int can_yield(void) { return has_turn && !in_callback && weaklink_callback; }
-static int is_shared_mutex(const pthread_mutex_t *lock) { return lock->__data.__kind & 128; }
-static int is_shared_condition(const pthread_cond_t *c) { return c->__data.__wrefs & 1; }
-static int is_shared_semaphore(const sem_t *s) { return ((const int *)s)[2]; }
+static int is_shared_mutex(const pthread_mutex_t *lock) { return has_flag(lock, shared_mutex); }
+static int is_shared_condition(const pthread_cond_t *c) { return has_flag(c, shared_condition); }
+static int is_shared_semaphore(const sem_t *s) { return has_flag(s, shared_semaphore); }
 
 /* Let simulated time pass before the next attempt. Return 0 instead if `deadline`, which may be
  * NULL, has passed on the clock `id`. */
@@ -184,7 +267,7 @@ int pthread_mutex_trylock(pthread_mutex_t *lock) {
 
 /* If this thread is the owner, libc decides between EDEADLK and a deadlock. */
 static int must_poll_mutex(const pthread_mutex_t *lock) {
-    return is_shared_mutex(lock) && can_yield() && lock->__data.__owner != syscall(SYS_gettid);
+    return is_shared_mutex(lock) && can_yield() && *owner_field(lock) != syscall(SYS_gettid);
 }
 
 static int poll_mutex(pthread_mutex_t *lock, const struct timespec *deadline) {
@@ -213,7 +296,7 @@ int pthread_cond_wait(pthread_cond_t *c, pthread_mutex_t *m) {
 int pthread_rwlock_rdlock(pthread_rwlock_t *lock) {
     static int (*real)(pthread_rwlock_t *);
     if (!real) real = find_real("pthread_rwlock_rdlock");
-    if (!lock->__data.__shared || !can_yield()) return real(lock);
+    if (!has_flag(lock, shared_rwlock) || !can_yield()) return real(lock);
     int error;
     while ((error = pthread_rwlock_tryrdlock(lock)) == EBUSY) wait_for_retry(0, NULL);
     return error;
@@ -222,7 +305,7 @@ int pthread_rwlock_rdlock(pthread_rwlock_t *lock) {
 int pthread_rwlock_wrlock(pthread_rwlock_t *lock) {
     static int (*real)(pthread_rwlock_t *);
     if (!real) real = find_real("pthread_rwlock_wrlock");
-    if (!lock->__data.__shared || !can_yield()) return real(lock);
+    if (!has_flag(lock, shared_rwlock) || !can_yield()) return real(lock);
     int error;
     while ((error = pthread_rwlock_trywrlock(lock)) == EBUSY) wait_for_retry(0, NULL);
     return error;
@@ -305,12 +388,13 @@ int lockf(int fd, int command, off_t size) { return lockf64(fd, command, size); 
 int pthread_mutex_lock(pthread_mutex_t *lock) {
     static int (*real)(pthread_mutex_t *);
     if (!real) real = find_real("pthread_mutex_lock");
+    if (is_probing_gil && !is_in_interpreter(lock)) is_gil_outside_interpreter = 1;
     if (must_poll_mutex(lock)) return poll_mutex(lock, NULL);
     while (can_yield() &&
-           threads_in_callback[lock->__data.__owner & (sizeof threads_in_callback - 1)]) {
+           threads_in_callback[*owner_field(lock) & (sizeof threads_in_callback - 1)]) {
         if (!try_mutex(lock)) return 0;
         if (is_in_interpreter(lock)) break;
-        call_python(CALL_WAIT_FOR_MUTEX, -1, lock, 0, 0);
+        call_python(CALL_WAIT_FOR_MUTEX, -1, owner_field(lock), 0, 0);
     }
     return real(lock);
 }
@@ -431,19 +515,23 @@ static void log_nondeterminism(void) {
 }
 
 /* Clocks. Time does not advance while a program computes, so a busy wait on the clock would
- * never end. After many reads in one turn, the clock therefore leaps forward. */
+ * never end. After many reads in one turn, the clock therefore leaps forward. clock.py has the
+ * same constants, and explains them. */
 
+enum { LEAP_NS = 100000, FREE_READS = 500, FAST_LEAPS = 200 };
+enum { READS_PER_FAST_LEAP = 4, READS_PER_SLOW_LEAP = 100 };
 enum { OFFSET, DELTA, PERIOD, READS, APPLIED_OFFSET };
-static __thread int64_t last_turn, reads_this_turn;
+static __thread int64_t last_turn, reads_this_turn, leaps_this_turn;
 
 static int64_t read_clock(void) {
     if (last_turn != weaklink_turn) {
         last_turn = weaklink_turn;
-        reads_this_turn = 0;
+        reads_this_turn = leaps_this_turn = 0;
     }
-    if (has_turn && ++reads_this_turn > MAX_CLOCK_READS) {
+    if (has_turn && ++reads_this_turn > FREE_READS) {
         weaklink_now = (weaklink_now / LEAP_NS + 1) * LEAP_NS;
-        reads_this_turn = MAX_CLOCK_READS - 100;
+        int is_fast = ++leaps_this_turn < FAST_LEAPS;
+        reads_this_turn -= is_fast ? READS_PER_FAST_LEAP : READS_PER_SLOW_LEAP;
     }
     return weaklink_now;
 }
@@ -848,7 +936,6 @@ static struct interface get_interface(int index) {
     return found;
 }
 
-/* The list is one allocation, because libc's freeifaddrs frees only the first entry. */
 int getifaddrs(struct ifaddrs **out) {
     struct {
         struct ifaddrs entries[2 * INTERFACE_COUNT];
@@ -871,6 +958,8 @@ int getifaddrs(struct ifaddrs **out) {
     return 0;
 }
 
+void freeifaddrs(struct ifaddrs *list) { free(list); }
+
 unsigned if_nametoindex(const char *name) {
     for (int index = 1; index <= INTERFACE_COUNT; index++)
         if (!strncmp(name, get_interface(index).name, IF_NAMESIZE)) return index;
@@ -887,6 +976,11 @@ struct if_nameindex *if_nameindex(void) {
     for (int i = 0; list && i < INTERFACE_COUNT; i++)
         list[i] = (struct if_nameindex){i + 1, strdup(get_interface(i + 1).name)};
     return list;
+}
+
+void if_freenameindex(struct if_nameindex *list) {
+    for (struct if_nameindex *item = list; item->if_index; item++) free(item->if_name);
+    free(list);
 }
 
 static int list_interfaces(struct ifconf *list) {

@@ -256,6 +256,8 @@ int pthread_cond_timedwait(pthread_cond_t *restrict cond, pthread_mutex_t *restr
                            const struct timespec *restrict deadline) {
     static int (*real)(pthread_cond_t *, pthread_mutex_t *, const struct timespec *);
     if (page) return pthread_cond_wait(cond, mutex);
+    /* dlsym may find an older version, which expects another layout of the condition. */
+    if (!real) real = dlvsym(RTLD_NEXT, "pthread_cond_timedwait", "GLIBC_2.3.2");
     if (!real) real = dlsym(RTLD_NEXT, "pthread_cond_timedwait");
     return real(cond, mutex, deadline);
 }

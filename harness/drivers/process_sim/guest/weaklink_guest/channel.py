@@ -140,6 +140,19 @@ def add_note(text: str) -> None:
     outbox.append(("note", text))
 
 
+def reject_program(reason: str, remedy: str) -> "NoReturn":
+    """End the run with an error that says why this program cannot be simulated.
+
+    An exception would not do: the program could catch it, or be blamed for the crash.
+    """
+    if fd < 0:
+        if os.environ[SIMULATOR_ENV_VAR] == "template":
+            _exit(1)  # The program then starts without this fork server, and reports the error.
+        initialize()
+    request("unsupported", reason, remedy)
+    _exit(1)
+
+
 def await_kill(kill_point: str) -> "NoReturn":
     """Block until the simulator kills this process, at the point that it chose for a crash.
 

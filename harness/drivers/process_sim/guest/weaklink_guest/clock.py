@@ -8,7 +8,10 @@ those of C code. Without it, only the clocks of Python's modules are replaced, a
 read the time directly see real time.
 
 Time does not advance while a program computes, so a busy wait on the clock would never end. After
-many reads in one turn, the clock therefore leaps forward.
+many reads in one turn, the clock therefore leaps forward. The first leaps come quickly, because
+schedulers such as Celery beat wake a few milliseconds early and then poll the clock. Later ones
+come slowly, because useful work also reads the clock, and each leap puts this process's clock
+further ahead of the others.
 """
 
 import ctypes
@@ -18,7 +21,7 @@ import random
 import time
 
 from weaklink_guest import channel
-from weaklink_guest.patching import patch
+from weaklink_guest.patching import patch, reject_unknown_internals
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -27,7 +30,10 @@ if TYPE_CHECKING:
 
 SECOND = 1_000_000_000
 MONOTONIC_BASE_NS = 100_000 * SECOND  # The initial value of monotonic clocks.
-MAX_CLOCK_READS, LEAP_NS = 10_000, 100_000  # The reads in one turn before a leap, and its length.
+LEAP_NS = 100_000
+FREE_READS = 500  # The reads in one turn before the first leap.
+FAST_LEAPS = 200  # In one turn.
+READS_PER_FAST_LEAP, READS_PER_SLOW_LEAP = 4, 100
 OFFSET, DELTA, PERIOD, READS, APPLIED_OFFSET = range(5)  # Indexes of words in the control file.
 
 shim = ctypes.PyDLL(None)
@@ -117,13 +123,17 @@ def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None
     import datetime
     import gc
 
-    turn_reads = [0, 0]  # The turn, and the number of clock reads in it.
+    last_turn = reads = leaps = 0
 
     def read_clock(wall: bool = False) -> int:
-        turn_reads[:] = _turn.value, turn_reads[1] + 1 if turn_reads[0] == _turn.value else 0
-        if turn_reads[1] > MAX_CLOCK_READS:
+        nonlocal last_turn, reads, leaps
+        if last_turn != _turn.value:
+            last_turn, reads, leaps = _turn.value, 0, 0
+        reads += 1
+        if reads > FREE_READS:
             _now.value = (_now.value // LEAP_NS + 1) * LEAP_NS
-            turn_reads[1] = MAX_CLOCK_READS - 100
+            leaps += 1
+            reads -= READS_PER_FAST_LEAP if leaps < FAST_LEAPS else READS_PER_SLOW_LEAP
         if not wall:
             return _now.value + MONOTONIC_BASE_NS
         if not control:
@@ -150,6 +160,8 @@ def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None
     patch(time, strftime=lambda form, t=None: strftime(form, t or time.localtime()))
     # Modify the type in place, so that isinstance, pickle and C code keep working.
     methods = gc.get_referents(datetime.datetime.__dict__)[0]
+    if methods != dict(vars(datetime.datetime)):
+        reject_unknown_internals("the layout of Python's datetime class")
     methods["now"] = classmethod(lambda cls, tz=None: cls.fromtimestamp(time.time(), tz))
     methods["utcnow"] = classmethod(lambda cls: cls.utcfromtimestamp(time.time()))
     ctypes.pythonapi.PyType_Modified(ctypes.py_object(datetime.datetime))

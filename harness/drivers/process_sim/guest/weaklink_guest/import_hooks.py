@@ -77,7 +77,7 @@ def _patch_psutil(extension: "ModuleType") -> None:
 
 def _patch_uuid(uuid: "ModuleType") -> None:
     """Disable the parts of `uuid` that read the real machine's state."""
-    patch(uuid, _generate_time_safe=None, _UuidCreate=None, getnode=lambda: 0x02_00_00_00_00_01)
+    patch(uuid, _generate_time_safe=None, getnode=lambda: 0x02_00_00_00_00_01)
 
 
 def _patch_pdb(pdb: "ModuleType") -> None:
@@ -95,7 +95,21 @@ def _patch_forkserver(module: "ModuleType") -> None:
     patch(module, Popen=popen_spawn_posix.Popen)
 
 
+def _patch_interpreters(module: "ModuleType") -> None:
+    """Reject the creation of a subinterpreter. Libraries may still import the module."""
+
+    def create(*_: object, **__: object) -> None:
+        channel.reject_program(
+            "it creates a subinterpreter, whose threads and sockets would bypass the simulator",
+            "Use threads or processes",
+        )
+
+    patch(module, create=create)
+
+
 MODULE_PATCHES: "dict[str, Callable[[ModuleType], None]]" = {
+    "_interpreters": _patch_interpreters,
+    "_xxsubinterpreters": _patch_interpreters,  # Its name before Python 3.13.
     "asyncio.base_events": steps.patch_event_loop,
     "multiprocessing.popen_forkserver": _patch_forkserver,
     "pdb": _patch_pdb,
@@ -215,6 +229,9 @@ def _list_for_import(
 
 patch(_loading, cache_from_source=_cache_from_source)
 patch(posix, listdir=_list_for_import)
+for _name in MODULE_PATCHES:
+    if _name in sys.builtin_module_names:  # PatchingFinder finds only files.
+        MODULE_PATCHES[_name](__import__(_name))
 sys.meta_path.insert(0, PatchingFinder)
 sys.breakpointhook = _breakpoint_hook
 sockets.event_handlers["debug"] = _on_debug_request

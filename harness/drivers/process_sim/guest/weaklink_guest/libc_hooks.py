@@ -11,7 +11,7 @@ import socket
 import struct
 
 from weaklink_guest import channel, clock, disks, files, polling, sockets, threads
-from weaklink_guest.patching import patch
+from weaklink_guest.patching import patch, reject_unknown_internals
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -102,9 +102,9 @@ def _on_file_changed(fd: int, path: int, size: int, is_new: int) -> None:
         threads.block_process(clock.now() + pause_ns)
 
 
-def _wait_for_mutex(fd: int, mutex: int, size: int, extra: int) -> None:
-    """Block this thread until the pthread mutex at the address `mutex` is unlocked."""
-    threads.wait(lambda: not ctypes.c_int.from_address(mutex).value)
+def _wait_for_mutex(fd: int, owner: int, size: int, extra: int) -> None:
+    """Block this thread until a pthread mutex is unlocked. `owner` points to its owner's TID."""
+    threads.wait(lambda: not ctypes.c_int.from_address(owner).value)
 
 
 def _wait_for_shared_lock(*_: int) -> None:
@@ -269,6 +269,9 @@ def initialize() -> None:
 
 
 if clock.has_shim:
+    clock.shim.weaklink_probe_layouts.restype = ctypes.c_char_p
+    if _structure := clock.shim.weaklink_probe_layouts():
+        reject_unknown_internals(f"the layout of {_structure.decode()}")
     patch(ctypes, _dlopen=_dlopen)
     _long, _int = ctypes.c_long, ctypes.c_int
     _callback = ctypes.CFUNCTYPE(_long, _int, _int, ctypes.c_void_p, _long, _long)(_dispatch)

@@ -513,12 +513,9 @@ sys.setswitchinterval(1000)  # Never force a thread to release the GIL.
 if hasattr(_thread, "start_joinable_thread"):
     patch(_thread, start_joinable_thread=_start_joinable_thread, _shutdown=_shutdown)
     patch(_thread, _ThreadHandle=ThreadHandle, _make_thread_handle=ThreadHandle, lock=Lock)
-patch(
-    _thread,
-    start_new_thread=start_new_thread,
-    start_new=start_new_thread,
-    _set_sentinel=_set_sentinel,
-)
+else:
+    patch(_thread, _set_sentinel=_set_sentinel)
+patch(_thread, start_new_thread=start_new_thread, start_new=start_new_thread)
 patch(_thread, allocate_lock=Lock, allocate=Lock, LockType=Lock, RLock=RLock)
 _thread.get_native_id = lambda: 1000 + all_threads.index(current)
 # Block the C implementation of queue.SimpleQueue. The one in Python uses these locks.
