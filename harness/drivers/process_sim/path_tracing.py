@@ -7,6 +7,7 @@ creating one can change the result of a search, such as that of PATH.
 
 from __future__ import annotations
 
+import array  # noqa: F401  Newer versions of send_fds import it, which would block under the filter.
 import errno
 import hashlib
 import os
@@ -110,7 +111,9 @@ def run_traced(
 
     def install_filter() -> None:
         with suppress(OSError):  # Another filter already has a listener.
-            socket.send_fds(child_socket, [b"."], [seccomp.install_filter(program)])
+            notify_fd = seccomp.install_filter(program)
+            socket.send_fds(child_socket, [b"."], [notify_fd])
+            os.close(notify_fd)  # Otherwise a traced call would block forever if the tracer failed.
 
     # The tracer is a thread, because `subprocess.run` blocks until the traced execve has returned.
     with tracer_socket, ThreadPoolExecutor(1) as executor:

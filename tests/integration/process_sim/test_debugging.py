@@ -54,7 +54,7 @@ if __name__ == "__main__":
     if not os.fork():
         work("fork")
         os._exit(0)
-    multiprocessing.Process(target=work, args=["pool"], name="Worker").start()
+    multiprocessing.get_context("fork").Process(target=work, args=["pool"], name="Worker").start()
     subprocess.Popen([sys.executable, "program.py", "child"])
     time.sleep(1)
     role = "parent"

@@ -199,7 +199,7 @@ def test_nothing_is_kept_of_a_command_that_fails(initializer: Initializer) -> No
 def test_nothing_is_cached_if_the_inputs_cannot_be_traced(
     initializer: Initializer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def fail(*_: object) -> None:
+    def fail(*_: object, **__: object) -> None:
         raise OSError("not permitted")
 
     for owner, name in ((path_tracing._PathTracer, "_record"), (seccomp, "install_filter")):
