@@ -96,15 +96,19 @@ def test_without_compiler_python_clocks_are_simulated_and_gap_is_reported(
 
 
 CLOCK_POLLER = """
-import time
+import os, threading, time
 due, polls = time.monotonic() + 5, 0
 time.sleep(4.99)
 while time.monotonic() < due:
-    polls += 1
+    with threading.Lock():
+        polls += 1
 print(polls)
-for reads in (400, 100_000):
+def read_after_io():
+    os.stat("/")
+    return time.monotonic()
+for read, count in ((read_after_io, 9000), (time.monotonic, 100_000)):
     time.sleep(1)
-    times = [time.monotonic() for _ in range(reads)]
+    times = [read() for _ in range(count)]
     print(times[-1] - times[0])
 """
 
@@ -116,9 +120,9 @@ def test_short_busy_wait_ends_quickly_but_useful_clock_reads_take_little_time(
     prefix = [] if has_shim else ["env", "-u", "LD_PRELOAD"]
     log = tmp_path / "log"
     run_on_simulated_host(log, [*prefix, sys.executable, "-c", CLOCK_POLLER], environment={})
-    polls, few_reads_s, many_reads_s = map(float, log.read_text().split())
+    polls, reads_after_io_s, many_reads_s = map(float, log.read_text().split())
     assert polls <= 1000
-    assert few_reads_s == 0
+    assert reads_after_io_s == 0
     assert many_reads_s < 0.12
 
 

@@ -65,6 +65,7 @@ def build_updated_libc(directory: Path, mark: str) -> str:
     return str(ensure_built(source, shared=True))
 
 
+@pytest.mark.quick
 @needs_cc
 def test_shared_condition_is_recognized_after_its_flag_has_moved(tmp_path: Path) -> None:
     libc = build_updated_libc(tmp_path, "bytes[7] = 16")

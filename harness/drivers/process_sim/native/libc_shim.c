@@ -518,20 +518,28 @@ static void log_nondeterminism(void) {
  * never end. After many reads in one turn, the clock therefore leaps forward. clock.py has the
  * same constants, and explains them. */
 
-enum { LEAP_NS = 100000, FREE_READS = 500, FAST_LEAPS = 200 };
-enum { READS_PER_FAST_LEAP = 4, READS_PER_SLOW_LEAP = 100 };
+enum { LEAP_NS = 100000, MAX_CLOCK_READS = 10000, READS_PER_LEAP = 100 };
+enum { MAX_READ_STREAK = 500, READS_PER_FAST_LEAP = 4, MAX_FAST_LEAPS = 200 };
 enum { OFFSET, DELTA, PERIOD, READS, APPLIED_OFFSET };
-static __thread int64_t last_turn, reads_this_turn, leaps_this_turn;
+static __thread int64_t last_turn, reads_this_turn, fast_leaps;
+int64_t weaklink_read_streak;
+
+static void leap(void) { weaklink_now = (weaklink_now / LEAP_NS + 1) * LEAP_NS; }
 
 static int64_t read_clock(void) {
+    if (!has_turn) return weaklink_now;
     if (last_turn != weaklink_turn) {
         last_turn = weaklink_turn;
-        reads_this_turn = leaps_this_turn = 0;
+        reads_this_turn = fast_leaps = 0;
     }
-    if (has_turn && ++reads_this_turn > FREE_READS) {
-        weaklink_now = (weaklink_now / LEAP_NS + 1) * LEAP_NS;
-        int is_fast = ++leaps_this_turn < FAST_LEAPS;
-        reads_this_turn -= is_fast ? READS_PER_FAST_LEAP : READS_PER_SLOW_LEAP;
+    if (++weaklink_read_streak > MAX_READ_STREAK && fast_leaps < MAX_FAST_LEAPS) {
+        leap();
+        fast_leaps++;
+        weaklink_read_streak -= READS_PER_FAST_LEAP;
+    }
+    if (++reads_this_turn > MAX_CLOCK_READS) {
+        leap();
+        reads_this_turn = MAX_CLOCK_READS - READS_PER_LEAP;
     }
     return weaklink_now;
 }
@@ -639,7 +647,7 @@ int pthread_cond_timedwait(pthread_cond_t *c, pthread_mutex_t *m, const struct t
     clockid_t id = deadline->tv_sec > 1000000000 ? CLOCK_REALTIME : CLOCK_MONOTONIC;
     if (is_shared_condition(c) && can_yield()) return poll_condition(m, id, deadline);
     struct timespec real_deadline = to_real_deadline(id, deadline);
-    reads_this_turn -= has_turn;
+    if (has_turn) reads_this_turn--, weaklink_read_streak--;
     if (!real) real = find_real("pthread_cond_timedwait");
     return real(c, m, &real_deadline);
 }
@@ -793,6 +801,7 @@ int open(const char *path, int flags, ...) __attribute__((alias("open64")));
 /* Update the timestamps and triggers after a write. With O_DSYNC, a write is also a sync. */
 static ssize_t after_write(int fd, ssize_t size) {
     struct stat file;
+    if (has_turn && fd < FIRST_CHANNEL_FD) weaklink_read_streak = 0;
     log_working_thread(this_native_thread);
     if (size > 0 && fd > 2 && fd < FIRST_CHANNEL_FD && !fstat(fd, &file) && S_ISREG(file.st_mode))
         set_file_times(fd, NULL, NULL, 0);

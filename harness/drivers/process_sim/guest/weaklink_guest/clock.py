@@ -8,10 +8,11 @@ those of C code. Without it, only the clocks of Python's modules are replaced, a
 read the time directly see real time.
 
 Time does not advance while a program computes, so a busy wait on the clock would never end. After
-many reads in one turn, the clock therefore leaps forward. The first leaps come quickly, because
-schedulers such as Celery beat wake a few milliseconds early and then poll the clock. Later ones
-come slowly, because useful work also reads the clock, and each leap puts this process's clock
-further ahead of the others.
+many reads in one turn, the clock therefore leaps forward.
+
+Schedulers such as Celery beat wake a few milliseconds early, and then only poll the clock. A streak
+of reads with no write or poll between them makes the clock leap sooner and faster. These leaps are
+limited, because useful work can look the same, and they put this process's clock ahead of the rest.
 """
 
 import ctypes
@@ -31,9 +32,9 @@ if TYPE_CHECKING:
 SECOND = 1_000_000_000
 MONOTONIC_BASE_NS = 100_000 * SECOND  # The initial value of monotonic clocks.
 LEAP_NS = 100_000
-FREE_READS = 500  # The reads in one turn before the first leap.
-FAST_LEAPS = 200  # In one turn.
-READS_PER_FAST_LEAP, READS_PER_SLOW_LEAP = 4, 100
+MAX_CLOCK_READS, READS_PER_LEAP = 10_000, 100  # The reads before a turn's first and later leaps.
+MAX_READ_STREAK, READS_PER_FAST_LEAP = 500, 4  # The same for a streak.
+MAX_FAST_LEAPS = 200  # In one turn.
 OFFSET, DELTA, PERIOD, READS, APPLIED_OFFSET = range(5)  # Indexes of words in the control file.
 
 shim = ctypes.PyDLL(None)
@@ -43,9 +44,9 @@ leave_turn: "Callable[[], object]" = shim.weaklink_leave_turn if has_shim else l
 enter_turn: "Callable[[], object]" = (
     ctypes.CDLL(None).weaklink_enter_turn if has_shim else leave_turn
 )
-_now, _wall, _turn, exiting_thread = (
+_now, _wall, _turn, read_streak, exiting_thread = (
     ctypes.c_int64.in_dll(shim, "weaklink_" + name) if has_shim else ctypes.c_int64()
-    for name in ("now", "wall", "turn", "exiting_thread")
+    for name in ("now", "wall", "turn", "read_streak", "exiting_thread")
 )
 system_rng = random.Random()  # Replaces the operating system's randomness.
 _control_files: "list[ctypes.Array[ctypes.c_int64]]" = []  # References that keep the files mapped.
@@ -107,6 +108,7 @@ def advance_to(now_ns: int) -> None:
     The clock is never set back, even if a busy wait has already moved it further.
     """
     _turn.value += 1
+    read_streak.value = 0
     _now.value = max(_now.value, now_ns)
 
 
@@ -118,22 +120,33 @@ def deadline_after(seconds: "float | None") -> "int | None":
     return None if seconds is None else _now.value + max(0, -int(-seconds * SECOND // 1))
 
 
+def _leap() -> None:
+    _now.value = (_now.value // LEAP_NS + 1) * LEAP_NS
+
+
 def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None:
     """Replace the clocks of `time` and `datetime`. This is the fallback without the libc shim."""
     import datetime
     import gc
 
-    last_turn = reads = leaps = 0
+    last_turn = reads = fast_leaps = 0
+
+    def count_read() -> None:
+        nonlocal last_turn, reads, fast_leaps
+        if last_turn != _turn.value:
+            last_turn, reads, fast_leaps = _turn.value, 0, 0
+        reads += 1
+        read_streak.value += 1
+        if read_streak.value > MAX_READ_STREAK and fast_leaps < MAX_FAST_LEAPS:
+            _leap()
+            fast_leaps += 1
+            read_streak.value -= READS_PER_FAST_LEAP
+        if reads > MAX_CLOCK_READS:
+            _leap()
+            reads = MAX_CLOCK_READS - READS_PER_LEAP
 
     def read_clock(wall: bool = False) -> int:
-        nonlocal last_turn, reads, leaps
-        if last_turn != _turn.value:
-            last_turn, reads, leaps = _turn.value, 0, 0
-        reads += 1
-        if reads > FREE_READS:
-            _now.value = (_now.value // LEAP_NS + 1) * LEAP_NS
-            leaps += 1
-            reads -= READS_PER_FAST_LEAP if leaps < FAST_LEAPS else READS_PER_SLOW_LEAP
+        count_read()
         if not wall:
             return _now.value + MONOTONIC_BASE_NS
         if not control:

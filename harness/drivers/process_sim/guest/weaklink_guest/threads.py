@@ -207,15 +207,20 @@ def record_spin() -> bool:
     return True
 
 
-def record_step() -> None:
+def record_step(*, is_poll: bool = True) -> None:
     """Count a call, such as acquiring a lock, in order to detect busy waiting.
 
     If the process makes too many such calls without yielding to the simulator, the thread sleeps
     briefly so that simulated time advances. The limit is higher than for unsuccessful polls,
     because useful work also makes these calls.
+
+    A poll ends a streak of clock reads (see clock.py). Taking a thread lock does not, because
+    Celery beat does that while it waits for the clock.
     """
     global _steps_this_turn, _step_leap_count
     _steps_this_turn += 1
+    if is_poll:
+        clock.read_streak.value = 0
     # The limit varies, so that a loop does not always sleep at a point where it holds a lock.
     if _steps_this_turn > MAX_STEPS_PER_TURN + _step_leap_count % 7:
         _step_leap_count += 1
@@ -352,7 +357,7 @@ class Lock:
         return not self.held
 
     def acquire(self, blocking: bool = True, timeout: "float | None" = -1) -> bool:
-        record_step()
+        record_step(is_poll=False)
         if not preemption_disabled:
             _preemption_point()
         if self.held:
