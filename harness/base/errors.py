@@ -108,10 +108,6 @@ class WeaklinkError(Exception):
     code: str = ErrorCode.INTERNAL_ERROR
 
     def __init__(self, message: str, *, code: str = "", **fields: Unpack[ErrorFields]) -> None:
-        """Create an error with a stable kebab-case `code`, by default that of its class.
-
-        `fields` are structured details for programs, such as the node or path; see `ErrorFields`.
-        """
         self.code = code or self.code
         self.info = ErrorInfo(str(self.code), message, fields)
         super().__init__(str(self.info))
@@ -176,7 +172,6 @@ class PlanError(UserError):
     code: str = ErrorCode.INVALID_PLAN
 
     def __init__(self, issues: Sequence[ValidationIssue]) -> None:
-        """Combine all problems found in a plan into one error, with one per line."""
         super().__init__("\n".join(map(str, issues)))
         self.issues = tuple(issues)
 
@@ -214,7 +209,6 @@ class InfrastructureError(WeaklinkError):
     """A host, a process or a node failed. There is no default code."""
 
     def __init__(self, message: str, *, code: str, **fields: Unpack[ErrorFields]) -> None:
-        """Create an error with a stable `code`, and structured details in `fields`."""
         super().__init__(message, code=code, **fields)
 
 

@@ -124,7 +124,6 @@ def find_syntax_error(path: str) -> str | None:
 
 @functools.lru_cache(256)
 def _parse(path: str) -> Any:
-    """Parse a JMESPath expression into its syntax tree."""
     return jmespath.compile(path).parsed
 
 

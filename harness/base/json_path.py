@@ -27,10 +27,6 @@ class PathNotFoundError(LookupError):
     """
 
     def __init__(self, path: str, document: Any, reason: str = "") -> None:
-        """Create the error for a `path` that selects nothing from the JSON data `document`.
-
-        `reason`, such as "there is no key 'id'", is appended to the message.
-        """
         sample = truncate_middle(json.dumps(document, ensure_ascii=False, default=str), 200)
         super().__init__(f"{path!r} selects nothing from {sample}{reason and f': {reason}'}")
         self.path, self.document, self.reason = path, document, reason

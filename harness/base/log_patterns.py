@@ -22,7 +22,6 @@ class LogPattern:
     """A regular expression whose searches share one time budget."""
 
     def __init__(self, pattern: str) -> None:
-        """Compile a regular expression for searching logs, with a limit on total search time."""
         import regex  # unlike `re`, it can interrupt a search
 
         self.pattern = pattern

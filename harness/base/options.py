@@ -100,10 +100,6 @@ class OptionError(OptionErrors):
     def __init__(
         self, path: Sequence[str | int], message: str, code: OptionCode = OptionCode.INVALID_VALUE
     ) -> None:
-        """Create the error for the option at `path`, a sequence of keys and list indexes.
-
-        `message` says what is wrong, without repeating the path. `code` classifies the problem.
-        """
         self.path: OptionPath = (path,) if isinstance(path, str) else tuple(path)
         self.message = message
         self.code = code
@@ -192,11 +188,6 @@ class ScalarType:
         parse: Callable[[Any], Any],
         dump: Callable[[Any], Any] = lambda value: value,
     ) -> None:
-        """Define an option type by the functions that `parse` and `dump` its YAML form.
-
-        `expected` describes a valid value in error messages, as in "a duration such as 10s".
-        `schema` is the JSON Schema of the YAML form.
-        """
         self.expected = expected
         self.schema = schema
         self.parse = parse
@@ -238,11 +229,6 @@ DURATION_PATTERN = r"(\s*\d+(\.\d+)?\s*(ns|us|ms|s|m|h))+\s*"
 
 
 def _duration_type(parse: Callable[[Any], Nanos], sign: str = "", **bounds: float) -> ScalarType:
-    """Create an option type for durations, which are converted by `parse`.
-
-    `sign` (a regular expression for an optional sign) and `bounds` (such as `minimum=0`) only
-    affect the type's JSON Schema.
-    """
     schema = {"type": ["string", "number"], "pattern": f"^{sign}{DURATION_PATTERN}$", **bounds}
     return ScalarType("a duration such as 10s", schema, parse, serialize_duration)
 
@@ -415,7 +401,6 @@ class OptionShape:
         return hint.format(_join_alternatives(valid)) if valid else ""
 
     def _convert(self, data: Any) -> Any:
-        """Convert YAML data that has passed `accepts`. By default it is returned unchanged."""
         return data
 
     def dump(self, value: Any) -> Any:
@@ -427,10 +412,6 @@ class PrimitiveShape(OptionShape):
     """None, a boolean, a number or a string."""
 
     def __init__(self, json_type: str, expected: str) -> None:
-        """Accept option values of one JSON type, such as "integer".
-
-        `expected` describes a valid value in error messages, as in "an integer".
-        """
         self.json_type = json_type
         self.expected = expected
 
@@ -451,7 +432,6 @@ class ChoiceShape(OptionShape):
     """A `Literal` or an enum. `choices` pairs each written value with its converted value."""
 
     def __init__(self, values: Iterable[Any]) -> None:
-        """Store the allowed `values`, which are the members of an enum or a `Literal`."""
         self.choices = [
             (choice.value if isinstance(choice, Enum) else choice, choice) for choice in values
         ]
@@ -484,7 +464,6 @@ class ScalarShape(OptionShape):
     """A custom type with its own parser."""
 
     def __init__(self, scalar: ScalarType, annotation: Any) -> None:
-        """Accept option values that `scalar` can parse. `annotation` is their Python type."""
         self.scalar = scalar
         self.expected = scalar.expected
         self._annotation = annotation
@@ -528,7 +507,6 @@ class ConstrainedShape(OptionShape):
     """A shape with the constraints of a msgspec `Meta`, which apply to the converted value."""
 
     def __init__(self, inner: OptionShape, meta: Meta) -> None:
-        """Accept the option values of `inner` that satisfy the limits in `meta`, such as `ge`."""
         self.inner = inner
         self.meta = meta
         self.expected = inner.expected
@@ -574,13 +552,12 @@ class ConstrainedShape(OptionShape):
 
 
 class ListShape(OptionShape):
-    """A list, a set or a tuple of any length."""
+    """A list, a set or a tuple of any length.
+
+    With `allows_single`, one item may also be written without the enclosing list.
+    """
 
     def __init__(self, item: OptionShape, container: type, *, allows_single: bool = False) -> None:
-        """Accept a YAML list of `item` values, to be stored in a `container` such as tuple.
-
-        With `allows_single`, one item may also be written without the enclosing list.
-        """
         self.item = item
         self.container = container
         self.allows_single = allows_single
@@ -595,10 +572,6 @@ class ListShape(OptionShape):
         return isinstance(value, (list, tuple, abc.Set))
 
     def _convert(self, data: Any) -> Any:
-        """Convert each item of a YAML list, and return them in the option's container type.
-
-        A single item that was written without brackets counts as a list of one.
-        """
         if not isinstance(data, (list, tuple)):
             return self.container([self.item.convert(data)])
         return self.container(_convert_all((i, self.item, item) for i, item in enumerate(data)))
@@ -613,7 +586,6 @@ class TupleShape(OptionShape):
     """A tuple of fixed length."""
 
     def __init__(self, items: Sequence[OptionShape]) -> None:
-        """Accept a YAML list with exactly one value for each option type in `items`."""
         self.items = items
         self.expected = f"a list of {len(items)} items"
 
@@ -638,7 +610,6 @@ class MappingShape(OptionShape):
     expected = "a mapping"
 
     def __init__(self, key: OptionShape, value: OptionShape) -> None:
-        """Accept a YAML mapping whose keys and values have the given option types."""
         self.key = key
         self.value = value
 
@@ -681,7 +652,6 @@ class StructShape(OptionShape):
     expected = "a mapping"
 
     def __init__(self, cls: type[Struct]) -> None:
-        """Accept a YAML mapping with the fields of the options struct `cls`."""
         self.cls = cls
 
     @property
@@ -804,7 +774,6 @@ class UnionShape(OptionShape):
     """A union. The first member that converts the data wins."""
 
     def __init__(self, members: Sequence[OptionShape]) -> None:
-        """Accept a value of any of the option types in `members`, which are tried in order."""
         self.members = members
         self.expected = _join_alternatives(
             member.expected for member in members if member is not _NULL_SHAPE
@@ -965,7 +934,6 @@ def _annotated_shape(base: Any, metadata: Sequence[object]) -> OptionShape:
 
 @cache
 def _struct_shape(cls: type[Struct]) -> StructShape:
-    """Return the cached validator and converter for the option struct `cls`."""
     return StructShape(cls)
 
 

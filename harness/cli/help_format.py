@@ -103,5 +103,4 @@ class CommandWithProgram(CommandWithExamples):
 
 
 def _get_summary(command: Any) -> str:
-    """Return the first paragraph of a Click command's help text as one line."""
     return " ".join(command.help.partition("\n\n")[0].split())

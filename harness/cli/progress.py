@@ -89,7 +89,6 @@ def show_run_progress(
 
 
 def _default_stream() -> TextIO:
-    """Return the stream for progress output: standard error, or a dummy stream with -q."""
     return io.StringIO() if is_quiet() else sys.stderr
 
 
@@ -97,10 +96,6 @@ class RunProgressLines:
     """A run's progress as one plain line every few seconds."""
 
     def __init__(self, label: str, total: Nanos, out: TextIO) -> None:
-        """Create a display that reports a run's progress as plain lines on `out`.
-
-        `label` starts each line, and `total` is the planned duration of the run.
-        """
         self._label = label
         self._total = total
         self._out = out
@@ -130,7 +125,6 @@ class RunProgressBar:
     """A run's progress as a bar on the terminal's last line, which is removed at the end."""
 
     def __init__(self, label: str, total: Nanos) -> None:
-        """Create a progress bar titled `label`, for a run whose planned duration is `total`."""
         self._total = total
         self._progress = RunProgress()
         self._display = _make_rich_progress(auto_refresh=False)
@@ -169,7 +163,6 @@ class CountProgressLines:
     """A count of completed items as one plain line every few seconds."""
 
     def __init__(self, label: str, unit: str, out: TextIO) -> None:
-        """Create a display that prints "`label`: N of M `unit`" as plain lines on `out`."""
         self._label, self._unit, self._out = label, unit, out
         self._last_write = time.monotonic()
 
@@ -195,7 +188,6 @@ class CountProgressBar:
     """A count of completed items as a bar. It is not shown for a single item or for quick work."""
 
     def __init__(self, label: str, unit: str) -> None:
-        """Create a progress bar titled `label`. `unit` names what is counted, as in "runs done"."""
         self._label, self._unit = label, unit
         self._start_time = time.monotonic()
         self._display: Any = None

@@ -120,12 +120,7 @@ def _format_error(error: ErrorInfo, *, has_verdicts: bool) -> list[str]:
 
 
 def _split_message(message: str, crash_cause: str) -> list[str]:
-    """Split a check's message into lines that are safe to print on a terminal.
-
-    Quoted log lines keep their indentation. `crash_cause` says why a node crashed, or is empty. If
-    given, it is inserted before the first semicolon of the first line, and the rest of that line
-    moves to a new line.
-    """
+    """Split a check's message into lines that are safe to print on a terminal."""
     first, *rest = strip_control_chars(message).strip().split("\n")
     lines = [sanitize_line(first)]
     if crash_cause:

@@ -105,10 +105,6 @@ class ShellTerminal:
     """
 
     def __init__(self, completions: Sequence[str]) -> None:
-        """Set up input for the shell, with line editing if it is attached to a terminal.
-
-        `completions` are the words that the Tab key completes.
-        """
         self.is_interactive = sys.stdin.isatty() and sys.stdout.isatty()
         self._lock = threading.Lock()
         self._prompt: str | None = None  # Set while a line is being typed.

@@ -124,10 +124,6 @@ class RecipeClient:
     """
 
     def __init__(self, inner: ClientStateMachine, timeout: Nanos) -> None:
-        """Create a client that builds composite operations from those of the client `inner`.
-
-        `timeout` limits each whole composite operation, in nanoseconds.
-        """
         self.inner = inner
         self.timeout = timeout
         self.request_count = self.event_count = 0
@@ -268,10 +264,6 @@ class RecipeClient:
         return self._intercept_effects(self.inner.invoke(op, now), now)
 
     def _set_wake_timer(self, duration: Nanos, now: Nanos, deadline: Nanos) -> Iterable[Effect]:
-        """Return the effect that sets a timer to end the current sleep, wait or pause.
-
-        The timer fires after `duration`, or at `deadline` if that is earlier.
-        """
         self._wake_at = min(now + duration, deadline)
         return (SetTimer(RECIPE_TIMER, max(0, self._wake_at - now)),)
 

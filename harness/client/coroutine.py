@@ -107,11 +107,6 @@ class CoroutineClient:
         timeout: Nanos,
         matches: Callable[[Message, Message], bool] = has_same_id,
     ) -> None:
-        """Create a client that runs the generator function `run(op, now)` for each operation.
-
-        `timeout` limits each whole operation, in nanoseconds. `matches(request, reply)` returns
-        whether a received message answers the request that the client is waiting on.
-        """
         self._run = run
         self._timeout = timeout
         self._matches = matches
@@ -200,10 +195,6 @@ class CoroutineClient:
         return effects
 
     def _usage_error(self, problem: str, expected: str) -> TypeError:
-        """Build the error for a client generator that yielded or returned an invalid value.
-
-        `problem` says what the generator did, and `expected` says what would have been valid.
-        """
         name = getattr(self._run, "__qualname__", "a client")
         return TypeError(f"{name} {problem}: expected {expected}")
 

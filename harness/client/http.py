@@ -110,15 +110,6 @@ class HttpClientFactory:
         follow_redirects: bool | str = False,
         resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
     ) -> None:
-        """Create a factory for clients that perform operations by sending HTTP requests.
-
-        Args:
-            requests: The request template, or list of templates, for each operation name.
-            headers: Headers to send with every request.
-            follow_redirects: Whether to follow redirects, or a string that says where in a response
-                to find the redirect target.
-            resolve_node: Returns the address of the node with a given name, or None.
-        """
         self.supports = frozenset(requests)
         self.read_operations = self.supports & READ_OPERATIONS
         self.requests = {
@@ -148,7 +139,6 @@ class HttpTemplateClient:
     """A client that sends templated HTTP requests to one node."""
 
     def __init__(self, factory: HttpClientFactory, node: NodeAddress) -> None:
-        """Create an HTTP client for `node` that sends the request templates of `factory`."""
         self._factory, self._node = factory, node
         self._http = NodeHttpConnection(node, headers=factory.headers)
         self._session = HttpSession()

@@ -114,7 +114,6 @@ class NodeHttpConnection:
 
 @functools.lru_cache(1024)
 def _resolve_url(base: str, path: str) -> httpx.URL:
-    """Join `path` to the URL `base`, unless `path` is already an absolute URL."""
     return httpx.URL(path if urlsplit(path).scheme else f"{base}/{path.lstrip('/')}")
 
 

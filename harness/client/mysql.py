@@ -42,7 +42,6 @@ class MySqlSession:
     """A connection to MariaDB, MySQL or a compatible server."""
 
     def __init__(self, node: NodeAddress, connection: Any) -> None:
-        """Wrap `connection`, an open asyncmy connection to `node`."""
         self.node, self._connection = node.name, connection
         self.rows_affected: int | None = None
         self.columns: Sequence[SqlColumn] = ()

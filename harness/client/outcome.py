@@ -120,6 +120,9 @@ class ClassifyingClient:
     """A client wrapper that serializes operations, and converts exceptions to completions.
 
     With `written_strings`, it also restores the types of the values that it reads.
+
+    `read_operations` names the operations that change nothing. If `written_strings` is given, it is
+    used to convert values that are read back to the types in which they were written.
     """
 
     def __init__(
@@ -128,11 +131,6 @@ class ClassifyingClient:
         read_operations: frozenset[str],
         written_strings: WrittenStrings | None = None,
     ) -> None:
-        """Wrap `client` so that its exceptions become fail or info completions.
-
-        `read_operations` names the operations that change nothing. If `written_strings` is given,
-        it is used to convert values that are read back to the types in which they were written.
-        """
         self._client, self._read_operations, self._written_strings = (
             client,
             read_operations,

@@ -64,7 +64,6 @@ class PostgresSession:
     """A connection to PostgreSQL or a compatible server."""
 
     def __init__(self, node: NodeAddress, connection: Any) -> None:
-        """Wrap `connection`, an open asyncpg connection to `node`."""
         self.node, self._connection = node.name, connection
         self._prepared: dict[str, Any] = {}
         self.rows_affected: int | None = None

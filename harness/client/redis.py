@@ -57,11 +57,6 @@ class RedisClientFactory:
         resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
         password: str = "",
     ) -> None:
-        """Create a factory for Redis clients. The class docstring describes the arguments.
-
-        `commands` maps each operation name to a template of the Redis command that performs the
-        operation.
-        """
         self.supports = frozenset(commands)
         self.read_operations = self.supports & READ_OPERATIONS
         self.commands, self.follow_redirects, self.resolve_node = (

@@ -199,10 +199,6 @@ class SqlClientFactory:
         options: SqlClientOptions,
         resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
     ) -> None:
-        """Create a factory for clients that run the SQL statements in `options`.
-
-        `resolve_node` returns the address of the node with a given name, or None.
-        """
         self._url, self._setup = options.url, options.setup
         self.node, self._resolve_node = options.node, resolve_node
         self.library, self._connect = DRIVERS_BY_SCHEME[self._url.partition("://")[0]]
@@ -314,11 +310,6 @@ class SqlRequestExecutor:
     def __init__(
         self, request: ServiceRequest, url: str, node: NodeAddress, placeholders: Mapping[str, Any]
     ) -> None:
-        """Prepare to run the SQL statements of `request` on `node`.
-
-        `url` is the database's connection URL. `placeholders` supplies values for the `{name}`
-        placeholders in the statements.
-        """
         self._request, self._url, self._node = request, url, node
         self._placeholders, self._statements = placeholders, parse_transaction(request.sql)
 

@@ -44,11 +44,6 @@ class SqlStatementError(Exception):
     """
 
     def __init__(self, error: Exception, code: str | None) -> None:
-        """Wrap a client library's `error`.
-
-        `code` is an error tag such as "busy" if the transaction was definitely rolled back, or else
-        None.
-        """
         super().__init__(format_client_error(error))
         self.code = code
 
@@ -134,11 +129,6 @@ class SqlPreconditionError(Exception):
     """
 
     def __init__(self, error: Any, **op_fields: Any) -> None:
-        """Create the exception for an operation whose precondition does not hold.
-
-        An example is a compare-and-set that finds another value. `error` and `op_fields` become
-        fields of the operation's `fail` completion.
-        """
         super().__init__(error)
         self.error, self.op_fields = error, op_fields
 
@@ -176,11 +166,6 @@ class SqlClient:
     def __init__(
         self, node: NodeId, executor: SqlOpExecutor, connect: Callable[[], Awaitable[SqlSession]]
     ) -> None:
-        """Create a SQL client, which calls `connect` to open a session whenever it has none.
-
-        `executor` runs the statements of each operation. `node` is recorded in completions until
-        the first connection is made.
-        """
         self._node, self._executor, self._connect = node, executor, connect
         self._session: SqlSession | None = None
         self._is_committing = False

@@ -99,10 +99,6 @@ class TextClientFactory:
     """Creates clients for a line-based protocol from request templates."""
 
     def __init__(self, requests: Mapping[str, TextRequest | list[TextRequest]]) -> None:
-        """Create a factory of clients that speak a line-based text protocol.
-
-        `requests` maps each operation name to the template of its request, or to several templates.
-        """
         self.supports = frozenset(requests)
         self.read_operations = self.supports & READ_OPERATIONS
         self.requests = {

@@ -123,7 +123,6 @@ class ClusterSession:
         send: Callable[[SessionOutput], None],
         errors: list[ErrorInfo],
     ) -> None:
-        """Create a session without connections."""
         self.blocking, self._send, self._errors = blocking, send, errors
         self._environment = blocking.environment
         assert isinstance(self._environment.cluster, ExternalCluster)

@@ -167,7 +167,10 @@ def _target_from_name(
 
 
 class InteractiveShell:
-    """The command loop of the shell. It has one client for each node."""
+    """The command loop of the shell. It has one client for each node.
+
+    `no_partition_reason` says why partitions are unavailable, or is "" if they work.
+    """
 
     def __init__(
         self,
@@ -177,12 +180,6 @@ class InteractiveShell:
         terminal: LineTerminal,
         no_partition_reason: str,
     ) -> None:
-        """Create a shell for `system`, without connecting to its nodes yet.
-
-        `name` is the system's name as shown to the user. `command_set` defines the requests that
-        the user can type. `no_partition_reason` says why partitions are unavailable, or is "" if
-        they work.
-        """
         self._name = name
         self._command_set = command_set
         self._no_partition_reason = no_partition_reason  # Empty if partitions are supported.
@@ -369,7 +366,6 @@ class InteractiveShell:
         return f"{self._partition or outcome.reason}: clients still reach every node"
 
     def _target_resolver(self, view: ClusterView) -> fault_commands.TargetResolver:
-        """Return a function that turns a fault target, such as "leader", into node IDs."""
         return lambda target: resolve_nodes(target, view, Random())
 
     def _fail_over_clients(self, node: NodeId) -> list[str]:

@@ -52,11 +52,6 @@ _SERVICE_KEYS = ("nodes", "replicas", "depends_on", "logs")
 def _rename_keys(
     scope: RenameScope, parent: str, keys: Mapping[str, str], *only: str
 ) -> Iterator[RenameRule]:
-    """Yield a rule for each pair in `keys` that renames an old plan key to its new name.
-
-    `parent` is the dotted path of the mapping with these keys. If `only` is given, the rules apply
-    only to the components that it names.
-    """
     for old, new in keys.items():
         path = f"{parent}.{old}" if parent else old
         yield RenamedKey(scope, path, new, is_setting=path in ("wait", "nodes"), only=only)

@@ -19,11 +19,7 @@ from weaklink.harness.plan.yaml_source import PlanNode
 
 
 def _unquote_number(node: PlanNode) -> str | None:
-    """Convert a plan value such as the string "1.5" to a float, in place.
-
-    Older plans could quote numbers. Returns a deprecation warning, or None if the value is not a
-    quoted number.
-    """
+    """Convert a plan value such as the string "1.5" to a float, in place."""
     if not isinstance(node.value, str) or not node.value.replace(".", "", 1).isdecimal():
         return None
     node.value = float(node.value)
@@ -41,7 +37,6 @@ def _negate(value: object) -> object:
 
 
 def _integer_to_bool(value: object) -> object:
-    """Convert a non-negative integer to a boolean, and return any other value unchanged."""
     return bool(value) if type(value) is int and value >= 0 else value
 
 

@@ -138,15 +138,14 @@ class _RenameTarget(NamedTuple):
 
 
 class PlanRenamer:
-    """Applies rules to the tree of one plan, and collects warnings and errors."""
+    """Applies rules to the tree of one plan, and collects warnings and errors.
+
+    Errors are appended to `issues`, and deprecation warnings to `self.warnings`.
+    """
 
     def __init__(
         self, rules: Sequence[RenameRule], root: PlanNode, issues: list[ValidationIssue]
     ) -> None:
-        """Prepare to update the deprecated names in the plan's YAML tree `root`, in place.
-
-        Errors are appended to `issues`, and deprecation warnings to `self.warnings`.
-        """
         self.warnings: list[str] = []
         self._rules = rules
         self._root = root
@@ -301,10 +300,6 @@ class PlanRenamer:
         self._warn(node, f"`{old}` is deprecated; use `{new}{value}`")
 
     def _rename_message_kinds(self, node: PlanNode, tags: Mapping[str, str]) -> None:
-        """Update the deprecated message type names in the keys of a `service_times` mapping.
-
-        `tags` maps old names to new ones. A key is "type" or "type/operation".
-        """
         for kind, _ in list(node.children()):
             tag, slash, operation = str(kind).partition("/")
             if tag in tags:
@@ -336,7 +331,6 @@ class PlanRenamer:
             self._warn(node, f"`{rule.old}` is deprecated; use `{rule.new}`")
 
     def _warn(self, node: PlanNode, message: str) -> None:
-        """Record a deprecation warning for the place where `node` was written."""
         self.warnings.append(f"{node.location}: {message}")
 
     def _fail(self, node: PlanNode, message: str, code: OptionCode) -> None:
@@ -357,7 +351,6 @@ def _is_shadowed(rule: RenamedKey, component: _RenameTarget) -> bool:
 
 
 def _name_key(scope: RenameScope) -> str:
-    """Return the YAML key that holds a component's name: "fault" for faults, or else "name"."""
     return "fault" if scope is RenameScope.FAULT else "name"
 
 
@@ -377,12 +370,6 @@ def _component_name(node: PlanNode | None, scope: RenameScope) -> str:
 def _service_components(
     service: PlanNode, prefix: str | None, is_program: bool
 ) -> Iterator[_RenameTarget]:
-    """Yield the YAML sections of one service that may contain deprecated options.
-
-    If the service runs a user's program (`is_program`), the only section is the whole service.
-    Otherwise each entry of the service is a section, such as the options under `postgres`. `prefix`
-    is the text that precedes this service's option names in the plan's `overrides`.
-    """
     if is_program:
         yield _RenameTarget(PROGRAM, service, prefix)
     else:
@@ -390,7 +377,6 @@ def _service_components(
 
 
 def _select(node: PlanNode, path: str) -> Iterator[tuple[PlanNode, str | int, PlanNode]]:
-    """Yield `(parent, key, node)` for each node that matches a path pattern."""
     return _match(node, "", node, path.split(".") if path else [])
 
 

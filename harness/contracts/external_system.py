@@ -675,7 +675,6 @@ class GatewayClient:
         return [self._reset_timer(now), *effects]
 
     def _timeout_for(self, op: Op) -> Nanos:
-        """Return how long the client waits for `op` to complete, in nanoseconds."""
         return self._settings.operation_timeouts.get(op.f, self._settings.timeout)
 
     def _reset_timer(self, now: Nanos) -> Effect:

@@ -185,7 +185,6 @@ class System(ABC):
     drivers: ClassVar[Mapping[DriverMode, DriverKind]]
 
     def __init__(self, nodes: int | Sequence[NodeId] = 3) -> None:
-        """Set the system's nodes, given as a list of names or as a count (n1, n2, ...)."""
         self.nodes = node_names(nodes) if isinstance(nodes, int) else tuple(nodes)
 
     @abstractmethod
@@ -244,7 +243,6 @@ class DelegatingSystem(StateMachineSystem):
     """Forwards everything to another system. Subclass it to instrument nodes or invariants."""
 
     def __init__(self, inner: StateMachineSystem) -> None:
-        """Wrap the system `inner`, and copy its name, nodes, message types and capabilities."""
         self.inner = inner
         self.name, self.nodes, self.managers = inner.name, inner.nodes, inner.managers
         self.services, self.supports, self.roles = inner.services, inner.supports, inner.roles

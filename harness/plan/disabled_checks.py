@@ -129,5 +129,4 @@ def _find_log_exceptions(path: str, rules: Mapping[str, Any]) -> Iterator[Disabl
 
 
 def _as_mapping(value: Any) -> Mapping[str, Any]:
-    """Return `value` if it is a mapping, and otherwise an empty one."""
     return value if isinstance(value, Mapping) else {}

@@ -43,10 +43,12 @@ class EnvironmentSources(Options):
 
 
 class _Definitions:
-    """The variables that env files define, as templates, with the location of each."""
+    """The variables that env files define, as templates, with the location of each.
+
+    `overrides` take precedence over the variables in the files.
+    """
 
     def __init__(self, overrides: Mapping[str, str]) -> None:
-        """Start without variables. `overrides` take precedence over those in the files."""
         self._overrides = overrides
         self.values = dict(overrides)
         self.locations: dict[str, SourceLocation] = {}

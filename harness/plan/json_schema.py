@@ -126,7 +126,6 @@ def _docstring_summary(documented: object) -> str | None:
 
 
 def _make_reference(name: str) -> JsonSchema:
-    """Return a JSON Schema `$ref` to the definition called `name`."""
     return {"$ref": f"#/definitions/{name}"}
 
 

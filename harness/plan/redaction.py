@@ -114,7 +114,6 @@ class SecretRedactor:
     """
 
     def __init__(self, plan: Plan) -> None:
-        """Collect the secret values of the environment variables that `plan` uses."""
         from_shell = [
             variable
             for (_, text), written in plan.variables.items()

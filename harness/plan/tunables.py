@@ -263,5 +263,4 @@ def _normalize_name(name: str) -> str:
 
 
 def _parse_value(text: str) -> SettingValue:
-    """Convert a setting's text to an int or a float. A duration such as "5s" stays a string."""
     return text if text.endswith("s") else float(text) if "." in text else int(text)

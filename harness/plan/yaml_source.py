@@ -454,7 +454,11 @@ def _syntax_error(error: yaml.MarkedYAMLError, path: Path) -> PlanError:
 
 
 class _TreeBuilder:
-    """Converts PyYAML nodes to PlanNodes, and collects the issues that it finds."""
+    """Converts PyYAML nodes to PlanNodes, and collects the issues that it finds.
+
+    `source` is the file's name. Problems are appended to `issues`. If `location` is given, as for a
+    `--set` flag, it replaces the file and line of every value.
+    """
 
     def __init__(
         self,
@@ -464,11 +468,6 @@ class _TreeBuilder:
         issues: list[ValidationIssue],
         location: SourceLocation | None = None,
     ) -> None:
-        """Prepare to convert the YAML that `loader` parses, expanding variables from `environ`.
-
-        `source` is the file's name. Problems are appended to `issues`. If `location` is given, as
-        for a `--set` flag, it replaces the file and line of every value.
-        """
         self.loader = loader
         self.source = source
         self.environ = environ

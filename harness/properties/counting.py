@@ -91,7 +91,6 @@ def tally_values(
 
 
 def _count(values: Sequence[Any]) -> Multiset:
-    """Count how often each value occurs, by its `equality_key`. None is skipped."""
     return Counter(equality_key(value) for value in values if value is not None)
 
 
@@ -250,10 +249,7 @@ def _without_baseline(surplus: Assessment) -> Assessment:
 
 
 def _select(values: Sequence[Any], keys: Multiset) -> list[Any]:
-    """Return one element of `values` for each equality key in `keys`.
-
-    This converts the normalized keys from `equality_key` back to values that can be displayed.
-    """
+    """Return one element of `values` for each equality key in `keys`."""
     by_key = {equality_key(value): value for value in values}
     return [by_key[key] for key in keys]
 

@@ -395,11 +395,7 @@ def _assess_contains_each(
 
 
 def _parse_field(states: OperationStates, field: str, example: Any) -> OperationStates:
-    """Convert one field of every operation from text to the type of `example`.
-
-    For instance, "7" becomes 7 if `example` is a number. The result is a copy of `states` in which
-    each operation has only the field named `field`.
-    """
+    """Convert one field of every operation from text to the type of `example`."""
     groups = (states.acknowledged, states.open, states.rejected, states.succeeded)
     parsed: list[list[Fields]] = [
         [{field: parse_like(op.get(field), example)} for op in group] for group in groups

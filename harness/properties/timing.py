@@ -54,7 +54,6 @@ class PropertyMonitor:
     """
 
     def __init__(self, prop: Property) -> None:
-        """Create a monitor, which derives the verdict of `prop` from its query's results."""
         self.evaluated = self.failed = self.compared = 0
         self._property = prop
         self._is_shape_known = False
@@ -111,7 +110,6 @@ class AlwaysMonitor(PropertyMonitor):
     """Decides an `always` property: no result may be wrong, and the final query must succeed."""
 
     def __init__(self, prop: Property) -> None:
-        """Create a monitor for the `always` property `prop`, with no evaluations yet."""
         super().__init__(prop)
         self._problems: list[PropertyConclusion] = []
         self._problem_counts = Counter[tuple[FindingCode | None, FindingCode | None]]()
@@ -171,7 +169,6 @@ class EventuallyMonitor(PropertyMonitor):
     """
 
     def __init__(self, prop: Property) -> None:
-        """Create a monitor for the `eventually` property `prop`, with no evaluations yet."""
         super().__init__(prop)
         self.conclusion: PropertyConclusion | None = None
         self._started: Nanos | None = None  # Restarts when the property first stops holding.

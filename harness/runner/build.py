@@ -121,14 +121,6 @@ def load_saved_plan(path: Path, overrides: Sequence[str | FieldOverride] = ()) -
 
 
 def _build_parsed(parsed: ParsedPlan, *, imports_plugins: bool) -> PlanBuilder:
-    """Construct the system, workload and faults of a parsed plan.
-
-    The result is the builder that holds these components. If `imports_plugins` is true, user code
-    that the plan names may be imported.
-
-    Raises:
-        PlanError: If parsing or construction found any problem.
-    """
     builder = PlanBuilder(
         ResolvedPlan(parsed.plan or parsed.require_valid(), imports_plugins=imports_plugins)
     )

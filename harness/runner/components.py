@@ -89,7 +89,6 @@ def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
 
 
 def _plugin_error(reference: str, problem: str) -> OptionError:
-    """Build the error for user code that a plan names as `reference` ("module:name")."""
     return OptionError((), f"{reference}: {problem}", OptionCode.PLUGIN_FAILED)
 
 

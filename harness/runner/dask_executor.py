@@ -235,7 +235,6 @@ class _RelativePathPickler(pickle.Pickler):
     """
 
     def __init__(self, out: BytesIO) -> None:
-        """Create a pickler that writes to `out`, and records the directories that it encounters."""
         super().__init__(out)
         self.directories: set[str] = set()
         self.runs_project_files = False
@@ -306,7 +305,6 @@ class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
     """A Dask worker plugin that executes tasks in a pool of Weaklink subprocesses."""
 
     def __init__(self, archive: ssh_upload.CodeArchive) -> None:
-        """Create a Dask worker plugin that carries `archive`, this machine's Weaklink code."""
         self._archive_name, self._archive_data = archive.name, archive.to_zip_bytes()
 
     async def setup(self, worker: Any) -> None:

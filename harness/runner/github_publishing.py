@@ -138,7 +138,6 @@ class _GitHubClient:
     """
 
     def __init__(self) -> None:
-        """Create an HTTP client from the job's environment variables."""
         for name in ("GITHUB_REPOSITORY", "GITHUB_TOKEN"):
             if not os.environ.get(name):
                 message = f"--upload-images and --issues need the environment variable {name}"

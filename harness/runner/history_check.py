@@ -526,5 +526,4 @@ def _describe_model_error(error: Exception, model: str) -> str | None:
 
 
 def _elapsed_ms(start: float) -> float:
-    """Return the milliseconds since `start`, a value of `time.perf_counter()`."""
     return round((time.perf_counter() - start) * 1000, 3)

@@ -65,12 +65,10 @@ class FeatureStatus(Struct, frozen=True):
 
 
 def _apt_package(name: str, *packages: str) -> Prerequisite:
-    """Return a prerequisite, checked by the probe `name`, that these apt packages provide."""
     return Prerequisite(name, apt_install_command(*packages), is_command=True)
 
 
 def _pip_package(name: str, package: str) -> Prerequisite:
-    """Return a prerequisite, checked by the probe `name`, that a pip package provides."""
     return Prerequisite(name, pip_install_command(package), is_command=True)
 
 
@@ -267,12 +265,10 @@ def _evaluate_feature(
 
 
 def _is_present(name: str, probes: ProbeResults) -> bool:
-    """Return whether the host probe called `name` ran and succeeded."""
     return name in probes and probes[name][0] == "yes"
 
 
 def _probe_detail(name: str, probes: ProbeResults) -> str:
-    """Return the text that the host probe called `name` reported, such as a version or an error."""
     return probes[name][1] if name in probes else f"{name} was not probed"
 
 

@@ -49,10 +49,6 @@ class LogMonitor:
     def __init__(
         self, interpreter: InterpreterPort, run_dir: Path, rules: Mapping[NodeId, LogRules]
     ) -> None:
-        """Wrap `interpreter`, so that the nodes' logs under `run_dir` are polled between its steps.
-
-        `rules` has the forbidden and allowed log patterns of each node.
-        """
         self._interpreter, self._run_dir, self._rules = interpreter, run_dir, rules
         self._log_tracker = LogGrowthTracker(run_dir, rules)
         self._assertion_readers = [_AssertionReader(node, run_dir / node) for node in rules]
@@ -198,7 +194,6 @@ class _AssertionReader:
     """
 
     def __init__(self, node: NodeId, node_dir: Path) -> None:
-        """Prepare to read the Antithesis SDK assertion results that `node` writes in `node_dir`."""
         self.node, self._node_dir = node, node_dir
         self.assertions: dict[tuple[str, str, bool | None], tuple[AssertionReport, Nanos]] = {}
         self.read_error = ""

@@ -218,7 +218,6 @@ def find_bundled_plan(name: str) -> Path:
 
 
 def _has_name(path: Path, root: Path, name: str) -> bool:
-    """Return whether a plan file under `root` matches a name such as "recipes/counter"."""
     return f"/{path.relative_to(root).with_suffix('')}".endswith(f"/{name}")
 
 

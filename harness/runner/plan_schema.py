@@ -88,26 +88,18 @@ def plan_json_schema() -> JsonSchema:
 
 
 def _one_or_many(item: JsonSchema) -> JsonSchema:
-    """Return a JSON Schema that accepts a single `item` or a list of them."""
     return {"if": {"type": "array"}, "then": {"items": item}, "else": item}
 
 
 def _name_schema(names: Mapping[str, object]) -> JsonSchema:
-    """Return a JSON Schema that accepts one of `names`, a "module:factory" or a `${NAME}`."""
     return {"anyOf": [{"enum": list(names)}, _PLUGIN, VARIABLE]}
 
 
 def _has_key(key: str, value: JsonSchema) -> JsonSchema:
-    """Return a JSON Schema for a mapping that has `key`, with a value that matches `value`."""
     return {"type": "object", "required": [key], "properties": {key: value}}
 
 
 def _require_options_type(factory: Callable[..., Any]) -> type[Options]:
-    """Return the class that defines the options of a built-in component.
-
-    `factory` creates the system, workload or fault. An assertion fails if the factory does not
-    declare its options.
-    """
     cls = options_type(factory)
     assert cls is not None, f"{factory} does not declare its options"
     return cls

@@ -90,7 +90,6 @@ class _PoolWorker(Generic[T, R]):
     """A worker process that executes one task at a time, and is restarted if it dies."""
 
     def __init__(self, fn: Callable[[T], R]) -> None:
-        """Start a worker process that applies `fn` to each item that is submitted to it."""
         self._fn = fn
         self._task: tuple[int, T]
         self.is_busy = False
@@ -167,12 +166,7 @@ class _PoolWorker(Generic[T, R]):
 def _worker_main(
     fn: Callable[[Any], Any], pipe: Any, environment: dict[str, str], log_level: int, quiet: bool
 ) -> None:
-    """Set up a worker process and serve tasks.
-
-    The caller's environment is passed explicitly, because the fork server's copy may be outdated.
-    The worker applies `fn` to each item from the multiprocessing connection `pipe`, and sends back
-    the result.
-    """
+    """Serve tasks in the caller's `environment`, because the fork server's may be outdated."""
     os.environ.clear()
     os.environ.update(environment)
     log_to_stderr(log_level)

@@ -108,11 +108,6 @@ class OpRecorder:
         online: OnlineChecker | None,
         secrets: SecretRedactor | None,
     ) -> None:
-        """Create a recorder that removes `secrets` from each operation before storing it.
-
-        Operations are also written to `run_dir`, and passed to `online`, the checker that runs
-        during the test, unless those are None.
-        """
         self.ops: list[Op] = []
         self._unredacted: list[Op] = []
         self._run_dir = run_dir
@@ -358,7 +353,6 @@ def _drive_test(
 
 
 def _has_forbidden_patterns(test: build.RunnableTest) -> bool:
-    """Return whether any node has log patterns that fail the run if they appear."""
     return any(rule.forbid for rule in test.log_rules.values())
 
 

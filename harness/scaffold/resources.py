@@ -445,7 +445,6 @@ def _match_sent_field(
 
 
 def _to_route(path: str) -> str:
-    """Remove the names of a path's parameters, and its trailing slash."""
     return PATH_PARAMETER.sub("{}", path).rstrip("/")
 
 

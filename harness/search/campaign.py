@@ -354,10 +354,7 @@ class Campaign(Generic[R]):
         self._save_failures()
 
     def _register_run_dir(self, run_dir: Path | None) -> str:
-        """Add a run directory to the statistics, so that it can be pruned later.
-
-        Return its path relative to the results directory, or "" if `run_dir` is None.
-        """
+        """Add a run directory to the statistics, so that it can be pruned later."""
         if run_dir is None:
             return ""
         self._stats.directories.append(f"{run_dir.parent.name}/{run_dir.name}")

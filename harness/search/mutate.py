@@ -193,14 +193,13 @@ def _test_plans(testers: Sequence[_MutationTester], runs_per_mutation: int) -> S
 
 
 class _MutationTester:
-    """Mutation testing of one plan."""
+    """Mutation testing of one plan.
+
+    `overrides` holds the command-line options, and `executor` says where the runs execute. Raise
+    UserError if the plan expects any check to fail.
+    """
 
     def __init__(self, plan: Plan, overrides: PlanOverrides, executor: ExecutorConfig) -> None:
-        """Prepare to test whether `plan` detects injected anomalies.
-
-        `overrides` holds the command-line options, and `executor` says where the runs execute.
-        Raise UserError if the plan expects any check to fail.
-        """
         if non_valid := [name for name, verdict in plan.expect.items() if verdict != Verdict.VALID]:
             message = (
                 f"mutation testing needs a plan that passes, but this one expects {non_valid[0]} "
@@ -230,10 +229,6 @@ class _MutationTester:
         return passing
 
     def _run_mutation(self, mutation: str, plans: Sequence[Plan]) -> _Stage[list[MutationOutcome]]:
-        """Run each plan with the named anomaly injected.
-
-        Return an empty list if that anomaly cannot occur with the plan's operations and faults.
-        """
         if not MUTATIONS[mutation].is_applicable(self._operations, self._actions):
             return []
         return (yield from self._run_tasks([MutationTask(plan, mutation) for plan in plans]))
@@ -385,7 +380,6 @@ def _task_timeout(task: MutationTask) -> float:
 
 
 def _format_fraction(count: int, mutated_runs: Sequence[RunResult]) -> str:
-    """Return " N of M" for `count` out of all `mutated_runs`, or "" if there is only one run."""
     return f" {count} of {len(mutated_runs)}" if len(mutated_runs) > 1 else ""
 
 

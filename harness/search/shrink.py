@@ -276,10 +276,7 @@ def _make_failing_run(
     metrics: Mapping[str, Any],
     signature: FailureSignature,
 ) -> FailingRun:
-    """Convert a run's history and check results into the form that the shrinker works with.
-
-    `signature` identifies the failure that shrinking must preserve.
-    """
+    """Convert a run's history and check results into the form that the shrinker works with."""
     result = results.get(signature.check)
     stop_time = metrics.get("simulated_end") if signature.check == "invariants" else None
     return make_failing_run(plan, history, result, stop_time)
@@ -396,6 +393,9 @@ class _TrialRunner:
     A run with more faults or operations than the original is rejected. This can happen because
     clients complete more operations when a fault is removed.
 
+    `original` is the failing run that is being shrunk. `timeout_s` limits the wall-clock time of
+    each trial run.
+
     Attributes:
         best: The smallest failing run so far.
         run_count: The number of runs so far.
@@ -404,11 +404,6 @@ class _TrialRunner:
     def __init__(
         self, signature: FailureSignature, original: FailingRun, *, timeout_s: float
     ) -> None:
-        """Create a runner that tests whether smaller plans still show the failure `signature`.
-
-        `original` is the failing run that is being shrunk. `timeout_s` limits the wall-clock time
-        of each trial run.
-        """
         self._signature, self._timeout_s = signature, timeout_s
         self._original = self.best = original
         self.run_count = 0

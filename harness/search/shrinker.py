@@ -190,16 +190,15 @@ def shrink_run(
 
 
 class _Shrinker:
-    """Tries candidate plans, and keeps the smallest failing run in `best`."""
+    """Tries candidate plans, and keeps the smallest failing run in `best`.
+
+    `reproduce(plan)` runs a candidate plan, and returns the run if it fails in the same way, or
+    else None. `budget_used` returns the fraction of the time budget that has been spent.
+    """
 
     def __init__(
         self, original: FailingRun, reproduce: Reproducer, budget_used: Callable[[], float]
     ) -> None:
-        """Prepare to shrink the failing run `original`.
-
-        `reproduce(plan)` runs a candidate plan, and returns the run if it fails in the same way, or
-        else None. `budget_used` returns the fraction of the time budget that has been spent.
-        """
         self.best = self._original = original
         self._reproduce, self._budget_used = reproduce, budget_used
         self._rng = Random(original.plan.seed)
@@ -268,12 +267,7 @@ class _Shrinker:
 
 
 def _is_short(run: FailingRun) -> bool:
-    """Return whether a failing run is so short that shortening it can stop.
-
-    Three conditions must hold. The run lasts at most 2 s. A simulated run already reseeds its
-    random generators periodically. No count setting, such as a snapshot interval, can usefully be
-    lowered.
-    """
+    """Return whether a failing run is so short that shortening it can stop."""
     plan = run.plan
     return (
         plan.time_limit <= 2 * SECOND
@@ -493,11 +487,6 @@ class _ProbabilisticDeletion:
     """
 
     def __init__(self, field: str, estimate_priors: Callable[[FailingRun], list[float]]) -> None:
-        """Create a shrinking pass that deletes items from the plan's list named `field`.
-
-        `field` is "nemesis" or "ops". `estimate_priors` returns the initial probability that each
-        item is needed to reproduce the failure.
-        """
         self._field, self._estimate_priors = field, estimate_priors
         self._posteriors: dict[str, float] = {}
         self._last_deleted: dict[str, float] = {}  # Each item's probability of being needed.
@@ -531,10 +520,7 @@ class _ProbabilisticDeletion:
 
 
 def _estimate_fault_priors(run: FailingRun) -> list[float]:
-    """Estimate the probability that each fault is needed to reproduce the failure.
-
-    Faults that end close to the failure get higher estimates.
-    """
+    """Estimate the probability that each fault is needed to reproduce the failure."""
     end = _failure_time(run)
     gaps = [max(0, end - _latest_end(fault)) for fault in run.plan.nemesis]
     return _normalize_weights([1 / (1 + gap / SECOND) ** 2 for gap in gaps], expected_count=1.5)
@@ -627,11 +613,6 @@ def _lower_rate(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
 
 def _simplify_config(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """Return the failing run's plan with one simplification, such as fewer clients.
-
-    `misses` counts this shrinking step's consecutive failures, and selects the simplification.
-    Return None if there is none, or if the simplified plan cannot run.
-    """
     plans = [plan for plan in _generate_simpler_plans(run.plan) if plan != run.plan]
     plan = plans[misses % len(plans)] if plans else None
     return plan if plan and build.is_runnable(plan) else None
@@ -698,17 +679,14 @@ def _affect_every_request(fault: ComponentSpec) -> ComponentSpec:
 
 
 def _failure_time(run: FailingRun) -> Nanos:
-    """Return the time of the failure, or the time limit if the failure is later or has no time."""
     return min(run.plan.time_limit, run.failure_time or run.plan.time_limit)
 
 
 def _fault_start(fault: ComponentSpec) -> Nanos:
-    """Return a fault's earliest start: its `at` or `not_before` option, or else 0."""
     return parse_duration(fault.options.get("at", fault.options.get("not_before", 0)))
 
 
 def _fault_end(fault: ComponentSpec) -> Nanos:
-    """Return a fault's scheduled end: its start time plus its `duration` option."""
     return _fault_start(fault) + parse_duration(fault.options.get("duration", 0))
 
 
@@ -724,12 +702,10 @@ def _floor_to_ms(time: Nanos) -> Nanos:
 
 
 def _round_times(plan: Plan) -> Plan:
-    """Return `plan` with the times of its faults and operations rounded down to milliseconds."""
     return _map_times(plan, _floor_to_ms)
 
 
 def _shift_times(plan: Plan, offset: Nanos, earliest: Nanos = 0) -> Plan:
-    """Shift all faults and operations by `offset`, but not back past `earliest`."""
     return _map_times(plan, lambda time: max(min(time, earliest), time + offset))
 
 
@@ -813,7 +789,6 @@ def _find_counterexample_ops(run: FailingRun) -> set[int]:
 
 
 def _client_index(plan: Plan, op: Op) -> int:
-    """Return the number of the client thread that ran `op`, from 0 to `plan.concurrency - 1`."""
     return int(op.process) % plan.concurrency
 
 
@@ -873,16 +848,7 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
 def _make_explicit_fault(
     entry: ComponentSpec, injection: tuple[Nanos, Nanos, dict[str, Any]], end: Nanos
 ) -> tuple[Nanos, ComponentSpec]:
-    """Return `(start time, plan entry)` for repeating one recorded fault injection.
-
-    The new plan entry has a fixed time and fixed targets, instead of random ones.
-
-    Args:
-        entry: The fault as written in the original plan.
-        injection: The time at which the injection was requested, the time at which it took effect,
-            and the plan options that fix its targets and its trigger.
-        end: The time at which the fault was healed.
-    """
+    """Return `(start time, plan entry)` for repeating one recorded fault injection."""
     invoked_at, applied_at, targets = injection
     times = {
         "at": serialize_duration(invoked_at),
@@ -923,14 +889,7 @@ def _pin_trigger(entry: ComponentSpec, trigger_time: Nanos | None) -> dict[str, 
 
 
 def _extract_targets(entry: ComponentSpec, report: dict[str, Any]) -> dict[str, Any]:
-    """Return plan options that aim a fault at the same targets as in a recorded run.
-
-    `entry` is the fault as written in the plan. `report` is the history's record of one injection
-    of that fault.
-
-    The result is `{"targets": ...}`, with the affected nodes or the blocked links. The result is
-    empty if `entry` already lists its links, or if `report` names no targets.
-    """
+    """Return plan options that aim a fault at the same targets as in a recorded run."""
     if "links" in entry.options:
         return {}
     if blocked := report.get("blocked"):

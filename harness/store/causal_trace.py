@@ -318,7 +318,6 @@ def _follow_causes(steps: Sequence[RecordedStep], last: int) -> Iterator[tuple[i
 
 
 def _completes_call(step: RecordedStep, call: Call) -> bool:
-    """Return whether a state machine step completed the client operation `call`."""
     return any(type(e) is CompleteOp and e.op.index == call.invoke.index for e in step.effects)
 
 
@@ -348,11 +347,7 @@ def _find_request_steps(
 def _find_key_changes(
     steps: Sequence[RecordedStep], call: Call, node: NodeId
 ) -> Iterator[tuple[int, str]]:
-    """Yield the steps in which `node` changed its state for the key of `call`.
-
-    Each item is `(index in steps, reason)`, latest first. The reason is a note for the trace, and
-    is always empty here.
-    """
+    """Yield the steps in which `node` changed its state for the key of `call`."""
     subscript = f"[{call.invoke.key}]"
     for i in reversed(range(len(steps))):
         if steps[i].node == node and any(subscript in name for name in steps[i].changes):
@@ -430,12 +425,10 @@ def _find_rare_steps(
 
 
 def _changes_state(step: RecordedStep) -> bool:
-    """Return whether a step changed a node's state, other than by starting the node."""
     return step.kind != START and bool(step.changes)
 
 
 def _count_function_calls(steps: Sequence[RecordedStep]) -> Counter[str]:
-    """Return, for each state machine function, the number of steps in which it ran."""
     return Counter(function for step in steps for function in step.functions)
 
 
@@ -443,11 +436,7 @@ def _count_function_calls(steps: Sequence[RecordedStep]) -> Counter[str]:
 
 
 def _is_detail(field: str) -> bool:
-    """Return whether a field of a node's state is a minor detail, based on its path.
-
-    Details are entries of collections, such as `log[3]`, and fields with more than two dots in
-    their path.
-    """
+    """Return whether a field of a node's state is a minor detail, based on its path."""
     return "[" in field or field.count(".") > 2
 
 
@@ -502,10 +491,6 @@ def _describe_effects(step: RecordedStep, invocations: Mapping[int, Op]) -> list
 
 
 def _describe_log_entries(step: RecordedStep) -> list[str]:
-    """Return a line of text for each `ReportState` effect of a state machine step.
-
-    A node emits that effect to log part of its state. Each line has the form "logs KIND DATA".
-    """
     notes = (effect for effect in step.effects if isinstance(effect, ReportState))
     return [f"logs {note.kind} {format_value(note.data)}" for note in notes]
 

@@ -104,7 +104,6 @@ class LogGrowthTracker:
     """
 
     def __init__(self, run_dir: Path, nodes: Iterable[NodeId]) -> None:
-        """Start tracking when the log file of each of `nodes` in `run_dir` grows."""
         self.truncated_nodes: set[NodeId] = set()
         self._log_paths = {node: str(run_dir / node / NODE_LOG_FILE) for node in nodes}
         self._samples: dict[NodeId, _SizeSamples] = {node: [(0, 0)] for node in self._log_paths}

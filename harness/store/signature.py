@@ -50,7 +50,6 @@ _Substitutions = tuple[tuple[re.Pattern[str], str], ...]
 
 
 def _compile(*rules: tuple[str, str]) -> _Substitutions:
-    """Compile the regular expression of each `(pattern, replacement)` pair."""
     return tuple((re.compile(pattern), replacement) for pattern, replacement in rules)
 
 

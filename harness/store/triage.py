@@ -209,7 +209,6 @@ class _FailureTracker:
     """
 
     def __init__(self, signature: str, *, is_known: bool) -> None:
-        """Start tracking a failure. `is_known` means that it predates the saved test sessions."""
         self.signature, self.state = signature, ONGOING if is_known else ""
         self.failed: Counter[str] = Counter()  # Failing runs, by configuration.
         self.passed: Counter[str] = Counter()  # Passing runs up to the last occurrence.
@@ -400,10 +399,6 @@ def _format_newly_failing_plans(
 
 
 def _expected_failures(failed: int, passed: int, runs: int) -> float:
-    """Return the expected number of failures in `runs` runs, at the observed failure rate.
-
-    That rate is `failed` out of `failed + passed` earlier runs.
-    """
     return runs * failed / max(1, failed + passed)
 
 

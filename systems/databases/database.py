@@ -34,6 +34,10 @@ OBJECTS = "objects"
 class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
     """A database that accepts `settings`, and reports how it differs from a stock server.
 
+    Raises:
+        OptionErrors: If `options.settings` includes a setting that Weaklink must assign itself,
+            such as the port.
+
     Attributes:
         options: The plan's options.
         is_under_test: Whether the settings with the reason `TEST` apply. False for a service.
@@ -45,12 +49,6 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
     plan_section = ""  # The section of the plan's `settings`.
 
     def __init__(self, nodes: int | Sequence[NodeId], options: OptionsT) -> None:
-        """Configure a database cluster. `nodes` is the number of servers, or their names.
-
-        Raises:
-            OptionErrors: If `options.settings` includes a setting that Weaklink must assign itself,
-                such as the port.
-        """
         super().__init__(nodes)
         self.options = options
         self.client_settings = replace(self.client_settings, timeout=options.timeout)

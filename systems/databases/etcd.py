@@ -139,7 +139,6 @@ class EtcdSystem(BuiltInDatabase[EtcdOptions]):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: EtcdOptions = EtcdOptions()
     ) -> None:
-        """Configure an etcd cluster. `nodes` is the number of members, or their names."""
         super().__init__(nodes, options)
         self.serializable_reads = options.read_mode in ("serializable", "plain")
         self.client_settings = replace(
@@ -280,10 +279,6 @@ class EtcdClient:
     """A client of one etcd node. Each operation is performed by the method of the same name."""
 
     def __init__(self, etcd: EtcdSystem, node: NodeId, addresses: NodeAddresses) -> None:
-        """Create a client of the member `node`, whose address it looks up in `addresses`.
-
-        `etcd` supplies the cluster's options, such as the read mode.
-        """
         self._etcd, self._node, self._addresses = etcd, node, addresses
         self._http = NodeHttpConnection(addresses[node])
         self._held_locks: dict[Any, tuple[str, str, int]] = {}  # Lock -> (key, lease, token).
@@ -359,7 +354,6 @@ class EtcdClient:
         return fail(op, "precondition-failed", observed=value, position=revision)
 
     async def _add(self, op: Op) -> Op:
-        """Add `op.value` to the set `op.key`, by writing one etcd key for the element."""
         return await self._put(op, f"s{op.key}/{op.value}")
 
     async def _put(self, op: Op, key: str) -> Op:
@@ -563,7 +557,6 @@ class EtcdClient:
                     await self._post("lease/keepalive", {"ID": lease})
 
     async def _post(self, path: str, request: Mapping[str, Any]) -> dict[str, Any]:
-        """Send a request to the etcd API endpoint `/v3/<path>`, and return the decoded response."""
         return await _post_json(self._http, path, request)
 
 
@@ -688,12 +681,10 @@ def _decode_base64(encoded: str) -> str:
 
 
 def _encode_value(value: Any) -> str:
-    """Encode a value as base64 of its JSON, for storage through etcd's HTTP API."""
     return b64encode(json.encode(value)).decode()
 
 
 def _decode_value(kv: Mapping[str, Any]) -> Any:
-    """Return the decoded value of a key-value pair from an etcd response."""
     return decode_stored_value(b64decode(kv["value"]))
 
 
@@ -704,5 +695,4 @@ def _first_value_and_revision(response: Mapping[str, Any]) -> tuple[Any, int]:
 
 
 def _header_revision(response: Mapping[str, Any]) -> int:
-    """Return the store's revision at the time of the response."""
     return int(response["header"]["revision"])

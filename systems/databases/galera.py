@@ -97,7 +97,6 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: GaleraOptions = GaleraOptions()
     ) -> None:
-        """Configure a Galera cluster. `nodes` is the number of servers, or their names."""
         super().__init__(nodes, options)
         self._initialized: set[NodeId] = set()
 

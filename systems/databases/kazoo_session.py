@@ -93,15 +93,6 @@ class SetWatchesRequest:
     type = 101
 
     def __init__(self, zxid: int, data: Sequence[str], exists: Sequence[str], child: Sequence[str]):
-        """Create a request that restores a session's watches on the given znode paths.
-
-        Args:
-            zxid: The last transaction that the client has seen. Later changes fire the watches
-                immediately.
-            data: The paths with a watch on their data.
-            exists: The paths with a watch for their creation.
-            child: The paths with a watch on their children.
-        """
         self._zxid, self._path_lists = zxid, (data, exists, child)
 
     def serialize(self) -> bytes:
@@ -136,7 +127,6 @@ class _FutureResult:
     """A kazoo result object that passes the reply to an asyncio future."""
 
     def __init__(self, session: KazooSession, future: asyncio.Future[KazooReply]) -> None:
-        """Create a receiver for a kazoo request's result, which passes the result to `future`."""
         self._session, self._future = session, future
 
     def set(self, value: Any = None) -> None:
@@ -171,12 +161,6 @@ class KazooSession:
     def __init__(
         self, hosts: Mapping[str, NodeId], timeout_s: float, on_observation: ObservationCallback
     ) -> None:
-        """Start connecting to the ZooKeeper servers in the background.
-
-        `hosts` maps "address:port" to the node's name, in the order in which to try them.
-        `timeout_s` is the requested session timeout. `on_observation` receives watch and session
-        events.
-        """
         self._loop = asyncio.get_running_loop()
         self._nodes, self._on_observation = hosts, on_observation
         self._connected = asyncio.Event()

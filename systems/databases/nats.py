@@ -71,7 +71,6 @@ class NatsSystem(BuiltInDatabase[NatsOptions]):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: NatsOptions = NatsOptions()
     ) -> None:
-        """Configure a NATS cluster. `nodes` is the number of servers, or their names."""
         super().__init__(nodes, options)
 
     def url(self, node: NodeAddress) -> str:
@@ -166,10 +165,6 @@ class NatsClient:
     """A client of one NATS server."""
 
     def __init__(self, node: NodeAddress, connection: Any, timeout_s: float) -> None:
-        """Wrap `connection`, an open nats-py connection to `node`.
-
-        `timeout_s` is the time limit of each JetStream request.
-        """
         self._node, self._connection, self._timeout_s = node, connection, timeout_s
 
     async def invoke(self, op: Op) -> Op:

@@ -79,7 +79,6 @@ class PatroniSystem(PostgresSystem):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: PatroniOptions = PatroniOptions()
     ) -> None:
-        """Configure a Patroni cluster. `nodes` is the number of servers, or their names."""
         self._dynamic_config = options.dynamic
         super().__init__(nodes, options)
 
@@ -194,5 +193,4 @@ def _flatten_dynamic(section: str, values: Mapping[str, Any]) -> Iterator[Server
 
 
 def _listen_settings(node: NodeAddress, port_name: str) -> dict[str, str]:
-    """Return Patroni's `listen` and `connect_address` settings for one of a node's ports."""
     return {"listen": node.endpoint(port_name), "connect_address": node.endpoint(port_name)}

@@ -114,10 +114,6 @@ class PostgresSystem(sql.SqlDatabase[PostgresOptions]):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: PostgresOptions = PostgresOptions()
     ) -> None:
-        """Configure a PostgreSQL cluster whose first node is the primary.
-
-        `nodes` is the number of servers, or their names.
-        """
         super().__init__(nodes, options)
         self._isolation = options.isolation
         if len(self.nodes) == 1:

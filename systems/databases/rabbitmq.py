@@ -99,10 +99,6 @@ class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: RabbitMQOptions = RabbitMQOptions()
     ) -> None:
-        """Configure a RabbitMQ cluster. `nodes` is the number of brokers, or their names.
-
-        This also silences the client libraries' loggers.
-        """
         super().__init__(nodes, options)
         self._started_nodes: set[NodeId] = set()  # The brokers that responded during startup.
         for library in SILENCED_LOGGERS:

@@ -79,7 +79,13 @@ DEFINITE_ERRORS = {
 
 
 class RedisSystem(BuiltInDatabase[RedisOptions]):
-    """A Redis primary with replicas, and sentinels that fail over by majority."""
+    """A Redis primary with replicas, and sentinels that fail over by majority.
+
+    `nodes` is the number of servers, or their names.
+
+    Raises:
+        OptionError: If there are replicas, but `options` asks for no sentinels.
+    """
 
     name = "redis"
     supports = frozenset({"read", "write", "cas", "add", "elements"})
@@ -99,13 +105,6 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: RedisOptions = RedisOptions()
     ) -> None:
-        """Configure Redis servers and their sentinels. The first server starts as the primary.
-
-        `nodes` is the number of servers, or their names.
-
-        Raises:
-            OptionError: If there are replicas, but `options` asks for no sentinels.
-        """
         super().__init__(nodes, options)
         has_replicas = len(self.nodes) > 1
         sentinels = options.sentinels
@@ -267,7 +266,6 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
         return values
 
     async def _query_node(self, node: NodeAddress, *args: Any) -> Any:
-        """Send the Redis command `args` to `node` on a new connection, and return the reply."""
         return await _execute_once(node, self._password, *args)
 
     async def open_client(
@@ -304,7 +302,15 @@ class ValkeySystem(RedisSystem):
 
 
 class RedisSentinelClient:
-    """A client with one connection, to its pinned node or to the current primary."""
+    """A client with one connection, to its pinned node or to the current primary.
+
+    Args:
+        password: The password of the servers and the sentinels.
+        sentinels: The sentinels to ask for the primary, in order.
+        nodes: Maps each `(host, port)` that a sentinel may report to the node's name.
+        node: The node to record in completions until the primary is found.
+        pinned_address: The only server to connect to, or None to follow the primary.
+    """
 
     def __init__(
         self,
@@ -314,15 +320,6 @@ class RedisSentinelClient:
         node: NodeId,
         pinned_address: NodeAddress | None,
     ) -> None:
-        """Create a Redis client, which connects on its first operation.
-
-        Args:
-            password: The password of the servers and the sentinels.
-            sentinels: The sentinels to ask for the primary, in order.
-            nodes: Maps each `(host, port)` that a sentinel may report to the node's name.
-            node: The node to record in completions until the primary is found.
-            pinned_address: The only server to connect to, or None to follow the primary.
-        """
         self._password = password
         self._sentinels, self._nodes, self._pinned_address = sentinels, nodes, pinned_address
         self._node = node
@@ -438,7 +435,6 @@ def _complete_op(op: Op, reply: Any) -> Op:
 
 
 def _decode_value(text: str | None) -> Any:
-    """Decode a value read from Redis as JSON if possible. A missing value becomes None."""
     return decode_stored_value((text or "").encode())
 
 

@@ -126,11 +126,7 @@ class SqlDialect(Struct, frozen=True):
 
 
 def _micro_ops(op: Op) -> Sequence[Any]:
-    """Return an operation as a list of `[f, key, value]` micro-operations.
-
-    A transaction already holds such a list as its value. Any other operation becomes a list with
-    one item.
-    """
+    """Return an operation as a list of `[f, key, value]` micro-operations."""
     return op.value if op.f == "txn" else [[op.f, op.key, op.value]]
 
 
@@ -145,7 +141,6 @@ class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
     dialect: SqlDialect
 
     def __init__(self, nodes: int | Sequence[NodeId], options: SqlOptionsT) -> None:
-        """Store the options. `nodes` is the number of servers, or their names."""
         super().__init__(nodes, options)
         self._setup = list(options.setup)
         self._bootstrap_tasks = BootstrapTasks()

@@ -119,7 +119,6 @@ class ApacheZooKeeperSystem(BuiltInDatabase[ZooKeeperServerOptions]):
         nodes: int | Sequence[NodeId] = 3,
         options: ZooKeeperServerOptions = ZooKeeperServerOptions(),
     ) -> None:
-        """Configure a ZooKeeper ensemble. `nodes` is the number of servers, or their names."""
         super().__init__(nodes, options)
         self.sync_before_read = options.read_mode == "sync"
 
@@ -225,13 +224,6 @@ class ApacheZooKeeperClient:
         database: ApacheZooKeeperSystem,
         on_observation: ObservationCallback,
     ) -> None:
-        """Start opening a ZooKeeper session in the background.
-
-        Args:
-            hosts: Maps "address:port" to the server's name, in the order in which to try them.
-            database: Supplies the timeouts and the read mode.
-            on_observation: Receives watch and session events.
-        """
         self._hosts, self._database, self._on_observation = hosts, database, on_observation
         self._session = self._open_session()
         self._seq = 0
@@ -393,19 +385,12 @@ def _run_znode_op(op: Op) -> KazooOpCoroutine:
 
 
 def _query_request(f: str, path: str) -> Any:
-    """Return a function that takes a watcher, and builds the kazoo request for the read `f`.
-
-    `f` is "exists", "getData" or "getChildren".
-    """
+    """Return a function that takes a watcher, and builds the kazoo request for the read `f`."""
     names = {"exists": "Exists", "getData": "GetData", "getChildren": "GetChildren2"}
     return lambda watcher: getattr(_kazoo_serialization(), names[f])(path, watcher)
 
 
 def _create2_request(path: str, data: bytes, flags: str) -> Any:
-    """Return a function that builds kazoo's Create2 request, whose reply has a path and a Stat.
-
-    `flags` has "e" for an ephemeral znode, and "s" for a sequential one.
-    """
     return lambda watcher: _kazoo_serialization().Create2(*_create_request(path, data, flags))
 
 
@@ -497,19 +482,11 @@ def _complete_without_reply(op: Op, error: BaseException) -> Op:
 
 
 def _error_code(reply: KazooReply) -> str:
-    """Return the history's name for the error with which ZooKeeper rejected a request.
-
-    The result is "" if the request succeeded or got no definite reply.
-    """
+    """Return the history's name for the error with which ZooKeeper rejected a request."""
     return ERROR_CODES.get(type(reply.error).__name__, "")
 
 
 def _with_position(op: Op, reply: KazooReply | None, seq: int) -> Op:
-    """Return the completion `op` with the zxid (as `position`), session and server of `reply`.
-
-    `seq` is the operation's sequence number within its client, and is recorded too. If `reply` is
-    None, `op` is returned unchanged.
-    """
     if reply is None:
         return op
     position = reply.zxid if reply.zxid > 0 and op.type != "info" else UNSET
@@ -551,7 +528,6 @@ def _kazoo_serialization() -> Any:
 
 
 def _server_id(node: NodeId) -> int:
-    """Return the server ID: the number at the end of the node's name, or 1 if it has none."""
     return int(node[len(node.rstrip("0123456789")) :] or 1)
 
 

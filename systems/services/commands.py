@@ -13,7 +13,6 @@ from weaklink.harness.drivers.live.hosts.child_env import locate_working_directo
 
 
 def _local_directory_or_none(directory: str) -> str | None:
-    """Return `directory` if it exists on this machine, otherwise None."""
     return directory if os.path.isdir(directory) else None
 
 

@@ -41,10 +41,6 @@ class JsonlClientFactory:
     """Creates clients that each run `command` in a separate process."""
 
     def __init__(self, command: CommandArgv, operations: list[str]) -> None:
-        """Create a factory of clients that each run the program `command`.
-
-        `operations` names the operations that the program supports.
-        """
         self.supports = frozenset(operations)
         self.read_operations = self.supports & READ_OPERATIONS
         self.command = command
@@ -64,7 +60,6 @@ class JsonlClientFactory:
         return client
 
     def _render_argv(self, node: NodeAddress) -> list[str]:
-        """Return the client program's command line, with placeholders filled in for `node`."""
         return render_argv(self.command, node_placeholders(node))
 
 
@@ -167,7 +162,6 @@ class _ClientProcess:
     """A process, and the pipe to its standard input."""
 
     def __init__(self, process: asyncio.subprocess.Process, stdin: asyncio.WriteTransport) -> None:
-        """Wrap a running client program, and the pipe to its standard input."""
         self._process, self._stdin = process, stdin
 
     def write_request(self, request: dict[str, Any]) -> None:
@@ -251,12 +245,10 @@ def _count_unread_bytes(fd: int) -> int:
 
 
 def _format_line(line: bytes) -> str:
-    """Quote and shorten a line of a client program's output, for an error message."""
     return repr(truncate_middle(line.decode(errors="replace").rstrip("\n"), 200))
 
 
 def _error_args(error: Any) -> list[Any]:
-    """Convert a response's `error` to a list: the error tag, followed by any details."""
     return list(error) if isinstance(error, list) and error else [error]
 
 

@@ -37,11 +37,6 @@ class NodePlaceholders:
     """
 
     def __init__(self, nodes: Sequence[NodeId], peer_format: str, separator: str) -> None:
-        """Create an empty table of placeholder values for a program's `nodes`.
-
-        In `{peers}` and `{members}`, each node is written with the template `peer_format`, and the
-        nodes are joined by `separator`.
-        """
         self._nodes, self._peer_format, self._separator = nodes, peer_format, separator
         self.by_node: dict[NodeId, PlaceholderValues] = {}
         self.service_placeholders: PlaceholderValues = {}
@@ -101,7 +96,6 @@ class NodePlaceholders:
         return self._node_by_address.get(address.replace("localhost", "127.0.0.1"), name)
 
     def _format_peer(self, node: NodeAddress) -> str:
-        """Format one node as it appears in `{peers}` and `{members}`, using `peer_format`."""
         return render_text(self._peer_format, self._base_placeholders(node))
 
     def _base_placeholders(self, node: NodeAddress) -> PlaceholderValues:

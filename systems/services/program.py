@@ -104,12 +104,6 @@ class ProgramSystem(ExternalSystem):
         service_placeholders: Mapping[str, str] | None = None,
         fixed_ports: Mapping[str, int] | None = None,
     ) -> None:
-        """Validate a program's description in `options`. No process is started yet.
-
-        `nodes` is the number of nodes, or their names. `service_placeholders` holds the values of
-        placeholders such as `{db}` if the program is one of several services, and is None if it is
-        tested alone.
-        """
         super().__init__(nodes)
         self._options, client = options, options.client
         self._files, self._environment = options.files or {}, options.environment or {}
@@ -427,11 +421,6 @@ class ProgramSystem(ExternalSystem):
         return await self._bootstrap_tasks.poll_task(task, partial(self._run_command, node, step))
 
     async def _run_command(self, node: NodeAddress, template: CommandArgv) -> str:
-        """Run a command with the placeholders and variables of `node`, and return its output.
-
-        Raises:
-            InfrastructureError: If the command fails.
-        """
         resolved = template if self._cwd or node.exec_prefix else _resolve_file_paths(template)
         command = render_argv(resolved, self._placeholders.by_node[node.name])
         environment = self._node_environments[node.name]
@@ -483,11 +472,9 @@ class ProgramSystem(ExternalSystem):
 
     @property
     def _headers(self) -> Mapping[str, str]:
-        """The HTTP headers that the plan adds to every request."""
         return self._options.client.headers if self._options.client else {}
 
     def _resolve_node(self, name: str) -> NodeAddress | None:
-        """Return the address at which clients reach the node with this name or address."""
         return self._client_addresses.get(self._placeholders.resolve_node_id(name))
 
     async def _http_get(self, node: NodeAddress, path: str) -> Any:
@@ -545,10 +532,6 @@ def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
 
 
 def _infer_program_name(command: Sequence[str], resolved_command: Sequence[str], cwd: str) -> str:
-    """Derive a program's display name from its script, module, `exec` target or executable.
-
-    `resolved_command` is `command` with paths that are absolute, or relative to `cwd`.
-    """
     files = [arg for arg in resolved_command if _is_file(os.path.join(cwd, arg))]
     modules = [arg for flag, arg in pairwise(command) if flag in ("-m", "-jar")]
     exec_targets = re.findall(r"\bexec ([\w./-]+)", " ".join(command))

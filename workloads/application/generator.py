@@ -26,7 +26,6 @@ class CustomOpGenerator:
     """Generates user-defined operations, which may reuse values from earlier ones."""
 
     def __init__(self, sampler: OperationSampler) -> None:
-        """Create a generator of a plan's custom operations, which `sampler` chooses at random."""
         self._sampler = sampler
 
     def __call__(self, ctx: gen.Context) -> Op | None:

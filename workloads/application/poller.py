@@ -192,10 +192,6 @@ class PropertyPoller:
             await asyncio.sleep(_RETRY_INTERVAL_S)
 
     async def _poll_always(self, prop: Property, monitor: AlwaysMonitor) -> None:
-        """Evaluate an `always` property at regular intervals until this task is cancelled.
-
-        `monitor` accumulates the evaluations and decides whether the property holds.
-        """
         task = asyncio.current_task()
         while task and not task.cancelling():  # A client library may swallow a cancellation.
             await self._evaluate(prop, monitor)
@@ -246,24 +242,16 @@ class PropertyPoller:
         )
 
     async def _evaluate(self, prop: Property, monitor: PropertyMonitor) -> Evaluation:
-        """Query a property once, and pass the result to `monitor`, which decides the verdict.
-
-        The evaluation is recorded in the history only if the verdict may depend on it.
-        """
+        """Query a property once, and pass the result to `monitor`, which decides the verdict."""
         evaluation = await self._run_queries(prop, EvaluationPhase.POLL)
         if monitor.add(evaluation, self._assess(prop, evaluation)):
             self._record(prop, monitor, evaluation)
         return evaluation
 
     def _assess(self, prop: Property, evaluation: Evaluation) -> Assessment:
-        """Compare the query results in `evaluation` with what the property expects."""
         return assess_evaluation(prop, evaluation, self.operations, self._baselines.get(prop.name))
 
     def _record(self, prop: Property, monitor: PropertyMonitor, evaluation: Evaluation) -> None:
-        """Record one evaluation of a property in the run's history.
-
-        The entry includes the total and failed evaluation counts that `monitor` has accumulated.
-        """
         counted = replace(evaluation, evaluated=monitor.evaluated, failed=monitor.failed)
         self._on_observation(encode_evaluation(prop, counted))
 

@@ -53,7 +53,6 @@ class OperationSampler:
     """
 
     def __init__(self, templates: Mapping[str, SampledOperation], rng: Random) -> None:
-        """Create a random generator of the custom operations that `templates` defines by name."""
         self._templates, self._rng = templates, rng
         dependencies = frozenset().union(
             *(template.dependencies for template in templates.values())

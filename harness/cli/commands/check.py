@@ -491,10 +491,6 @@ def _format_staleness(report: HistoryReport) -> list[str]:
 
 
 def _format_unchecked_rules(data: Mapping[str, Any]) -> list[str]:
-    """Return a line for each reason why some consistency rules could not be checked.
-
-    `data` is the `data` field of a check result.
-    """
     by_reason: dict[str, list[str]] = {}
     for rule, reason in data.get("not_checked", {}).items():
         by_reason.setdefault(reason, []).append(rule)

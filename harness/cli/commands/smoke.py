@@ -92,5 +92,4 @@ def _format_outcome(step: SmokeStep) -> str:
 
 
 def _shorten(text: str) -> str:
-    """Fit a text, such as a page of HTML, on one line."""
     return truncate_middle(re.sub(r"\s*\n\s*", " ", text).rstrip(), MAX_LINE_LENGTH)

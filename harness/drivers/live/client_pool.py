@@ -82,11 +82,6 @@ class LiveClientPool:
         on_completion: Callable[[Op], None],
         on_observation: Callable[[Op], None],
     ) -> None:
-        """Create an empty pool of clients, which are added as operations need them.
-
-        `on_completion` receives each completed operation. `on_observation` receives other events
-        for the history, such as watch notifications.
-        """
         self._config = config
         self._clock = clock
         self._on_completion = on_completion
@@ -206,10 +201,6 @@ class LiveClientPool:
     def _create_client(
         self, client_id: NodeId, home_node: NodeId, factory: ClientFactory
     ) -> LiveClient:
-        """Create and register a client that contacts `home_node` first.
-
-        `factory` builds its state machine.
-        """
         state_machine = factory(client_id, home_node, random_stream(self._config.seed, client_id))
         timers = NamedTimers(self._loop, self._clock, partial(self._on_timer, client_id))
         client = self._clients[client_id] = LiveClient(client_id, state_machine, timers)
@@ -287,7 +278,6 @@ class _GatewaySession:
     """A library client, which may still be opening, and its pending operations."""
 
     def __init__(self, open_task: asyncio.Task[ExternalClient]) -> None:
-        """Track one client library connection, which `open_task` is opening."""
         self.open_task = open_task
         self.op_tasks: set[asyncio.Task[None]] = set()
         self.lock = asyncio.Lock()  # Serializes the operations of a shared slow-start client.
@@ -482,7 +472,6 @@ class ExternalClientGateway:
 
 
 def _has_failed(open_task: asyncio.Task[ExternalClient]) -> bool:
-    """Return whether the task that opens a client was cancelled or raised an exception."""
     return open_task.done() and (open_task.cancelled() or open_task.exception() is not None)
 
 

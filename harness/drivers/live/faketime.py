@@ -41,14 +41,12 @@ _GO_BUILDINFO_MAGIC = b"\xff Go buildinf:"
 
 
 class ExternalClocks:
-    """Injects clock faults into the external programs of one run."""
+    """Injects clock faults into the external programs of one run.
+
+    They do not if `capabilities` says that the hosts control their clocks, as simulated hosts do.
+    """
 
     def __init__(self, nemesis: Nemesis, capabilities: HostCapabilities) -> None:
-        """Decide whether programs need a preloaded library for the clock faults of `nemesis`.
-
-        They do not if `capabilities` says that the hosts control their clocks, as simulated hosts
-        do.
-        """
         self._needs_preload = has_clock_faults(nemesis) and not capabilities.controls_clocks
 
     async def prepare_environment(

@@ -52,7 +52,6 @@ class SimulatedProgram:
     def __init__(
         self, simulator: ProcessSimulator, launch: Callable[[], GuestProcess], log_path: Path
     ) -> None:
-        """Start a program by calling `launch`. Its output goes to `log_path`."""
         self._simulator, self._launch, self._log_path = simulator, launch, log_path
         self._process = launch()
         self.name, self.host = self._process.name, self._process.host.name
@@ -113,7 +112,6 @@ class Simulation(FaultInjector):
         start_time: Nanos = DEFAULT_START_TIME,
         schedule_depth: int = 0,
     ) -> None:
-        """Create a simulation with no programs. The class docstring lists the arguments."""
         super().__init__()
         self.seed, self._repro_command = seed, repro_command
         self.is_closed = False
@@ -369,11 +367,7 @@ class Simulation(FaultInjector):
             )
 
     def _on_timeout(self, run_id: int) -> None:
-        """Stop the simulator because a call of `run` has reached its time limit.
-
-        `run_id` identifies the call that set the timer. The timer is ignored if a later call has
-        begun.
-        """
+        """Stop the simulator because a call of `run` has reached its time limit."""
         if run_id == self._run_count:
             self._simulator.should_stop = self._timed_out = True
 

@@ -23,7 +23,6 @@ class DebugSession:
     def __init__(
         self, simulator: SimulatorCore, interrupt: Callable[[GuestProcess, str], None]
     ) -> None:
-        """Use `interrupt` to send a debugger action to a blocked process, and to wait for it."""
         self._simulator, self._interrupt = simulator, interrupt
         self._descriptions: dict[int, str] = {}  # By simulated PID.
         self._origin: GuestProcess | None = None  # The process that the user first switched from.

@@ -102,7 +102,6 @@ class ProcessSimDriver:
     supported_actions = ALL_ACTIONS
 
     def __init__(self, plan: Plan | None = None, plan_modules: Sequence[str] = ()) -> None:
-        """Create a driver. The controller preloads `plan_modules`, which `plan` needs."""
         self._plan, self._plan_modules = plan, plan_modules
 
     def drive(
@@ -191,7 +190,6 @@ def _client_modules(system: System) -> list[str]:
 
 
 def _log_for_controller(message: str) -> None:
-    """Write a message from the controller process to the debug log, with secrets redacted."""
     COMMAND_LOGGER.debug("%s", redact(message))
 
 
@@ -224,7 +222,11 @@ def _create_simulator(setup: DriverConfig) -> ProcessSimulator:
 
 
 class _ControllerSession:
-    """Runs the controller process, and handles its requests."""
+    """Runs the controller process, and handles its requests.
+
+    `run_spec` holds the plan or driver configuration, a directory, an optional configuration hook
+    and the properties. The controller requests it when it starts.
+    """
 
     def __init__(
         self,
@@ -234,19 +236,6 @@ class _ControllerSession:
         run_spec: tuple[Plan | DriverConfig, Path, DriverConfigHook | None, Sequence[Property]],
         triggers: Sequence[str],
     ) -> None:
-        """Prepare the simulator to serve the controller, the process that drives the test.
-
-        The controller runs inside the simulation, and sends requests such as "start this node".
-        This installs a handler for each request.
-
-        Args:
-            simulator: The simulator in which the controller and the nodes run.
-            interpreter: Decides which operations and faults the controller executes.
-            on_status: Receives progress updates.
-            run_spec: The plan or driver configuration, a directory, an optional configuration
-                hook and the properties. The controller requests these when it starts.
-            triggers: The node events, such as log lines or file writes, that start faults.
-        """
         self._simulator, self._interpreter, self._on_status = simulator, interpreter, on_status
         self._run_spec = run_spec
         # The node and time of `--debug`. Cleared when the debugger has opened.
@@ -351,11 +340,7 @@ class _ControllerSession:
             self._size_trackers.popitem()[1].close()
 
     def _with_real_log_path(self, error: ErrorInfo) -> ErrorInfo:
-        """Return `error` with its `log_path` converted to a path outside the simulation.
-
-        Simulated processes see their own view of the file system, so the user cannot open the
-        original path. An error without that field is returned unchanged.
-        """
+        """Return `error` with its `log_path` converted to a path outside the simulation."""
         if "log_path" not in error.fields:
             return error
         return error.with_context(
@@ -426,7 +411,6 @@ class _ControllerSession:
             self.pending_breakpoint = None
 
     def _report_status(self, status: bytes) -> None:
-        """Pass a pickled `DriverStatus` from the controller process to the progress callback."""
         self._on_status(pickle.loads(status))
 
     def _finish(self, result: bytes, hook_effect: str) -> None:
@@ -558,11 +542,6 @@ class _ControllerSession:
         disk.sync()
 
     def _apply_power_loss(self, node: str, torn: bool, tear_fraction: float) -> dict[str, int]:
-        """Simulate a power loss on a node by discarding its unsynced data.
-
-        If `torn` is true, part of the unsynced data survives, and `tear_fraction` determines how
-        much. Returns counters that describe what was lost.
-        """
         disk = self._simulator.hosts[node].disk
         assert disk is not None
         return disk.apply_power_loss(torn, tear_fraction)

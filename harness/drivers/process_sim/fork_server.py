@@ -403,14 +403,7 @@ def _imports_in_files(
 def _imports_in_source(
     source: bytes, search_path: Sequence[str], seen: set[Path]
 ) -> Generator[str, None, bool]:
-    """Yield the import statements at the top of the Python code `source`.
-
-    An import of a module in `search_path` is replaced by that module's own imports, recursively.
-    `seen` holds the files that were already visited.
-
-    The generator stops at the first statement that is not an import. Its return value is True if
-    the code contained only imports.
-    """
+    """Yield the import statements at the top of the Python code `source`."""
     imports, has_only_imports = _leading_imports(source)
     for name, statement in imports:
         local_files = _find_local_module_files(name, search_path)

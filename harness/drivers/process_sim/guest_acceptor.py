@@ -39,11 +39,6 @@ class GuestAcceptor:
         seed: int | str,
         fsync: Nanos,
     ) -> None:
-        """Create an acceptor, which connects newly started processes to `simulator`.
-
-        The processes connect through `workspace`. Each one is sent settings that are based on the
-        random `seed` and on `fsync`, the simulated duration of a disk sync.
-        """
         self._simulator = simulator
         self._workspace = workspace
         self._seed = seed
@@ -75,11 +70,7 @@ class GuestAcceptor:
             self._admit_late_arrivals()
 
     def _accept(self, *, wait: bool) -> bool:
-        """Accept one connection from a new process, and return whether there was one.
-
-        The connection is queued until it can be attached to its simulated process. If `wait` is
-        false, the call does not block.
-        """
+        """Accept one connection from a new process, and return whether there was one."""
         if accepted := self._workspace.accept(wait=wait):
             self._arrivals.setdefault(accepted[0], []).append(accepted[1])
         return accepted is not None
@@ -158,18 +149,10 @@ class GuestAcceptor:
                 connection.close()
 
     def _note_busy_script(self, name: str) -> None:
-        """Add a warning to the run that part of process `name` is not simulated.
-
-        This happens when a launch script or a child process keeps running in real time.
-        """
         text = f"{name}: a script or child process keeps running in real time, and is not simulated"
         self._simulator.notes[RunNote(NoteCode.SIMULATED_PROCESS_WARNING, text)] = None
 
     def _attach(self, process: GuestProcess, connection: socket.socket) -> None:
-        """Bind a Python interpreter's `connection` to the simulated `process`.
-
-        Also schedule the message with the interpreter's settings, which lets it start running.
-        """
         process.attach(connection)
         self._simulator.call_at(self._simulator.now, self._send_settings, process)
 

@@ -130,10 +130,7 @@ class GuestRequests:
         return self._simulator.scheduler.choose_jitter(f"{label} {process.host.name}", bound)
 
     def _thread_delay(self, process: GuestProcess, thread: int, location: str) -> Nanos:
-        """Return how long the scheduler delays a thread that is about to use a lock, or 0.
-
-        `location` describes the thread's position in the source code, for the report.
-        """
+        """Return how long the scheduler delays a thread that is about to use a lock, or 0."""
         description = f"a thread of {process.name}{f' in {location}' if location else ''}"
         return self._simulator.scheduler.step_delay((process.sim_pid, thread), lambda: description)
 
@@ -153,7 +150,6 @@ class GuestRequests:
         self._native_libraries.setdefault(process.name, {})[library] = alternative
 
     def _register_pid(self, process: GuestProcess, child: int, pid: int) -> None:
-        """Record the operating system `pid` of the child process whose simulated PID is `child`."""
         self._simulator.processes[child].track_pid(pid)
 
     def _send_signal(
@@ -215,5 +211,4 @@ class GuestRequests:
         return os.ttyname(0)
 
     def _quit_debugger(self, process: GuestProcess) -> NoReturn:
-        """Abort the whole run, because the user has quit the debugger."""
         raise KeyboardInterrupt

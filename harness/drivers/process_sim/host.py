@@ -73,7 +73,6 @@ class VirtualHost:
     """
 
     def __init__(self, name: str, address: str) -> None:
-        """Create a running simulated machine with the given host name and IP address."""
         self.name, self.address = name, address
         self.is_up, self.is_paused = True, False
         self.start_time: Nanos = DEFAULT_START_TIME
@@ -104,10 +103,6 @@ class BoundPort:
     """
 
     def __init__(self, holder: int, reuse_addr: bool, reuse_port: bool) -> None:
-        """Record that the process with the simulated PID `holder` has bound a port.
-
-        The two flags are the socket's SO_REUSEADDR and SO_REUSEPORT options.
-        """
         self.holders, self.reuse_addr, self.reuse_port = [holder], reuse_addr, reuse_port
         self.backlog: int | None = None
         self.accept_queue: deque[Any] = deque()
@@ -156,10 +151,6 @@ class GuestProcess:
     reaper: ReaperProcess
 
     def __init__(self, sim_pid: int, host: VirtualHost, parent_pid: int, name: str) -> None:
-        """Create the simulator's record of a process on `host`, without launching the process.
-
-        `sim_pid` and `parent_pid` are simulated PIDs, not those of the operating system.
-        """
         self.sim_pid, self.host, self.parent_pid, self.name = sim_pid, host, parent_pid, name
         self.popen: subprocess.Popen[bytes] | ForkedProcess | None = None
         self.timer_generation = 0

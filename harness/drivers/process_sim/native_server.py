@@ -137,11 +137,6 @@ class NativeServer(GuestProcess):
     _page: ServerPage  # Set by `launch`.
 
     def __init__(self, sim_pid: int, host: VirtualHost, parent_pid: int, name: str) -> None:
-        """Create the simulator's handle for a real server, without starting the server.
-
-        `sim_pid` and `parent_pid` are process IDs within the simulation. `host` is the simulated
-        machine that the server runs on.
-        """
         super().__init__(sim_pid, host, parent_pid, name)
         self._current_turn: Generator[GuestFrame, Any, None] | None = None
         self._next_frame: GuestFrame | None = None
@@ -355,11 +350,7 @@ class NativeServer(GuestProcess):
             )
 
     def _send_response(self, endpoint_id: int, data: bytes) -> None:
-        """Queue the server's response `data` for the client connection `endpoint_id`.
-
-        A fault may have scheduled a crash just before this response. In that case, drop the
-        response and ask the simulator to kill the server.
-        """
+        """Queue the server's response `data` for the client connection `endpoint_id`."""
         if self._responses_until_kill == 1:
             self._outbox.append(("doomed", "before answering"))
         else:

@@ -132,7 +132,6 @@ class SocketNetwork(LinkFaults):
         )
 
     def _fault_random(self, source: VirtualHost, target: VirtualHost) -> Callable[[], float]:
-        """Return the source of randomness for the faults on a link."""
         return partial(self._scheduler.choose_fraction, f"fault {source.name} {target.name}")
 
     def _transit_time(self, endpoint: TcpEndpoint) -> Nanos:
@@ -265,7 +264,6 @@ class SocketNetwork(LinkFaults):
         return host.name if host else None
 
     def _binding_host(self, process: GuestProcess, port: int) -> VirtualHost:
-        """Return the host on which a process binds a port: its own, unless the port is lent."""
         return self.lent_ports.get((process.host, port), process.host)
 
     def _port_number(self, port: int | str | bytes) -> int:
@@ -321,7 +319,6 @@ class SocketNetwork(LinkFaults):
         self._binding_host(process, port).ports[STREAM, port].backlog = backlog
 
     def _inherit_port(self, process: GuestProcess, child: int, kind: str, port: Any) -> None:
-        """Record that the child process with the simulated PID `child` inherits a bound port."""
         self._binding_host(process, port).ports[kind, port].holders.append(child)
 
     # Connections
@@ -452,7 +449,6 @@ class SocketNetwork(LinkFaults):
         return endpoint.endpoint_id, endpoint.peer.address
 
     def _inherit_endpoint(self, process: GuestProcess, child: int, endpoint_id: int) -> None:
-        """Record that the child with the simulated PID `child` inherits an open connection."""
         self._endpoints[endpoint_id].holders.add(child)
 
     def _send_data(self, process: GuestProcess, endpoint_id: int, data: bytes) -> None:
@@ -513,7 +509,6 @@ class SocketNetwork(LinkFaults):
             del self._endpoints[endpoint.endpoint_id], self._endpoints[endpoint.peer.endpoint_id]
 
     def _send_reset(self, endpoint: TcpEndpoint) -> None:
-        """Send a TCP reset from `endpoint` to its peer."""
         self._send_to(endpoint.peer, ("fail", endpoint.endpoint_id ^ 1, errno.ECONNRESET))
 
     def close_process_sockets(self, process: GuestProcess) -> None:

@@ -56,11 +56,6 @@ class SeededScheduler:
         depth: int = 0,
         replayed: Mapping[str, int] | None = None,
     ) -> None:
-        """Create a scheduler that draws choices from `seed`, or repeats `replayed` ones.
-
-        `now` returns the simulated time. A nonzero `depth` enables deliberate delays, which search
-        for races that need up to that many ordering constraints.
-        """
         self.choices: dict[str, int] = {}
         self.delays_actors = (
             bool(depth)

@@ -50,7 +50,6 @@ class ServerPage:
     """The file `page` in a shim's directory, mapped into memory."""
 
     def __init__(self, shim_dir: str) -> None:
-        """Create the file, with all fields 0."""
         with open(os.path.join(shim_dir, "page"), "w+b") as file:
             file.truncate(ctypes.sizeof(PageHeader) + SLOT_COUNT * SLOT.size)
             self._memory = mmap.mmap(file.fileno(), 0)

@@ -87,12 +87,6 @@ class ProcessSimulator:
         run_dir: Path | None = None,
         isolates_writes: bool = False,
     ) -> None:
-        """Create a simulator with the hosts `host_names`, and no processes yet.
-
-        This compiles the LD_PRELOAD library that intercepts libc calls, if necessary. It also
-        starts a helper process that cleans up unsimulated children. The arguments are described in
-        the class docstring.
-        """
         ensure_open_file_limit(MIN_OPEN_FILES)
         self.seed = seed
         self.now: Nanos = 0

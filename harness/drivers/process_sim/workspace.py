@@ -24,7 +24,6 @@ class SimulationWorkspace:
     """
 
     def __init__(self) -> None:
-        """Remove abandoned workspaces, create and lock a new one, and listen on its socket."""
         _remove_abandoned()
         self._directory = ScratchDirectory(WORKSPACE_PREFIX, _parent_directory())
         self.path = str(self._directory.path)

@@ -155,7 +155,6 @@ def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, Setting
 
 
 def _generated_plan_name(base: Plan) -> str:
-    """Return the name of the random plans derived from `base`: "fuzz-" plus its name."""
     return f"fuzz-{base.name}"
 
 

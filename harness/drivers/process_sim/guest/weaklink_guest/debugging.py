@@ -28,7 +28,6 @@ class GuestDebugger(pdb.Pdb):
     """A pdb that can switch between threads, asyncio tasks and processes."""
 
     def __init__(self, terminal: str) -> None:
-        """Open the terminal device at the path `terminal` for the debugger's output."""
         self._output = open(terminal, "w")
         super().__init__(stdout=self._output, skip=["weaklink_guest*"], nosigint=True)
         self.use_rawinput = True

@@ -231,7 +231,6 @@ class _SortedScandir:
     """A replacement for `os.scandir` that yields entries sorted by name."""
 
     def __init__(self, path: str = ".") -> None:
-        """Read and sort the whole directory immediately."""
         with _scandir(path) as entries:
             self._remaining = iter(sorted(entries, key=lambda entry: entry.name))
 

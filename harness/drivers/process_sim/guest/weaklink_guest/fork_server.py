@@ -83,6 +83,9 @@ class PreloadAborted(BaseException):
 class ImportMonitor:
     """Imports modules and detects which of them are process-specific.
 
+    `withheld_variables` names the environment variables that the program has and the fork server
+    lacks. A module that reads one of them cannot be preloaded.
+
     Attributes:
         process_specific: The names of these modules. "" stands for the import statements
             themselves.
@@ -91,11 +94,6 @@ class ImportMonitor:
     """
 
     def __init__(self, withheld_variables: list[str]) -> None:
-        """Create a monitor that has not imported anything yet.
-
-        `withheld_variables` names the environment variables that the program has and the fork
-        server lacks. A module that reads one of them cannot be preloaded.
-        """
         self.process_specific: set[str] = set()
         self.dependencies: dict[str, set[str]] = {}
         self.has_compiled = False
@@ -177,7 +175,6 @@ class ImportMonitor:
         self._last_snapshot = self._snapshot()
 
     def _on_compile(self, *_: object, **__: object) -> None:
-        """Record that a module had to be compiled to bytecode."""
         self.has_compiled = True
 
     def _patch(self, owner: object, name: str, replacement: object) -> None:

@@ -81,7 +81,6 @@ def _patch_uuid(uuid: "ModuleType") -> None:
 
 
 def _patch_pdb(pdb: "ModuleType") -> None:
-    """Make `pdb.set_trace` open the simulation's debugger."""
     patch(pdb, set_trace=_breakpoint_hook)
 
 
@@ -223,7 +222,6 @@ def _cache_from_source(path: str, *args: "Any", **kwargs: "Any") -> str:
 def _list_for_import(
     path: str, _listdir: "Callable[[str], list[str]]" = posix.listdir
 ) -> list[str]:
-    """List a directory for the import system: sorted, and without `__pycache__`."""
     return sorted(name for name in _listdir(path) if name != "__pycache__")
 
 

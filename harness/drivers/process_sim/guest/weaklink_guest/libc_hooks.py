@@ -125,10 +125,7 @@ def _record_spin(*_: int) -> None:
 
 
 def _socket(fd: int, data: int, family: int, kind: int) -> int:
-    """Handle socket(2) from C code, and return a new simulated socket's descriptor.
-
-    `fd` and `data` are unused. All handlers of C calls take four integer arguments.
-    """
+    """Handle socket(2) from C code, and return a new simulated socket's descriptor."""
     sock = sockets.Socket(family, kind & ~socket.SOCK_NONBLOCK)
     _sockets[sock.fileno()] = sock
     os.set_blocking(sock.fileno(), not kind & socket.SOCK_NONBLOCK)  # C code may change that
@@ -182,10 +179,7 @@ def _close(fd: int, data: int, size: int, extra: int) -> None:
 
 
 def _getsockopt(fd: int, data: int, level: int, name: int) -> int:
-    """Handle getsockopt(2) from C code, and return the option's value.
-
-    `data` is unused. All handlers of C calls take four integer arguments.
-    """
+    """Handle getsockopt(2) from C code, and return the option's value."""
     value = _sockets[fd].getsockopt(level, name)
     assert isinstance(value, int)  # The shim does not forward setsockopt.
     return value

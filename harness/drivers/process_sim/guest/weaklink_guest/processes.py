@@ -291,10 +291,7 @@ def execve(
 
 
 def _on_real_child_exit(pid: int, status: int) -> None:
-    """Stop tracking an unsimulated child that has exited with the wait status `status`.
-
-    If it was killed for opening a real socket, report that to the simulator.
-    """
+    """Stop tracking an unsimulated child that has exited with the wait status `status`."""
     program, pidfd = _real_children.pop(pid)
     files.close(pidfd)
     if os.WTERMSIG(status) == signal.SIGSYS or os.WEXITSTATUS(status) == 128 + signal.SIGSYS:

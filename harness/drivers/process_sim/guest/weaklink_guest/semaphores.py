@@ -58,7 +58,6 @@ class SemLock:
             os.close(self.handle)
 
     def _can_acquire(self) -> int:
-        """Return a nonzero value if the semaphore can be acquired without blocking."""
         return files.poll_fd(self.handle) & sockets.IN
 
     def acquire(self, block: bool = True, timeout: "float | None" = None) -> bool:
@@ -104,7 +103,6 @@ class SemLock:
         return self._hold_count
 
     def _is_mine(self) -> bool:
-        """Return whether the current thread holds the semaphore."""
         return self._hold_count > 0 and self._owner == threads.get_ident()
 
     def _is_zero(self) -> bool:

@@ -165,7 +165,6 @@ def allocate_fd(state: "SocketState") -> int:
 
 
 def _on_data(state: "SocketState", data: bytes) -> None:
-    """Append data from the peer to a stream socket's receive buffer."""
     state.recv_buffer += data
 
 
@@ -193,7 +192,6 @@ def _on_incoming_connection(port: "PortOrPath") -> None:
 
 
 def _on_connected(state: "SocketState") -> None:
-    """Mark a socket's connection attempt as successful."""
     state.is_connecting, state.is_open = False, True
 
 
@@ -217,7 +215,6 @@ def _on_error(state: "SocketState", error: int) -> None:
 
 
 def _on_window_update(state: "SocketState", size: int) -> None:
-    """Free `size` bytes of a socket's send buffer, because the peer has read them."""
     state.unacked_bytes -= size
 
 
@@ -377,7 +374,6 @@ def resolve_target(address: "SocketAddress") -> tuple[str, int]:
 
 
 def _os_error(code: int) -> OSError:
-    """Build the OSError for the errno `code`."""
     return OSError(code, os.strerror(code))
 
 

@@ -51,7 +51,11 @@ _RAND_METHOD = _RandMethod(bytes=_fill_callback, pseudorand=_fill_callback, stat
 
 
 class _TlsLayer:
-    """A replacement for the result of `SSLContext._wrap_socket`, built on `_wrap_bio`."""
+    """A replacement for the result of `SSLContext._wrap_socket`, built on `_wrap_bio`.
+
+    `ssl` is the `ssl` module, and `context` is an `SSLContext`. The other arguments are passed on
+    to OpenSSL, as in `SSLContext.wrap_bio`.
+    """
 
     def __init__(
         self,
@@ -63,11 +67,6 @@ class _TlsLayer:
         owner: "SSLSocket | None",
         session: "SSLSession | None",
     ) -> None:
-        """Create a TLS connection that exchanges its encrypted data over the simulated `sock`.
-
-        `ssl` is the `ssl` module, and `context` is an `SSLContext`. The other arguments are passed
-        on to OpenSSL, as in `SSLContext.wrap_bio`.
-        """
         self._ssl, self._sock = ssl, weakref.ref(sock)
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context._wrap_bio(
