@@ -65,16 +65,21 @@ class HostServiceForwarder:
     ) -> None:
         """Forward one connection to `service` until it is closed."""
         loop = asyncio.get_running_loop()
-        upstream = await loop.run_in_executor(self._host_executor, socket.socket)
-        upstream.setblocking(False)
         try:
-            await loop.sock_connect(upstream, service)
-            upstream_reader, upstream_writer = await asyncio.open_connection(sock=upstream)
-            await asyncio.gather(
-                _copy_stream(reader, upstream_writer), _copy_stream(upstream_reader, writer)
-            )
-        except OSError:
-            upstream.close()
+            upstream = await loop.run_in_executor(self._host_executor, socket.socket)
+            with contextlib.suppress(OSError), upstream:
+                upstream.setblocking(False)
+                await loop.sock_connect(upstream, service)
+                upstream_reader, upstream_writer = await asyncio.open_connection(sock=upstream)
+                try:
+                    await asyncio.gather(
+                        _copy_stream(reader, upstream_writer), _copy_stream(upstream_reader, writer)
+                    )
+                    for end in (writer, upstream_writer):  # Send the data that is still buffered.
+                        end.close()
+                        await end.wait_closed()
+                finally:
+                    upstream_writer.transport.abort()
         finally:
             writer.transport.abort()
 
