@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import sys
 from pathlib import Path
 from typing import Any
@@ -126,3 +127,42 @@ def test_nodes_reach_peers_at_undeclared_ports_and_addresses(tmp_path: Path) -> 
         options=driver_options,
         directory=tmp_path,
     )
+
+
+# Responds with the result of a connection attempt to each of the given ports.
+CONNECTING_SERVER = """
+import http.server, socket, sys
+
+own, *others = map(int, sys.argv[1:])
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        errors = [socket.socket().connect_ex(("127.0.0.1", port)) for port in others]
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(b",".join(b"refused" if error else b"open" for error in errors))
+
+http.server.ThreadingHTTPServer(("127.0.0.1", own), Handler).serve_forever()
+"""
+
+
+def test_nodes_can_connect_only_to_listed_host_services(tmp_path: Path) -> None:
+    def scenario() -> Any:
+        completion = yield RunOp("read", None, "n1")
+        assert completion.value == "open,refused"
+
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listed,
+        socket.create_server(("127.0.0.1", 0)) as unlisted,
+    ):
+        ports = [str(server.getsockname()[1]) for server in (listed, unlisted)]
+        options = {
+            "files": {"connects.py": CONNECTING_SERVER},
+            "command": [sys.executable, "connects.py", "{client}", *ports],
+            "host_services": [f"127.0.0.1:{ports[0]}"],
+            "client": {"http": {"read": {"get": "/"}}},
+            "timeout": "20s",
+        }
+        run_scenario(
+            LiveDriver(), scenario, system="program", system_options=options, directory=tmp_path
+        )
