@@ -734,7 +734,6 @@ def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
 @click.option(
     "--profile", "profiles", multiple=True, metavar="NAME", help="A Compose profile to enable."
 )
-@click.option("--native", is_flag=True, hidden=True)
 @click.option(
     "--openapi",
     metavar="FILE",
@@ -746,7 +745,6 @@ def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
 def init(
     command: tuple[str, ...],
     profiles: tuple[str, ...],
-    native: bool,
     openapi: str | None,
     output: Path,
 ) -> int:
@@ -761,11 +759,6 @@ def init(
     """
     from weaklink.harness.cli.commands import init as commands
 
-    if native:
-        raise click.UsageError(
-            "--native was removed. To translate a Compose file for the simulator by hand, see "
-            "docs/how-to/compose.md#simulate-the-project"
-        )
     if command and command[0].endswith(YAML_SUFFIXES):
         if openapi:
             raise click.UsageError("--openapi takes a command, not a Compose file")

@@ -23,7 +23,7 @@ from weaklink.harness.base.exit_codes import (
 )
 from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet, write_traceback
 from weaklink.harness.cli.global_options import COMPLETION_VARIABLE
-from weaklink.harness.compat.command_renames import translate_arguments
+from weaklink.harness.compat.command_renames import REMOVED_OPTIONS, translate_arguments
 
 # These errors come from the machine, so they are not reported as bugs in Weaklink.
 RESOURCE_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
@@ -98,6 +98,8 @@ def _invoke_command(
     except click.exceptions.Exit as exit_request:
         return exit_request.exit_code
     except click.ClickException as error:
+        if isinstance(error, click.NoSuchOption):
+            error.message = REMOVED_OPTIONS.get(error.option_name, error.message)
         if wants_json:
             _print_json_error(UserError(error.format_message()), EXIT_USAGE)
         buffer = io.StringIO()

@@ -33,6 +33,10 @@ RENAMES = (
     ("--unique", "--require-unique-values"),
 )
 MOVED_COMMANDS = {"bugs": "python -m bench.bugs", "claims": "python -m bench.papers"}
+REMOVED_OPTIONS = {
+    "--native": "`init --native` was removed. To translate a Compose file for the simulator by "
+    "hand, see docs/how-to/compose.md#simulate-the-project",
+}
 
 
 def resolve_name(name: str, accepted: Collection[str]) -> str:
