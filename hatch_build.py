@@ -6,12 +6,13 @@ The environment variable WEAKLINK_NATIVE selects what happens:
 - `must`: fail if anything cannot be compiled. Use this for wheels that you distribute.
 - `no`: compile nothing.
 
-An editable installation gets its binaries beside their sources, and keeps the up-to-date ones.
+An editable installation gets its binaries next to their sources, and keeps up-to-date ones.
 A wheel is built in a temporary directory, so it neither uses nor changes those.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
 import platform
 import runpy
@@ -207,10 +208,18 @@ class NativeBuildHook(BuildHookInterface):
         return output
 
 
+def _stamp_path(binary: Binary) -> Path:
+    """Return the file whose existence shows that this hook built the installed binary.
+
+    The binary's name covers its sources. The stamp's name adds its contents and the options in this
+    file, so that installing again replaces a damaged binary.
+    """
+    digest = hashlib.sha256((ROOT / binary.path).read_bytes() + Path(__file__).read_bytes())
+    return ROOT / "build/native" / f"{binary.path.name}-{digest.hexdigest()}"
+
+
 def _is_up_to_date(binary: Binary) -> bool:
-    # The name has a hash of the sources, but not of the compiler options in this file.
-    path = ROOT / binary.path
-    return path.exists() and path.stat().st_mtime >= Path(__file__).stat().st_mtime
+    return (ROOT / binary.path).exists() and _stamp_path(binary).exists()
 
 
 def _install_in_tree(binary: Binary, output: Path) -> None:
@@ -221,3 +230,6 @@ def _install_in_tree(binary: Binary, output: Path) -> None:
     for path in [destination, *destination.parent.glob(binary.outdated)]:
         path.unlink(missing_ok=True)
     shutil.move(output, destination)
+    stamp = _stamp_path(binary)
+    stamp.parent.mkdir(parents=True, exist_ok=True)
+    stamp.touch()

@@ -143,3 +143,21 @@ def test_weaklink_native_decides_whether_a_failing_compiler_matters(
     assert required.returncode and "BuildError: cc " in required.stdout + required.stderr
     assert clean.run(*build, WEAKLINK_NATIVE="no").returncode == 0
     assert list(clean.directory.glob("weaklink-*-py3-none-any.whl"))
+
+
+def test_editable_installation_rebuilds_only_a_damaged_binary(sdist: Path, tmp_path: Path) -> None:
+    subprocess.run(["tar", "-xf", sdist, "--strip-components=1"], cwd=tmp_path, check=True)
+    venv.create(tmp_path / ".venv", with_pip=True)
+
+    def install() -> dict[Path, int]:
+        command = [".venv/bin/python", ROOT / "scripts/install.py", "--no-deps", "-e", "."]
+        subprocess.run(command, cwd=tmp_path, check=True)
+        binaries = [*tmp_path.glob("checker/**/*.so"), *tmp_path.glob("harness/**/*.so")]
+        return {path: path.stat().st_mtime_ns for path in binaries}
+
+    before = install()
+    damaged = min(before)
+    damaged.write_bytes(b"")
+    after = install()
+    assert damaged.stat().st_size
+    assert [path for path in before if before[path] != after[path]] == [damaged]
