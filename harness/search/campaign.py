@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import secrets
 import time
 from collections import deque
@@ -9,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from datetime import datetime
 from functools import partial
-from itertools import chain
+from itertools import chain, product
 from pathlib import Path
 from typing import Generic, TypeVar
 
@@ -239,25 +240,33 @@ class Campaign(Generic[R]):
     def _schedule_opening_runs(self, runs: Iterator[PlannedRun]) -> Iterator[RunTask]:
         """Yield the runs that precede all shrinking.
 
-        1. Retry saved examples of earlier failures, for at most half of the time.
-        2. Start one run for each of the source's plans, for at most half of the remaining time. At
-           least one always starts.
+        1. Retry saved examples of earlier failures, for at most half of the remaining time.
+        2. Start one run for each of the source's plans, for at most half of the remaining time.
+
+        The first run of each step always starts.
         """
         source = self._source
-        has_seed = source.overrides.seed is not None
-        overrides = PlanOverrides(results_dir=self._results_dir)
-        for example in () if has_seed else load_examples(self._results_dir, source.plans):
-            for seed in range(example.plan.seed, example.plan.seed + SEEDS_PER_EXAMPLE):
-                is_late = time.monotonic() > (self._start + self._deadline) / 2
-                if not is_late and example.signature not in self._failures:
-                    retry = PlannedRun(replace(example.plan, seed=seed), example.is_minimal)
-                    task = self._make_run_task(retry, overrides)
-                    yield replace(task, retried_signature=example.signature)
+        if source.overrides.seed is None and self._options.max_time:
+            yield from self._schedule_retries()
         halfway = (time.monotonic() + self._deadline) / 2
         for i in range(len(source.plans)):
             if (i and time.monotonic() >= halfway) or not (run := next(runs, None)):
                 break
             yield self._make_run_task(run, source.overrides)
+
+    def _schedule_retries(self) -> Iterator[RunTask]:
+        overrides = PlanOverrides(results_dir=self._results_dir)
+        examples = list(load_examples(self._results_dir, self._source.plans))
+        halfway = (time.monotonic() + self._deadline) / 2
+        for i, (example, offset) in enumerate(product(examples, range(SEEDS_PER_EXAMPLE))):
+            if i and time.monotonic() > halfway:
+                if (count := math.ceil(i / SEEDS_PER_EXAMPLE)) < len(examples):
+                    log_warning(f"only {count} of {len(examples)} saved plans were retried in time")
+                return
+            if example.signature not in self._failures:
+                plan = replace(example.plan, seed=example.plan.seed + offset)
+                task = self._make_run_task(PlannedRun(plan, example.is_minimal), overrides)
+                yield replace(task, retried_signature=example.signature)
 
     def _schedule_until_deadline(
         self, runs: Iterator[PlannedRun], jobs: int

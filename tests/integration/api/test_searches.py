@@ -65,6 +65,15 @@ def test_failure_is_returned_and_not_printed(
     assert events[-1].result is result and capfd.readouterr() == ("", "")
 
 
+@pytest.mark.parametrize("name", ["chaos", "fuzz"])
+def test_saved_failure_is_retried_although_preparation_used_up_the_time(
+    name: str, in_process_runs: None
+) -> None:
+    search = getattr(weaklink, name)
+    (signature,) = search("split.yaml", max_time="0s", seed=0).failures
+    assert signature in search("split.yaml", max_time="1ms").retried
+
+
 def test_campaign_without_a_verdict_does_not_pass(in_process_runs: None) -> None:
     result = weaklink.fuzz("good.yaml", "driver_options.latency=2s", max_time="0s", seed=0)
     assert not result.passed and result.unknown_reasons[0].message in result.summary
