@@ -71,6 +71,7 @@ def extract_example(name: str = "test_store.py") -> str:
     return str(matches[0])
 
 
+@pytest.mark.slow
 def test_doc_examples_pass_in_another_project(project: Path) -> None:
     for name in ("test_store.py", "test_craq.py"):
         (project / name).write_text(extract_example(name))

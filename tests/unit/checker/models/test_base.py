@@ -201,6 +201,7 @@ class FourAccountBankModel:
 
 
 @pytest.mark.parametrize("seed", range(2))
+@pytest.mark.slow
 def test_one_wrong_read_has_a_small_counterexample(seed: int) -> None:
     """This holds although the model has thousands of states."""
     rng = random.Random(seed)

@@ -106,6 +106,7 @@ def test_workers_stop_at_the_time_limit() -> None:
     assert workers.stop_reason.details == {"clock": "cpu", "limit_ns": SECOND}
 
 
+@pytest.mark.slow
 def test_caller_is_charged_for_the_workers_cpu_time_but_not_their_idle_time() -> None:
     def children_time() -> float:
         return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) * SECOND

@@ -139,6 +139,7 @@ def test_generated_plan_does_not_leak_a_secret_next_to_a_setting(
     assert "hunter2" not in dump_plan(generated)
 
 
+@pytest.mark.slow
 def test_fuzzing_varies_size_thresholds_and_leases_of_bundled_systems() -> None:
     craq, raft = make_plan("craq", driver="sim"), make_plan("raft", driver="sim")
     plans = [generate_plan([craq], seed) for seed in range(120)]

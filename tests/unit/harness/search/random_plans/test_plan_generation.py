@@ -62,6 +62,7 @@ def test_live_plans_delay_or_lose_packets_but_never_duplicate_them() -> None:
 
 
 @pytest.mark.usefixtures("in_process_runs")
+@pytest.mark.slow
 def test_fuzz_finds_a_bug_and_prints_the_command_to_reproduce_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
