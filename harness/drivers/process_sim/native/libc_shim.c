@@ -50,7 +50,7 @@ int64_t *weaklink_clock, *weaklink_disk; /* Mapped control files, or NULL. */
 /* The calls that are forwarded to Python, in the order of _HANDLERS in libc_hooks.py. Socket
  * calls return their result, or a negated errno. */
 enum { CALL_SLEEP, CALL_SYNC, CALL_MSYNC, CALL_KILL_POINT, CALL_FILE_CHANGED, CALL_WAIT_FOR_MUTEX,
-       CALL_WAIT_FOR_SHARED_LOCK, CALL_SPIN,
+       CALL_WAIT_FOR_SHARED_LOCK, CALL_SPIN, CALL_HAS_REAL_CHILDREN,
        CALL_SOCKET, CALL_CONNECT, CALL_SEND, CALL_RECV, CALL_SHUTDOWN, CALL_POLL, CALL_CLOSE,
        CALL_GETSOCKOPT, CALL_GETSOCKNAME, CALL_GETPEERNAME, CALL_RESOLVE_HOST };
 long (*weaklink_callback)(int call_id, int fd, const void *data, long size, long extra);
@@ -203,6 +203,31 @@ static int find_owner_field(void) {
     return 0;
 }
 
+/* Change a condition's bytes without knowing its layout: libc counts every wait, even one that
+ * times out immediately. */
+static void mark_condition(pthread_cond_t *c) {
+    static int (*real)(pthread_cond_t *, pthread_mutex_t *, const struct timespec *);
+    pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    if (!real) real = find_real("pthread_cond_timedwait");
+    pthread_mutex_lock(&lock);
+    real(c, &lock, &(struct timespec){0, 0});
+    pthread_mutex_unlock(&lock);
+}
+
+/* Return whether each mark leaves a condition in a new state, even after a broadcast. */
+static int are_marks_visible(void) {
+    enum { MARK_COUNT = 4 };
+    pthread_cond_t sample = PTHREAD_COND_INITIALIZER, earlier[MARK_COUNT];
+    for (int i = 0; i < MARK_COUNT; i++) {
+        memcpy(&earlier[i], &sample, sizeof sample);
+        mark_condition(&sample);
+        pthread_cond_broadcast(&sample);
+        for (int j = 0; j <= i; j++)
+            if (!memcmp(&earlier[j], &sample, sizeof sample)) return 0;
+    }
+    return 1;
+}
+
 /* Return whether pthread_mutex_lock can recognize the GIL's mutexes by their addresses. */
 static int is_gil_recognized(void) {
     void *(*release_gil)(void) = dlsym(RTLD_DEFAULT, "PyEval_SaveThread");
@@ -220,6 +245,7 @@ const char *weaklink_probe_layouts(void) {
     if (!FIND_SHARED_FLAG(&shared_mutex, pthread_mutex)) return "libc's pthread_mutex_t";
     if (!find_owner_field()) return "libc's pthread_mutex_t";
     if (!FIND_SHARED_FLAG(&shared_condition, pthread_cond)) return "libc's pthread_cond_t";
+    if (!are_marks_visible()) return "libc's pthread_cond_t";
     if (!FIND_SHARED_FLAG(&shared_rwlock, pthread_rwlock)) return "libc's pthread_rwlock_t";
     if (!find_shared_semaphore_flag()) return "libc's sem_t";
     return is_gil_recognized() ? NULL : "Python's global interpreter lock";
@@ -277,18 +303,47 @@ static int poll_mutex(pthread_mutex_t *lock, const struct timespec *deadline) {
     return error;
 }
 
-/* POSIX allows spurious wakeups, so the caller checks its condition and waits again. */
-static int poll_condition(pthread_mutex_t *lock, clockid_t id, const struct timespec *deadline) {
-    int error = pthread_mutex_unlock(lock);
+/* libc does not know of a waiter that polls, so a signal marks the condition, and all waiters
+ * wake when its bytes change. A child that is not simulated leaves no mark. While there is one,
+ * each poll therefore ends in a spurious wakeup, which POSIX allows. */
+static int poll_condition(pthread_cond_t *c, pthread_mutex_t *lock, clockid_t id,
+                          const struct timespec *deadline) {
+    pthread_cond_t before;
+    memcpy(&before, c, sizeof before);
+    int is_woken = 0, error = pthread_mutex_unlock(lock);
     if (error) return error;
-    int has_waited = wait_for_retry(id, deadline);
+    while (!is_woken && wait_for_retry(id, deadline))
+        is_woken = memcmp(&before, c, sizeof before) ||
+                   call_python(CALL_HAS_REAL_CHILDREN, -1, NULL, 0, 0);
     error = pthread_mutex_lock(lock);
-    return error ? error : has_waited ? 0 : ETIMEDOUT;
+    return error ? error : is_woken ? 0 : ETIMEDOUT;
+}
+
+int pthread_cond_signal(pthread_cond_t *c) {
+    static int (*real)(pthread_cond_t *);
+    if (!real) real = find_real("pthread_cond_signal");
+    if (is_shared_condition(c)) mark_condition(c);
+    return real(c);
+}
+
+int pthread_cond_broadcast(pthread_cond_t *c) {
+    static int (*real)(pthread_cond_t *);
+    if (!real) real = find_real("pthread_cond_broadcast");
+    if (is_shared_condition(c)) mark_condition(c);
+    return real(c);
+}
+
+/* Let the waiters see the last mark before the memory is reused. */
+int pthread_cond_destroy(pthread_cond_t *c) {
+    static int (*real)(pthread_cond_t *);
+    if (!real) real = find_real("pthread_cond_destroy");
+    for (int i = 0; i < 2 && is_shared_condition(c) && can_yield(); i++) wait_for_retry(0, NULL);
+    return real(c);
 }
 
 int pthread_cond_wait(pthread_cond_t *c, pthread_mutex_t *m) {
     static int (*real)(pthread_cond_t *, pthread_mutex_t *);
-    if (is_shared_condition(c) && can_yield()) return poll_condition(m, 0, NULL);
+    if (is_shared_condition(c) && can_yield()) return poll_condition(c, m, 0, NULL);
     if (!real) real = find_real("pthread_cond_wait");
     return real(c, m);
 }
@@ -521,16 +576,19 @@ static void log_nondeterminism(void) {
 enum { LEAP_NS = 100000, MAX_CLOCK_READS = 10000, READS_PER_LEAP = 100 };
 enum { MAX_READ_STREAK = 500, READS_PER_FAST_LEAP = 4, MAX_FAST_LEAPS = 200 };
 enum { OFFSET, DELTA, PERIOD, READS, APPLIED_OFFSET };
-static __thread int64_t last_turn, reads_this_turn, fast_leaps;
+static __thread int64_t last_turn, reads_this_turn, fast_leaps, has_leapt;
 int64_t weaklink_read_streak;
 
-static void leap(void) { weaklink_now = (weaklink_now / LEAP_NS + 1) * LEAP_NS; }
+static void leap(void) {
+    weaklink_now = (weaklink_now / LEAP_NS + 1) * LEAP_NS;
+    has_leapt = 1;
+}
 
 static int64_t read_clock(void) {
     if (!has_turn) return weaklink_now;
     if (last_turn != weaklink_turn) {
         last_turn = weaklink_turn;
-        reads_this_turn = fast_leaps = 0;
+        reads_this_turn = fast_leaps = has_leapt = 0;
     }
     if (++weaklink_read_streak > MAX_READ_STREAK && fast_leaps < MAX_FAST_LEAPS) {
         leap();
@@ -590,6 +648,41 @@ int timespec_get(struct timespec *out, int base) {
     return base == TIME_UTC && !clock_gettime(CLOCK_REALTIME, out) ? base : 0;
 }
 
+/* After a leap, the rest of the simulation must catch up. A thread cannot yield in clock_gettime,
+ * which allocators and the interpreter's locks also call. It yields when one of Python's clock
+ * functions returns, where Python could switch threads or run a signal handler anyway. */
+
+void *weaklink_after_leap; /* A Python function. */
+
+/* Return a clock function's result, or NULL if a signal handler has raised an exception. The busy
+ * wait continues afterwards, so its counters are restored. */
+static void *yield_after_leap(void *result) {
+    static void *(*call)(void *), (*release)(void *);
+    if (!has_leapt || !result || !can_yield()) return result;
+    if (!call) call = dlsym(RTLD_DEFAULT, "PyObject_CallNoArgs");
+    if (!release) release = dlsym(RTLD_DEFAULT, "Py_DecRef");
+    int64_t reads = reads_this_turn, leaps = fast_leaps, streak = weaklink_read_streak;
+    int tid = syscall(SYS_gettid), was_in_callback = threads_in_callback[tid];
+    has_leapt = reads_this_turn = weaklink_read_streak = 0;
+    threads_in_callback[tid] = 1;
+    void *outcome = call(weaklink_after_leap);
+    threads_in_callback[tid] = was_in_callback;
+    last_turn = weaklink_turn;
+    reads_this_turn = reads, fast_leaps = leaps, weaklink_read_streak = streak;
+    release(outcome ? outcome : result);
+    return outcome ? result : NULL;
+}
+
+/* One wrapper for each function that clock.py wraps. None has more than four C arguments. */
+#define FOR_EACH_CLOCK(X) X(0) X(1) X(2) X(3) X(4) X(5) X(6) X(7) X(8) X(9) X(10) X(11) X(12) \
+    X(13) X(14) X(15) X(16) X(17)
+#define DEFINE_CLOCK_WRAPPER(i) \
+    void *(*weaklink_wrapped_clock_##i)(void *, void *, void *, void *); \
+    void *weaklink_clock_wrapper_##i(void *a, void *b, void *c, void *d) { \
+        return yield_after_leap(weaklink_wrapped_clock_##i(a, b, c, d)); \
+    }
+FOR_EACH_CLOCK(DEFINE_CLOCK_WRAPPER)
+
 /* Sleeps block the process while simulated time advances. */
 
 static int sleep_for(int64_t ns) {
@@ -645,7 +738,7 @@ int pthread_cond_timedwait(pthread_cond_t *c, pthread_mutex_t *m, const struct t
     static int (*real)(pthread_cond_t *, pthread_mutex_t *, const struct timespec *);
     /* The condition's clock is not accessible, but only wall clocks exceed 30 years. */
     clockid_t id = deadline->tv_sec > 1000000000 ? CLOCK_REALTIME : CLOCK_MONOTONIC;
-    if (is_shared_condition(c) && can_yield()) return poll_condition(m, id, deadline);
+    if (is_shared_condition(c) && can_yield()) return poll_condition(c, m, id, deadline);
     struct timespec real_deadline = to_real_deadline(id, deadline);
     if (has_turn) reads_this_turn--, weaklink_read_streak--;
     if (!real) real = find_real("pthread_cond_timedwait");
@@ -655,7 +748,7 @@ int pthread_cond_timedwait(pthread_cond_t *c, pthread_mutex_t *m, const struct t
 int pthread_cond_clockwait(pthread_cond_t *c, pthread_mutex_t *m, clockid_t id,
                            const struct timespec *deadline) {
     static int (*real)(pthread_cond_t *, pthread_mutex_t *, clockid_t, const struct timespec *);
-    if (is_shared_condition(c) && can_yield()) return poll_condition(m, id, deadline);
+    if (is_shared_condition(c) && can_yield()) return poll_condition(c, m, id, deadline);
     struct timespec real_deadline = to_real_deadline(id, deadline);
     if (!real) real = find_real("pthread_cond_clockwait");
     return real(c, m, id, &real_deadline);

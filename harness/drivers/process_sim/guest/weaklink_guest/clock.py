@@ -8,13 +8,15 @@ those of C code. Without it, only the clocks of Python's modules are replaced, a
 read the time directly see real time.
 
 Time does not advance while a program computes, so a busy wait on the clock would never end. After
-many reads in one turn, the clock therefore leaps forward.
+many reads in one turn, the clock therefore leaps forward. Before a clock function of `time` or
+`datetime` returns after a leap, everything that has become due gets to run.
 
 Schedulers such as Celery beat wake a few milliseconds early, and then only poll the clock. A streak
 of reads with no write or poll between them makes the clock leap sooner and faster. These leaps are
-limited, because useful work can look the same, and they put this process's clock ahead of the rest.
+limited, because useful work can look the same.
 """
 
+import _datetime  # type: ignore[import-not-found]
 import ctypes
 import mmap
 import os
@@ -36,6 +38,7 @@ MAX_CLOCK_READS, READS_PER_LEAP = 10_000, 100  # The reads before a turn's first
 MAX_READ_STREAK, READS_PER_FAST_LEAP = 500, 4  # The same for a streak.
 MAX_FAST_LEAPS = 200  # In one turn.
 OFFSET, DELTA, PERIOD, READS, APPLIED_OFFSET = range(5)  # Indexes of words in the control file.
+ELAPSED_CLOCKS = ("monotonic", "perf_counter", "process_time", "thread_time")
 
 shim = ctypes.PyDLL(None)
 has_shim = hasattr(shim, "weaklink_now")
@@ -48,6 +51,7 @@ _now, _wall, _turn, read_streak, exiting_thread = (
     ctypes.c_int64.in_dll(shim, "weaklink_" + name) if has_shim else ctypes.c_int64()
     for name in ("now", "wall", "turn", "read_streak", "exiting_thread")
 )
+after_leap: "Callable[[], None]" = lambda: None  # noqa: E731  Set by threads.py.
 system_rng = random.Random()  # Replaces the operating system's randomness.
 _control_files: "list[ctypes.Array[ctypes.c_int64]]" = []  # References that keep the files mapped.
 
@@ -60,6 +64,7 @@ def initialize(now_ns: int) -> None:
     """
     control = map_control_file("clock", APPLIED_OFFSET + 1)
     if has_shim:
+        ctypes.c_void_p.in_dll(shim, "weaklink_after_leap").value = id(after_leap)
         enter_turn()
     else:
         _patch_python_clocks(control)
@@ -102,6 +107,11 @@ def now() -> int:
     return _now.value
 
 
+def turn_count() -> int:
+    """Return how often the simulator has resumed this process."""
+    return _turn.value
+
+
 def advance_to(now_ns: int) -> None:
     """Move this process's clock forward to `now_ns` when the simulator resumes the process.
 
@@ -124,6 +134,28 @@ def _leap() -> None:
     _now.value = (_now.value // LEAP_NS + 1) * LEAP_NS
 
 
+def _wrap_builtin_clocks() -> None:
+    """Route Python's clock functions through the shim, which calls `after_leap`.
+
+    Only the C pointer in each function's PyMethodDef changes, as in the time-machine library. The
+    functions keep their identity and their speed.
+    """
+    names = ["time", "clock_gettime", *ELAPSED_CLOCKS]
+    names += [name + "_ns" for name in names] + ["localtime", "gmtime", "ctime", "strftime"]
+    functions = [getattr(time, name) for name in names]
+    pointer, get_c_function = ctypes.c_void_p, shim.PyCFunction_GetFunction
+    get_c_function.restype = pointer
+    for i, function in enumerate([*functions, _datetime.datetime.now, _datetime.datetime.utcnow]):
+        if not isinstance(function, type(len)):  # A .pth file has replaced it.
+            continue
+        definition = pointer.from_address(id(function) + object.__basicsize__).value
+        slot = pointer.from_address(definition + ctypes.sizeof(pointer)) if definition else None
+        if slot is None or slot.value != get_c_function(ctypes.py_object(function)):
+            reject_unknown_internals("the layout of Python's built-in functions")
+        pointer.in_dll(shim, f"weaklink_wrapped_clock_{i}").value = slot.value
+        slot.value = ctypes.cast(shim[f"weaklink_clock_wrapper_{i}"], pointer).value
+
+
 def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None:
     """Replace the clocks of `time` and `datetime`. This is the fallback without the libc shim."""
     import datetime
@@ -135,6 +167,7 @@ def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None
         nonlocal last_turn, reads, fast_leaps
         if last_turn != _turn.value:
             last_turn, reads, fast_leaps = _turn.value, 0, 0
+        before = _now.value
         reads += 1
         read_streak.value += 1
         if read_streak.value > MAX_READ_STREAK and fast_leaps < MAX_FAST_LEAPS:
@@ -144,6 +177,12 @@ def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None
         if reads > MAX_CLOCK_READS:
             _leap()
             reads = MAX_CLOCK_READS - READS_PER_LEAP
+        if _now.value != before:
+            counters = reads, fast_leaps, read_streak.value
+            reads = read_streak.value = 0
+            after_leap()
+            last_turn = _turn.value  # The busy wait continues.
+            reads, fast_leaps, read_streak.value = counters
 
     def read_clock(wall: bool = False) -> int:
         count_read()
@@ -163,7 +202,7 @@ def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None
     strftime = time.strftime
     time.time_ns = lambda: read_clock(True)
     time.time = lambda: read_clock(True) / SECOND
-    for name in ("monotonic", "perf_counter", "process_time", "thread_time"):
+    for name in ELAPSED_CLOCKS:
         setattr(time, name + "_ns", read_clock)
         setattr(time, name, lambda: read_clock() / SECOND)
     time.clock_gettime_ns = lambda clock: read_clock(clock == time.CLOCK_REALTIME)
@@ -199,6 +238,8 @@ def _randbytes(size: int) -> bytes:
     return system_rng.getrandbits(size * 8).to_bytes(size, "little")
 
 
+if has_shim:
+    _wrap_builtin_clocks()
 os.urandom = _randbytes
 os.getrandom = lambda size, flags=0: _randbytes(size)
 patch(random.Random, seed=_seed_random)

@@ -124,6 +124,10 @@ def _record_spin(*_: int) -> None:
     threads.record_spin()
 
 
+def _has_real_children(*_: int) -> bool:
+    return bool(files.real_child_fds)
+
+
 def _socket(fd: int, data: int, family: int, kind: int) -> int:
     """Handle socket(2) from C code, and return a new simulated socket's descriptor."""
     sock = sockets.Socket(family, kind & ~socket.SOCK_NONBLOCK)
@@ -211,7 +215,7 @@ def _resolve_host(fd: int, data: int, size: int, capacity: int) -> None:
 
 _HANDLERS: "tuple[Callable[..., int | None], ...]" = (  # In the order of the enum in libc_shim.c.
     _sleep, _sync, _msync, _on_kill_point, _on_file_changed, _wait_for_mutex,
-    _wait_for_shared_lock, _record_spin,
+    _wait_for_shared_lock, _record_spin, _has_real_children,
     _socket, _connect, _send, _recv, _shutdown, _poll, _close,
     _getsockopt, _getsockname, _getpeername, _resolve_host,
 )  # fmt: skip

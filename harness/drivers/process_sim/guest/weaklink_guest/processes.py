@@ -204,6 +204,15 @@ def _check_python_options(argv: list[bytes]) -> None:
             raise OSError(errno.ENOTSUP, message)
 
 
+def _fork_exec_without_preemption(args: "list[Any]") -> int:
+    """Start a child. Its `preexec_fn` must not yield, because it has the parent's connection."""
+    threads.preemption_disabled += 1
+    try:
+        return _fork_exec(*args)
+    finally:
+        threads.preemption_disabled -= 1
+
+
 def _simulated_fork_exec(*arguments: "Any") -> int:
     """Replace `_posixsubprocess.fork_exec`, so that Python children join the simulation."""
     args = list(arguments)
@@ -213,7 +222,7 @@ def _simulated_fork_exec(*arguments: "Any") -> int:
         files.real_child_fds.update(fd for fd in (args[7], args[8], args[10]) if fd >= 0)
         if args[5] is not None:
             args[5] = [*args[5], *(os.fsencode("=".join(item)) for item in _mark_env.items())]
-        real_pid = _fork_exec(*args)
+        real_pid = _fork_exec_without_preemption(args)
         _register_real_child(real_pid, argv[0], args[7], args[8])
         return real_pid
     _check_python_options(argv)
@@ -231,7 +240,7 @@ def _simulated_fork_exec(*arguments: "Any") -> int:
     )
     environment = _add_simulator_env(environment, sim_pid, inherited)
     args[5] = [name + b"=" + text for name, text in environment.items()]
-    real_pid = _fork_exec(*args)
+    real_pid = _fork_exec_without_preemption(args)
     _real_pids[sim_pid] = real_pid
     channel.outbox.append(("started", sim_pid, real_pid))
     return sim_pid

@@ -8,6 +8,7 @@ The threads are real. Each waits for its turn on a real lock, its *gate*. All ot
 are simulated.
 """
 
+import _imp
 import _thread
 import gc
 import os
@@ -48,6 +49,7 @@ class GuestThread:
     __slots__ = (
         "deadline",
         "gate",
+        "ident",
         "is_preempted",
         "just_polled",
         "last_scheduled",
@@ -60,6 +62,7 @@ class GuestThread:
     def __init__(self) -> None:
         self.gate = _RealLock()
         self.gate.acquire()
+        self.ident = get_ident()  # Of the creator, until the real thread exists.
         self.ready: Callable[[], object] | None = None
         self.deadline: int | None = None
         self.is_preempted = False
@@ -103,6 +106,7 @@ handle_signal: "Callable[[int], None]" = _unset  # Set by signals.py.
 dispatch_event: "Callable[[tuple[Any, ...]], None]" = _unset
 await_real_children: "Callable[[], bool]" = _unset  # Set by files.py: waits for real children.
 preemption_disabled = 1  # A counter. Threads are preempted only while it is 0.
+_preempts_at_locks = False
 _switch_count = 0
 # Set by debugging.py: traces the thread that resumes.
 on_resume: "Callable[[], None] | None" = None
@@ -147,11 +151,11 @@ def wait(ready: "Callable[[], object] | None" = None, deadline: "int | None" = N
 
 
 def initialize() -> None:
-    """Allow threads to be preempted at locks, if this run explores thread interleavings."""
-    global preemption_disabled
-    if channel.settings["is_held"] and channel.settings["is_scheduled"]:
-        preemption_disabled = 0
-        gc.callbacks.append(_on_gc)
+    """Allow threads to be preempted in busy waits, and at locks if the run searches for races."""
+    global preemption_disabled, _preempts_at_locks
+    _preempts_at_locks = channel.settings["is_held"] and channel.settings["is_scheduled"]
+    preemption_disabled = 0
+    gc.callbacks.append(_on_gc)
 
 
 def _on_gc(phase: str, _: object) -> None:
@@ -241,6 +245,20 @@ def leap_forward() -> None:
     )
     _last_leap[:] = clock.now() + length, length
     wait(None, _last_leap[0])
+
+
+def _yield_after_clock_leap() -> None:
+    """Run the threads, processes and signal handlers that a leap of the clock has made due.
+
+    If this thread cannot safely be suspended now, they run after a later leap.
+    """
+    is_running = current.ident == get_ident() and current.ready is None and current.deadline is None
+    if preemption_disabled or not is_running or _imp.lock_held():
+        return
+    turn = clock.turn_count()
+    wait(None, clock.now() + 1)
+    if turn == clock.turn_count():  # Another thread's leap has ended the wait.
+        block_process(clock.now() + 1)
 
 
 def _switch_thread(caller: "GuestThread | None") -> None:
@@ -339,7 +357,7 @@ def start_new_thread(
             clock.exiting_thread.value = _real_native_id()
             _switch_thread(None)
 
-    ident = _start_real_thread(bootstrap, ())
+    ident = thread.ident = _start_real_thread(bootstrap, ())
     # Otherwise both threads allocate memory concurrently, and object addresses vary between runs.
     _wait_at_gate(started)
     return ident
@@ -358,7 +376,7 @@ class Lock:
 
     def acquire(self, blocking: bool = True, timeout: "float | None" = -1) -> bool:
         record_step(is_poll=False)
-        if not preemption_disabled:
+        if _preempts_at_locks and not preemption_disabled:
             _preemption_point()
         if self.held:
             deadline = None if timeout is None or timeout < 0 else clock.deadline_after(timeout)
@@ -371,7 +389,7 @@ class Lock:
         if not self.held:
             raise RuntimeError("release unlocked lock")
         self.held = False
-        if not preemption_disabled:
+        if _preempts_at_locks and not preemption_disabled:
             _preemption_point()
 
     def locked(self) -> bool:
@@ -512,6 +530,7 @@ def _sleep(seconds: float) -> None:
         wait()
 
 
+clock.after_leap = _yield_after_clock_leap
 Lock.__module__ = RLock.__module__ = "_thread"  # Some libraries check this, and pickle needs it.
 Lock.__qualname__ = "allocate_lock"
 sys.setswitchinterval(1000)  # Never force a thread to release the GIL.
