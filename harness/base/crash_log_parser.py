@@ -8,17 +8,18 @@ from collections import deque
 SEARCHED_BYTES = 1 << 20
 _MAX_HEADLINE = 2_000
 
+# The patterns use atomic groups, because `(?:...)*+` matches wrongly before Python 3.11.5.
 # Bundled nodes start their log lines with a right-aligned time.
 _INDENTED = r"[ \t](?! *\d+\.\d{6} ).*"
 _MESSAGE_LINES = r"(?:.*\n){0,20}?"
 _GO_STACK = (
-    rf"(?:(?:{_INDENTED}|(?:goroutine |created by |runtime stack:|exit status |\[|\.\.\.).*"
-    r"|[^\s(]+\(.*\)|\w+ +0x[0-9a-f]+|-+|)\n)*+"
+    rf"(?>(?:(?:{_INDENTED}|(?:goroutine |created by |runtime stack:|exit status |\[|\.\.\.).*"
+    r"|[^\s(]+\(.*\)|\w+ +0x[0-9a-f]+|-+|)\n)*)"
 )
-_RUST_STACK = rf"(?:(?:{_INDENTED}|(?:note: |stack backtrace:|error: process |Aborted).*|)\n)*+"
+_RUST_STACK = rf"(?>(?:(?:{_INDENTED}|(?:note: |stack backtrace:|error: process |Aborted).*|)\n)*)"
 _EXCEPTION_DETAILS = (
-    rf"(?:(?:{_INDENTED}|(?:Caused by: |DETAIL: |HINT: |CONTEXT: |LINE \d|\[SQL: |\[parameters: "
-    r"|\(Background on |Node\.js v).*|\}|)\n)*+"
+    rf"(?>(?:(?:{_INDENTED}|(?:Caused by: |DETAIL: |HINT: |CONTEXT: |LINE \d|\[SQL: |\[parameters: "
+    r"|\(Background on |Node\.js v).*|\}|)\n)*)"
 )
 # The first line of each kind of report, and what may follow it up to the end of the log.
 _REPORTS = (
@@ -31,18 +32,18 @@ _REPORTS = (
         rf"(?:{_MESSAGE_LINES}(?:note: run |stack backtrace:).*\n)?{_RUST_STACK}",
     ),
     (  # An exception group is identified by its last member.
-        r" +(?:\|   File .*|\+[-+]* \d+ -+)\n(?: +\|    .*\n)*+ +\| (?P<type>[\w.<>]+)(?::.*)?",
-        rf"{_MESSAGE_LINES} +\+-+\n(?: +[|+].*\n|\n)*+",
+        r" +(?:\|   File .*|\+[-+]* \d+ -+)\n(?>(?: +\|    .*\n)*) +\| (?P<type>[\w.<>]+)(?::.*)?",
+        rf"{_MESSAGE_LINES} +\+-+\n(?>(?: +[|+].*\n|\n)*)",
     ),
     (  # A Python traceback names an exception, whatever its class is called.
-        r'  File ".*\n(?:(?:   |  \[).*\n)*+(?P<type>[\w.<>]+)(?::.*)?',
+        r'  File ".*\n(?>(?:(?:   |  \[).*\n)*)(?P<type>[\w.<>]+)(?::.*)?',
         _EXCEPTION_DETAILS,
     ),
     (r'Exception in thread ".*?" (?P<type>[\w.$]+).*', _EXCEPTION_DETAILS),
     (r"(?P<type>[\w.$]*(?:Error|Exception))\b.*", _EXCEPTION_DETAILS),
     (  # Only a traceback that reaches the main module is known to be fatal, whatever its message.
         r"Traceback \(most recent call last\):\n  File .*, in (?:<module>|_run_module_as_main)\n"
-        r"(?:  .*\n)*+(?P<type>[\w.<>]+):.*",
+        r"(?>(?:  .*\n)*)(?P<type>[\w.<>]+):.*",
         _MESSAGE_LINES,
     ),
 )

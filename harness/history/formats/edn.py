@@ -31,7 +31,7 @@ _TOKEN = re.compile(
 )
 # A map of atoms, strings without escapes, and vectors of atoms. Most history lines match.
 _PLAIN_MAP = re.compile(
-    r"""\{(?:[\s,]++|"[^"\\]*+"|\[[^\[\]{}()"\\;\#^]*+\]|[^\s,"\[\]{}()\\;\#^]++)*+\}"""
+    r"""\{(?>(?:[\s,]++|"[^"\\]*+"|\[[^\[\]{}()"\\;\#^]*+\]|[^\s,"\[\]{}()\\;\#^]++)*)\}"""
 )
 _PLAIN_TOKEN = re.compile(r"""[^\s,"\[\]{}]+|"[^"]*"|\[[^\]]*\]""")
 _NUMBER = re.compile(r"[+-]?\d")
