@@ -98,8 +98,8 @@ def _invoke_command(
     except click.exceptions.Exit as exit_request:
         return exit_request.exit_code
     except click.ClickException as error:
-        if isinstance(error, click.NoSuchOption):
-            error.message = REMOVED_OPTIONS.get(error.option_name, error.message)
+        if isinstance(error, click.NoSuchOption) and error.option_name in REMOVED_OPTIONS:
+            error = click.UsageError(REMOVED_OPTIONS[error.option_name], error.ctx)
         if wants_json:
             _print_json_error(UserError(error.format_message()), EXIT_USAGE)
         buffer = io.StringIO()
