@@ -54,7 +54,7 @@ def chaos(
         UserError: If a plan or an argument is invalid.
     """
     options = _build_options(overrides, max_time, seed, jobs, results_dir)
-    return run_search(chaos_search([os.fspath(plan)], options), on_event or _ignore_event)
+    return run_search(chaos_search([_to_plan_name(plan)], options), on_event or _ignore_event)
 
 
 def fuzz(
@@ -77,7 +77,7 @@ def fuzz(
         UserError: If a plan or an argument is invalid, or every plan expects a failure.
     """
     options = _build_options(overrides, max_time, seed, jobs, results_dir)
-    return run_search(fuzz_search([os.fspath(plan)], options), on_event or _ignore_event)
+    return run_search(fuzz_search([_to_plan_name(plan)], options), on_event or _ignore_event)
 
 
 def sweep(
@@ -109,8 +109,14 @@ def sweep(
         UserError: If the plan or an argument is invalid, or the system has no programs.
     """
     options = _build_options(overrides, max_time, seed, jobs, results_dir)
-    search = sweep_search(os.fspath(plan), options, depth=depth)
+    search = sweep_search(_to_plan_name(plan), options, depth=depth)
     return run_search(search, on_event or _ignore_event)
+
+
+def _to_plan_name(plan: str | Path) -> str:
+    if not isinstance(plan, (str, os.PathLike)):
+        raise UserError("a search needs a plan's name or path, so that a command can reproduce it")
+    return os.fspath(plan)
 
 
 def _build_options(

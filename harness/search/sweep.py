@@ -323,7 +323,7 @@ class _SweepSource(CaseSource[SweepResult]):
         if self._depth == 1:
             notes.append("races and second faults were not tried: add --depth 2")
         if not _is_complete(reports):
-            notes.append("the sweep is incomplete: to continue it, add --resume")
+            notes.append("the sweep is incomplete: allow more time, or continue it with --resume")
         page = self._directory / PAGE_FILE
         page.write_text(
             sweep_report.render_page(self._plan_name, reports, notes, self._results_dir)

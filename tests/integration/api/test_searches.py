@@ -95,6 +95,7 @@ def test_campaign_without_runs_does_not_pass() -> None:
         ("chaos", ["good.yaml"], {"jobs": -1}, "jobs"),
         ("chaos", ["good.yaml", "seed=3"], {}, "seed"),
         ("fuzz", ["good.yaml"], {"max_time": "soon"}, "max_time"),
+        ("chaos", [{"system": "raft"}], {}, "name or path"),
         ("sweep", ["good.yaml"], {"depth": 3}, "depth"),
     ],
 )
