@@ -1,4 +1,4 @@
-"""Busy waits and waits on shared conditions have the same results as in real execution."""
+"""Busy waits and waits on shared locks have the same results as in real execution."""
 
 from __future__ import annotations
 
@@ -61,12 +61,12 @@ except KeyboardInterrupt:
 import _imp
 threading.Timer(0.005, __import__, ["colorsys"]).start()
 _imp.acquire_lock()
-[time.time() for _ in range(2000)]
+[time.time() for _ in range(30_000)]
 _imp.release_lock()
 print(1)
 """,
     "preexec_fn": """
-read_clock = lambda: [time.time() for _ in range(2000)]
+read_clock = lambda: [time.time() for _ in range(30_000)]
 subprocess.run([sys.executable, "-c", "print(1)"], preexec_fn=read_clock)
 """,
 }
@@ -129,3 +129,41 @@ def test_busy_wait_yields_where_that_is_safe(name: str, has_shim: bool, tmp_path
 def test_shared_condition_wakes_only_after_a_signal(name: str, tmp_path: Path) -> None:
     ending = "\nc.pthread_mutex_unlock(mutex); print(1)"
     assert_both_print_one(tmp_path, SHARED_CONDITION + CONDITION_WAITS[name] + ending)
+
+
+@pytest.mark.parametrize("prefix", [[], ["env", "-u", "LD_PRELOAD"]])
+def test_clock_reads_take_no_time_unless_they_follow_a_sleep(
+    prefix: list[str], tmp_path: Path
+) -> None:
+    source = "import time; print(len({time.time() for _ in range(5000)}))"
+    run_on_simulated_host(tmp_path / "log", [*prefix, sys.executable, "-c", source], environment={})
+    assert (tmp_path / "log").read_text() == "1\n"
+
+
+TIMED_LOCK = """
+import errno
+rwlock = create("rwlock", 256)
+c.pthread_rwlock_wrlock(rwlock)
+assert c.pthread_rwlock_rdlock(rwlock) == c.pthread_rwlock_wrlock(rwlock) == errno.EDEADLK
+def acquire(seconds):
+    lock, call = mutex if "mutex" in function else rwlock, getattr(c, f"pthread_{function}")
+    clock = time.CLOCK_MONOTONIC if "clock" in function else time.CLOCK_REALTIME
+    deadline = struct.pack("ll", *divmod(time.clock_gettime_ns(clock) + int(seconds * 1e9), 10**9))
+    return call(lock, clock, deadline) if "clock" in function else call(lock, deadline)
+def contend():
+    first = acquire(0.01)
+    set_flag()
+    print(int((first, acquire(60)) == (errno.ETIMEDOUT, 0)), flush=True)
+later_in_child(contend)
+while not memory[-1]:
+    time.sleep(0.01)
+c.pthread_mutex_unlock(mutex), c.pthread_rwlock_unlock(rwlock), os.wait()
+"""
+
+
+@needs_cc
+@pytest.mark.parametrize("variant", ["timed", "clock"])
+@pytest.mark.parametrize("name", ["mutex_{}lock", "rwlock_{}rdlock", "rwlock_{}wrlock"])
+def test_timed_wait_for_a_shared_lock(name: str, variant: str, tmp_path: Path) -> None:
+    function = name.format(variant)
+    assert_both_print_one(tmp_path, f"{SHARED_CONDITION}{function=}{TIMED_LOCK}")

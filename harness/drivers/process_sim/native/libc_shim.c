@@ -296,10 +296,10 @@ static int must_poll_mutex(const pthread_mutex_t *lock) {
     return is_shared_mutex(lock) && can_yield() && *owner_field(lock) != syscall(SYS_gettid);
 }
 
-static int poll_mutex(pthread_mutex_t *lock, const struct timespec *deadline) {
+static int poll_mutex(pthread_mutex_t *lock, clockid_t id, const struct timespec *deadline) {
     int error;
     while ((error = try_mutex(lock)) == EBUSY)
-        if (!wait_for_retry(CLOCK_REALTIME, deadline)) return ETIMEDOUT;
+        if (!wait_for_retry(id, deadline)) return ETIMEDOUT;
     return error;
 }
 
@@ -346,24 +346,6 @@ int pthread_cond_wait(pthread_cond_t *c, pthread_mutex_t *m) {
     if (is_shared_condition(c) && can_yield()) return poll_condition(c, m, 0, NULL);
     if (!real) real = find_real("pthread_cond_wait");
     return real(c, m);
-}
-
-int pthread_rwlock_rdlock(pthread_rwlock_t *lock) {
-    static int (*real)(pthread_rwlock_t *);
-    if (!real) real = find_real("pthread_rwlock_rdlock");
-    if (!has_flag(lock, shared_rwlock) || !can_yield()) return real(lock);
-    int error;
-    while ((error = pthread_rwlock_tryrdlock(lock)) == EBUSY) wait_for_retry(0, NULL);
-    return error;
-}
-
-int pthread_rwlock_wrlock(pthread_rwlock_t *lock) {
-    static int (*real)(pthread_rwlock_t *);
-    if (!real) real = find_real("pthread_rwlock_wrlock");
-    if (!has_flag(lock, shared_rwlock) || !can_yield()) return real(lock);
-    int error;
-    while ((error = pthread_rwlock_trywrlock(lock)) == EBUSY) wait_for_retry(0, NULL);
-    return error;
 }
 
 int sem_trywait(sem_t *s) {
@@ -444,7 +426,7 @@ int pthread_mutex_lock(pthread_mutex_t *lock) {
     static int (*real)(pthread_mutex_t *);
     if (!real) real = find_real("pthread_mutex_lock");
     if (is_probing_gil && !is_in_interpreter(lock)) is_gil_outside_interpreter = 1;
-    if (must_poll_mutex(lock)) return poll_mutex(lock, NULL);
+    if (must_poll_mutex(lock)) return poll_mutex(lock, 0, NULL);
     while (can_yield() &&
            threads_in_callback[*owner_field(lock) & (sizeof threads_in_callback - 1)]) {
         if (!try_mutex(lock)) return 0;
@@ -574,10 +556,10 @@ static void log_nondeterminism(void) {
  * same constants, and explains them. */
 
 enum { LEAP_NS = 100000, MAX_CLOCK_READS = 10000, READS_PER_LEAP = 100 };
-enum { MAX_READ_STREAK = 500, READS_PER_FAST_LEAP = 4, MAX_FAST_LEAPS = 200 };
+enum { MAX_READ_STREAK = 500, READS_PER_FAST_LEAP = 4 };
 enum { OFFSET, DELTA, PERIOD, READS, APPLIED_OFFSET };
-static __thread int64_t last_turn, reads_this_turn, fast_leaps, has_leapt;
-int64_t weaklink_read_streak;
+static __thread int64_t last_turn, reads_this_turn, has_leapt;
+int64_t weaklink_read_streak, weaklink_fast_until;
 
 static void leap(void) {
     weaklink_now = (weaklink_now / LEAP_NS + 1) * LEAP_NS;
@@ -588,11 +570,10 @@ static int64_t read_clock(void) {
     if (!has_turn) return weaklink_now;
     if (last_turn != weaklink_turn) {
         last_turn = weaklink_turn;
-        reads_this_turn = fast_leaps = has_leapt = 0;
+        reads_this_turn = has_leapt = 0;
     }
-    if (++weaklink_read_streak > MAX_READ_STREAK && fast_leaps < MAX_FAST_LEAPS) {
+    if (++weaklink_read_streak > MAX_READ_STREAK && weaklink_now + LEAP_NS <= weaklink_fast_until) {
         leap();
-        fast_leaps++;
         weaklink_read_streak -= READS_PER_FAST_LEAP;
     }
     if (++reads_this_turn > MAX_CLOCK_READS) {
@@ -661,14 +642,14 @@ static void *yield_after_leap(void *result) {
     if (!has_leapt || !result || !can_yield()) return result;
     if (!call) call = dlsym(RTLD_DEFAULT, "PyObject_CallNoArgs");
     if (!release) release = dlsym(RTLD_DEFAULT, "Py_DecRef");
-    int64_t reads = reads_this_turn, leaps = fast_leaps, streak = weaklink_read_streak;
+    int64_t reads = reads_this_turn, streak = weaklink_read_streak;
     int tid = syscall(SYS_gettid), was_in_callback = threads_in_callback[tid];
     has_leapt = reads_this_turn = weaklink_read_streak = 0;
     threads_in_callback[tid] = 1;
     void *outcome = call(weaklink_after_leap);
     threads_in_callback[tid] = was_in_callback;
     last_turn = weaklink_turn;
-    reads_this_turn = reads, fast_leaps = leaps, weaklink_read_streak = streak;
+    reads_this_turn = reads, weaklink_read_streak = streak;
     release(outcome ? outcome : result);
     return outcome ? result : NULL;
 }
@@ -728,11 +709,58 @@ static struct timespec to_real_deadline(clockid_t id, const struct timespec *dea
 
 int pthread_mutex_timedlock(pthread_mutex_t *lock, const struct timespec *deadline) {
     static int (*real)(pthread_mutex_t *, const struct timespec *);
-    if (must_poll_mutex(lock)) return poll_mutex(lock, deadline);
+    if (must_poll_mutex(lock)) return poll_mutex(lock, CLOCK_REALTIME, deadline);
     struct timespec real_deadline = to_real_deadline(CLOCK_REALTIME, deadline);
     if (!real) real = find_real("pthread_mutex_timedlock");
     return real(lock, &real_deadline);
 }
+
+int pthread_mutex_clocklock(pthread_mutex_t *lock, clockid_t id, const struct timespec *deadline) {
+    static int (*real)(pthread_mutex_t *, clockid_t, const struct timespec *);
+    if (must_poll_mutex(lock)) return poll_mutex(lock, id, deadline);
+    struct timespec real_deadline = to_real_deadline(id, deadline);
+    if (!real) real = find_real("pthread_mutex_clocklock");
+    return real(lock, id, &real_deadline);
+}
+
+static int must_poll_rwlock(const pthread_rwlock_t *lock) {
+    return has_flag(lock, shared_rwlock) && can_yield();
+}
+
+/* Each attempt is a timed wait that has already expired. Unlike a trylock, it reports EDEADLK. */
+static int poll_rwlock(const char *timed_function, pthread_rwlock_t *lock, clockid_t id,
+                       const struct timespec *deadline) {
+    int (*attempt)(pthread_rwlock_t *, const struct timespec *) = find_real(timed_function);
+    int error;
+    do error = attempt(lock, &(struct timespec){0});
+    while (error == ETIMEDOUT && wait_for_retry(id, deadline));
+    return error;
+}
+
+#define DEFINE_RWLOCK_WAITS(untimed, timed, clocked) \
+    int untimed(pthread_rwlock_t *lock) { \
+        static int (*real)(pthread_rwlock_t *); \
+        if (must_poll_rwlock(lock)) return poll_rwlock(#timed, lock, 0, NULL); \
+        if (!real) real = find_real(#untimed); \
+        return real(lock); \
+    } \
+    int timed(pthread_rwlock_t *lock, const struct timespec *deadline) { \
+        static int (*real)(pthread_rwlock_t *, const struct timespec *); \
+        if (must_poll_rwlock(lock)) return poll_rwlock(#timed, lock, CLOCK_REALTIME, deadline); \
+        struct timespec real_deadline = to_real_deadline(CLOCK_REALTIME, deadline); \
+        if (!real) real = find_real(#timed); \
+        return real(lock, &real_deadline); \
+    } \
+    int clocked(pthread_rwlock_t *lock, clockid_t id, const struct timespec *deadline) { \
+        static int (*real)(pthread_rwlock_t *, clockid_t, const struct timespec *); \
+        if (must_poll_rwlock(lock)) return poll_rwlock(#timed, lock, id, deadline); \
+        struct timespec real_deadline = to_real_deadline(id, deadline); \
+        if (!real) real = find_real(#clocked); \
+        return real(lock, id, &real_deadline); \
+    }
+
+DEFINE_RWLOCK_WAITS(pthread_rwlock_rdlock, pthread_rwlock_timedrdlock, pthread_rwlock_clockrdlock)
+DEFINE_RWLOCK_WAITS(pthread_rwlock_wrlock, pthread_rwlock_timedwrlock, pthread_rwlock_clockwrlock)
 
 int pthread_cond_timedwait(pthread_cond_t *c, pthread_mutex_t *m, const struct timespec *deadline) {
     static int (*real)(pthread_cond_t *, pthread_mutex_t *, const struct timespec *);

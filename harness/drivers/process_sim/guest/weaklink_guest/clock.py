@@ -12,8 +12,8 @@ many reads in one turn, the clock therefore leaps forward. Before a clock functi
 `datetime` returns after a leap, everything that has become due gets to run.
 
 Schedulers such as Celery beat wake a few milliseconds early, and then only poll the clock. A streak
-of reads with no write or poll between them makes the clock leap sooner and faster. These leaps are
-limited, because useful work can look the same.
+of reads with no write or poll between them makes the clock leap sooner and faster. Useful work can
+look the same, so these leaps happen only just after a sleep, and add little to its length.
 """
 
 import _datetime  # type: ignore[import-not-found]
@@ -36,7 +36,7 @@ MONOTONIC_BASE_NS = 100_000 * SECOND  # The initial value of monotonic clocks.
 LEAP_NS = 100_000
 MAX_CLOCK_READS, READS_PER_LEAP = 10_000, 100  # The reads before a turn's first and later leaps.
 MAX_READ_STREAK, READS_PER_FAST_LEAP = 500, 4  # The same for a streak.
-MAX_FAST_LEAPS = 200  # In one turn.
+FAST_LEAP_FRACTION, MAX_FAST_LEAP_S = 0.02, 0.02  # Of the preceding sleep, and in total.
 OFFSET, DELTA, PERIOD, READS, APPLIED_OFFSET = range(5)  # Indexes of words in the control file.
 ELAPSED_CLOCKS = ("monotonic", "perf_counter", "process_time", "thread_time")
 
@@ -47,9 +47,9 @@ leave_turn: "Callable[[], object]" = shim.weaklink_leave_turn if has_shim else l
 enter_turn: "Callable[[], object]" = (
     ctypes.CDLL(None).weaklink_enter_turn if has_shim else leave_turn
 )
-_now, _wall, _turn, read_streak, exiting_thread = (
+_now, _wall, _turn, _fast_until, read_streak, exiting_thread = (
     ctypes.c_int64.in_dll(shim, "weaklink_" + name) if has_shim else ctypes.c_int64()
-    for name in ("now", "wall", "turn", "read_streak", "exiting_thread")
+    for name in ("now", "wall", "turn", "fast_until", "read_streak", "exiting_thread")
 )
 after_leap: "Callable[[], None]" = lambda: None  # noqa: E731  Set by threads.py.
 system_rng = random.Random()  # Replaces the operating system's randomness.
@@ -130,6 +130,12 @@ def deadline_after(seconds: "float | None") -> "int | None":
     return None if seconds is None else _now.value + max(0, -int(-seconds * SECOND // 1))
 
 
+def allow_fast_leaps(slept_s: float) -> None:
+    """Let a streak of clock reads extend the sleep that has just ended."""
+    extension_s = min(slept_s * FAST_LEAP_FRACTION, MAX_FAST_LEAP_S)
+    _fast_until.value = max(_fast_until.value, _now.value + int(extension_s * SECOND))
+
+
 def _leap() -> None:
     _now.value = (_now.value // LEAP_NS + 1) * LEAP_NS
 
@@ -161,28 +167,27 @@ def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None
     import datetime
     import gc
 
-    last_turn = reads = fast_leaps = 0
+    last_turn = reads = 0
 
     def count_read() -> None:
-        nonlocal last_turn, reads, fast_leaps
+        nonlocal last_turn, reads
         if last_turn != _turn.value:
-            last_turn, reads, fast_leaps = _turn.value, 0, 0
+            last_turn, reads = _turn.value, 0
         before = _now.value
         reads += 1
         read_streak.value += 1
-        if read_streak.value > MAX_READ_STREAK and fast_leaps < MAX_FAST_LEAPS:
+        if read_streak.value > MAX_READ_STREAK and before + LEAP_NS <= _fast_until.value:
             _leap()
-            fast_leaps += 1
             read_streak.value -= READS_PER_FAST_LEAP
         if reads > MAX_CLOCK_READS:
             _leap()
             reads = MAX_CLOCK_READS - READS_PER_LEAP
         if _now.value != before:
-            counters = reads, fast_leaps, read_streak.value
+            counters = reads, read_streak.value
             reads = read_streak.value = 0
             after_leap()
             last_turn = _turn.value  # The busy wait continues.
-            reads, fast_leaps, read_streak.value = counters
+            reads, read_streak.value = counters
 
     def read_clock(wall: bool = False) -> int:
         count_read()

@@ -525,6 +525,7 @@ def _sleep(seconds: float) -> None:
         raise ValueError("sleep length must be non-negative")
     if seconds:
         wait(None, clock.deadline_after(seconds))
+        clock.allow_fast_leaps(seconds)
     else:
         record_spin()
         wait()
