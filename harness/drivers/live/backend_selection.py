@@ -126,7 +126,7 @@ async def select_fabric(
     can_relay = (
         is_external and config.system.capabilities.supports_relays and backend != NetworkBackend.NFT
     )
-    # Containers intercept requests in relays of their own, which work with any fabric.
+    # Containers intercept requests in dedicated relays, which work with any fabric.
     needs_relays = config.intercepts_requests and hosts.kind != "containers"
     if can_relay and (hosts.kind == "local" or needs_relays):
         return TcpRelayFabric(str(config.seed), hosts.controller_host.address)
