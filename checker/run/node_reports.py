@@ -187,7 +187,7 @@ def _explain_log_match(node: str, match: _LogMatch) -> _NodeFinding:
         f"{node} logged {matched}",
         f"{node}/node.log, line {match.number}{count_text}:",
     )
-    fields = {"pattern": match.pattern, "line": match.number, "count": match.count}
+    fields: dict[str, Any] = {"pattern": match.pattern, "line": match.number, "count": match.count}
     return _NodeFinding(
         FindingCode.FORBIDDEN_LOG_LINE.finding(message, **fields),
         LogExcerpt(message, node, match.at, (source, *lines)),

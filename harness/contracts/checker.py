@@ -12,6 +12,7 @@ from msgspec.structs import force_setattr
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.op import Op
 
 if TYPE_CHECKING:
@@ -275,6 +276,7 @@ class CheckResult(Struct, frozen=True):
         findings: The machine-readable reasons for the verdict, most important first.
         omitted: The details that are missing or incomplete. They do not affect the verdict.
         omitted_because: The limit or error that prevented them, or None if they were not attempted.
+        gaps: What the checker should have checked, but could not. The verdict covers the rest.
     """
 
     verdict: Verdict
@@ -286,6 +288,7 @@ class CheckResult(Struct, frozen=True):
     findings: tuple[Finding, ...] = ()
     omitted: tuple[Detail, ...] = ()
     omitted_because: Finding | None = None
+    gaps: tuple[Gap, ...] = ()
 
     def __post_init__(self) -> None:
         """Convert a verdict that was given as a string to a `Verdict`."""

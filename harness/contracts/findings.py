@@ -25,12 +25,14 @@ class Finding(Struct, frozen=True, omit_defaults=True):
         identity: The fields that distinguish different failures with the same code. They must not
             depend on the seed, so they exclude times, node names, keys and values.
         details: JSON-compatible fields that describe this occurrence.
+        remedy: For an unknown verdict, how to resolve it, with the line or the option to add.
     """
 
     code: str
     message: str
     identity: dict[str, IdentityValue] = {}
     details: dict[str, Any] = {}
+    remedy: str = ""
 
     def __post_init__(self) -> None:
         """Raise TypeError unless every identifying field is a str, int, bool or None."""
@@ -57,7 +59,7 @@ class FindingCode(StrEnum):
         member.identifying_fields = identifying_fields
         return member
 
-    def finding(self, message: str, /, **fields: Any) -> Finding:
+    def finding(self, message: str, /, *, remedy: str = "", **fields: Any) -> Finding:
         """Create a finding with this code, omitting fields that are None.
 
         >>> finding = FindingCode.FAULT_NOT_APPLIED.finding("no kill", fault="kill", requested=3)
@@ -66,7 +68,7 @@ class FindingCode(StrEnum):
         """
         details = {name: value for name, value in fields.items() if value is not None}
         identity = {name: details.pop(name) for name in self.identifying_fields if name in details}
-        return Finding(self.value, message, identity, details)
+        return Finding(self.value, message, identity, details, remedy)
 
     # Any checker: no verdict
     TIME_LIMIT = "time-limit"

@@ -53,6 +53,8 @@ class Op(Struct, frozen=True, gc=False):
         position: The zxid, log index or version in the response.
         observed: The value that a failed compare-and-set found. In the `causal` workload, the
             position of the client's previous response.
+        served: In a completion that is not ok, whether the system gave every request an answer
+            that a healthy system can give, such as a rejection.
     """
 
     index: int
@@ -68,6 +70,7 @@ class Op(Struct, frozen=True, gc=False):
     seq: int | UnsetType = UNSET
     position: Any = UNSET
     observed: Any = UNSET
+    served: bool | UnsetType = UNSET
 
     @property
     def is_client(self) -> bool:

@@ -28,6 +28,7 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.system import is_import_path, is_user_class
 from weaklink.harness.history.op import Op, invoke
@@ -363,6 +364,7 @@ class PlanDocument(Options, kw_only=False):
             warning.
         checkers: Additional checkers, by name or as `module:factory`.
         expect: The expected verdict of each checker. The default is `valid`.
+        accept_gaps: The codes of the gaps that do not keep a run or a sweep from passing.
         thresholds: The minimum evidence for a valid verdict.
         stop_on: Set to `invalid` to stop the run at the first violation.
         logs: What nodes must not log.
@@ -398,6 +400,7 @@ class PlanDocument(Options, kw_only=False):
     recovery_time: Duration | None = None
     checkers: OneOrMany[str] = ()
     expect: Mapping[str, Verdict] = {}
+    accept_gaps: OneOrMany[GapCode] = ()
     thresholds: Thresholds = Thresholds()
     stop_on: Literal["", "invalid"] = ""
     logs: LogRules = LogRules()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +24,7 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage
@@ -67,6 +68,7 @@ class CheckOutcome(Struct, frozen=True):
     is_property: bool = False
     is_disabled: bool = False
     omitted: tuple[Detail, ...] = ()  # As in CheckResult.
+    gaps: tuple[Gap, ...] = ()
 
     def has_code(self, *codes: str) -> bool:
         """Return whether any finding has one of these codes."""
@@ -149,6 +151,11 @@ class RunResult(Struct, frozen=True):
     steps: tuple[StepEvent, ...] = ()
 
     @property
+    def gaps(self) -> tuple[Gap, ...]:
+        """What the run should have checked, but did not."""
+        return tuple(gap for check in self.results.values() for gap in check.gaps)
+
+    @property
     def has_anomaly(self) -> bool:
         """Whether any verdict is invalid, even if the plan expects that."""
         return any(check.verdict == Verdict.INVALID for check in self.results.values())
@@ -168,12 +175,21 @@ def compare_all_with_expected(
     disabled = {item.check for item in find_disabled_checks(plan, results) if not item.part}
     return {
         name: replace(
-            compare_with_expected(name, result, plan.expect),
+            compare_with_expected(name, _apply_gaps(result, plan.accept_gaps), plan.expect),
             is_property=name in plan.property_names or "failed_queries" in result.data,
             is_disabled=name in disabled and result.verdict == Verdict.VALID,
         )
         for name, result in results.items()
     }
+
+
+def _apply_gaps(result: CheckResult, accepted: Collection[GapCode]) -> CheckResult:
+    """Turn a valid verdict into an unknown one if the check has a gap that is not accepted."""
+    result = replace(result, gaps=mark_accepted(result.gaps, accepted))
+    findings = tuple(gap.to_finding() for gap in result.gaps if not gap.is_accepted)
+    if result.verdict != Verdict.VALID or not findings:
+        return result
+    return replace(result, verdict=Verdict.UNKNOWN, message=findings[0].message, findings=findings)
 
 
 def compare_with_expected(
@@ -192,6 +208,7 @@ def compare_with_expected(
         log_excerpts=result.log_excerpts,
         findings=_get_findings(result),
         omitted=result.omitted,
+        gaps=result.gaps,
     )
 
 

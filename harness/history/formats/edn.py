@@ -330,7 +330,7 @@ def _to_hashable(value: Any) -> Any:
     return value
 
 
-_EXTENSION_FIELDS = ("key", "node", "session", "seq", "position", "observed")
+_EXTENSION_FIELDS = ("key", "node", "session", "seq", "position", "observed", "served")
 
 
 def encode_edn(op: Op) -> str:

@@ -68,7 +68,9 @@ DETAIL_FIELDS = ("link", "rebalance-log", "seek-to-beginning?", "final?")
 _JSON_ARRAY_START = re.compile(rb'\s*\[\s*\{\s*"')
 _JSON_LOG_START = re.compile(r'\s*\{(?![^\n]*"process":)[^\n]*"logger_name"')
 _VALUELESS_OPS = frozenset({"acquire", "release"})  # Lock operations.
-_OPTIONAL_FIELDS = frozenset({"key", "node", "session", "seq", "position", "observed", "error"})
+_OPTIONAL_FIELDS = frozenset(
+    {"key", "node", "session", "seq", "position", "observed", "served", "error"}
+)
 _RESULT_FIELDS = ("result", "output", "response", "return")  # Common names for a result.
 
 
@@ -89,6 +91,7 @@ class _LenientOp(_RequiredFields, total=False):
     seq: Any
     position: Any
     observed: Any
+    served: Any
     time: int | None
     index: int | None
 

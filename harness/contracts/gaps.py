@@ -1,0 +1,51 @@
+"""Gaps: what a run or a sweep should have checked, but did not.
+
+A gap makes the status UNKNOWN, unless the plan or the command line accepts its code. It is shown
+either way. A check that does not apply to the system is not a gap.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from enum import StrEnum
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.contracts.findings import Finding
+
+
+class GapCode(StrEnum):
+    """Identifies a kind of gap. docs/reference/codes.md describes each of them."""
+
+    # Runs
+    RECOVERY_NOT_CHECKED = "recovery-not-checked"
+
+    # Sweeps
+    CASES_NOT_RUN = "cases-not-run"
+
+
+class Gap(Struct, frozen=True):
+    """Something that was not checked.
+
+    Attributes:
+        code: The kind of gap.
+        message: What was not checked, and why.
+        remedy: How to have it checked, with the line or the option to add.
+        is_accepted: Whether the user accepts gaps with this code.
+    """
+
+    code: GapCode
+    message: str
+    remedy: str
+    is_accepted: bool = False
+
+    def to_finding(self) -> Finding:
+        """Return the gap as the reason for an unknown verdict."""
+        remedy = f"{self.remedy} To pass without this check, add `accept_gaps: [{self.code}]`."
+        return Finding(self.code.value, self.message, remedy=remedy)
+
+
+def mark_accepted(gaps: Iterable[Gap], accepted: Collection[GapCode]) -> tuple[Gap, ...]:
+    """Return `gaps`, with `is_accepted` set on those whose code is in `accepted`."""
+    return tuple(replace(gap, is_accepted=gap.code in accepted) for gap in gaps)
