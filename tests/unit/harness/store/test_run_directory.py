@@ -137,6 +137,7 @@ def test_saving_results_writes_json_and_moves_latest(tmp_path: Path) -> None:
         "is_property": False,
         "is_disabled": False,
         "omitted": [],
+        "gaps": [],
     }
     assert (results["exit_code"], results["seed"], results["ops"]) == (1, 7, 1)
     assert load_run(tmp_path / "results/latest").results == results
