@@ -22,7 +22,6 @@ from weaklink.checker.run.recovery import (
     RequestGroup,
 )
 from weaklink.harness.analysis.fault_intervals import (
-    NODE_STATUS_BY_FAULT,
     FaultInterval,
     find_fault_intervals,
 )
@@ -98,7 +97,7 @@ class AvailabilityChecker:
             "recovery": [_recovery_metrics(stall, ok_times) for stall in fault_stalls],
             "without_ok": {name: _summarize_stalls(by_fault[name]) for name in sorted(by_fault)},
         }
-        outcome = self._check_recovery(history, _end_killed_pauses(faults), data)
+        outcome = self._check_recovery(history, faults, data)
         if isinstance(outcome, Violation):
             return result_from_violations(history, [outcome], data)
         if self._max_outage is not None and longest.length > self._max_outage:
@@ -177,24 +176,6 @@ class AvailabilityChecker:
             f"{message}. Increase `recovery_time` if that is acceptable",
             fields={"time_ns": analysis.faults_end, "duration_ns": recovery_ns, "limit_ns": limit},
         )
-
-
-def _end_killed_pauses(faults: Sequence[FaultInterval]) -> list[FaultInterval]:
-    """Return `faults` with an end time for each pause that a kill cut short.
-
-    A paused node that is killed is never resumed, so the pause has no recorded end. Such a pause
-    gets the end of the kill fault, which is when the node restarted.
-    """
-    ended = []
-    for fault in faults:
-        kills = [
-            kill
-            for kill in faults
-            if fault.kind == "pause" and not fault.ended and kill.start >= fault.start
-            if NODE_STATUS_BY_FAULT.get(kill.f) == "down" and {*kill.nodes} & {*fault.nodes}
-        ]
-        ended.append(replace(fault, end=kills[0].end, ended=kills[0].ended) if kills else fault)
-    return ended
 
 
 def _describe_disruption(found: Disruption) -> str:

@@ -140,7 +140,7 @@ class ThresholdChecker(StagedChecker):
         ok_times = sorted(call.end_time for call in history.calls if call.is_ok)
         counts = []
         for kind in dict.fromkeys(fault.kind for fault in faults):
-            spans = [(fault.start, fault.end) for fault in faults if fault.kind == kind]
+            spans = [(fault.start, fault.effect_end) for fault in faults if fault.kind == kind]
             count = sum(
                 bisect_right(ok_times, end) - bisect_left(ok_times, start)
                 for start, end in merge_intervals(spans)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
@@ -34,6 +35,7 @@ class NemesisEvent(Struct, frozen=True):
         target: The target as the plan names it, such as "tail".
         nodes: The nodes that `target` resolved to.
         trigger: The event that the fault waited for, such as "n1 creates 7.snap".
+        step_reached_at: When the driver reached the step of a `step` fault, and disrupted it.
     """
 
     f: str
@@ -48,6 +50,7 @@ class NemesisEvent(Struct, frozen=True):
     target: str = ""
     nodes: tuple[str, ...] = ()
     trigger: str = ""
+    step_reached_at: Nanos | None = None
 
 
 class FaultInterval(Struct, frozen=True):
@@ -62,6 +65,8 @@ class FaultInterval(Struct, frozen=True):
         detail: The second part of `label`: what the fault affected, or which nodes led.
         epoch: The first part of `label`, if the interval is a numbered epoch.
         short_labels: Alternatives to `label` for narrow spaces, longest first.
+        is_permanent: Whether the fault is a change that was never undone, such as an upgrade. The
+            interval is then the time that it took to apply.
     """
 
     kind: str
@@ -76,6 +81,12 @@ class FaultInterval(Struct, frozen=True):
     detail: str = ""
     epoch: str = ""
     short_labels: tuple[str, ...] = ()
+    is_permanent: bool = False
+
+    @property
+    def effect_end(self) -> Nanos:
+        """The time until which operations test the fault. A permanent change has no such limit."""
+        return sys.maxsize if self.is_permanent else self.end
 
     @property
     def name(self) -> str:
@@ -109,7 +120,8 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
     if value is not None and value is not report:  # A history from another tool.
         description = str(value)
     evidence = report.get("evidence")
-    trigger = str(invocation.value.get("trigger", "")) if isinstance(invocation.value, dict) else ""
+    request = invocation.value if isinstance(invocation.value, dict) else {}
+    is_step = invocation.f == "start-step"
     return NemesisEvent(
         f=invocation.f,
         kind=str(report.get("fault") or (kind.name if kind else invocation.f)),
@@ -122,7 +134,8 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
         evidence=evidence if isinstance(evidence, dict) else {},
         target=_format_target(invocation.value),
         nodes=nodes,
-        trigger="" if invocation.f == "start-step" else trigger,  # Its description names the step.
+        trigger="" if is_step else str(request.get("trigger", "")),  # A step's description has it.
+        step_reached_at=request.get("trigger_time") if is_step else None,
     )
 
 
@@ -143,14 +156,18 @@ def find_fault_intervals(history: History) -> list[FaultInterval]:
 
     A fault lasts from the nemesis operation that starts it to the one that heals it. A healing
     operation ends all active faults of the same kind from the same nemesis package. If that
-    operation names nodes, it ends only the faults on those nodes. A fault that is never healed
-    lasts to the end of the history.
+    operation names nodes, it ends only the faults on those nodes. If it finds nothing to heal,
+    another fault has ended them, as a kill ends a pause.
+
+    A fault that is never healed lasts to the end of the history, unless its kind needs no heal.
     """
     active: dict[tuple[str, str], list[NemesisEvent]] = {}
     faults: list[FaultInterval] = []
     for event in nemesis_events(history):
         kind = find_fault_kind(event.f)
-        if kind is None or event.state == "skipped":
+        if kind is None:
+            continue
+        if event.state == "skipped" and (event.f in kind.start_ops or not kind.needs_heal):
             continue
         key = (kind.name, event.package)
         if event.f in kind.start_ops:
@@ -170,11 +187,47 @@ def find_fault_intervals(history: History) -> list[FaultInterval]:
             ]
     history_end = history.end_time if history.is_time_ordered else max(history.times)
     faults += [
-        _make_fault_interval(start, history_end, False)
+        _make_unhealed_interval(start, history_end)
         for starts in active.values()
         for start in starts
     ]
     return sorted(faults, key=lambda fault: (fault.start, fault.kind, fault.package, fault.end))
+
+
+def _make_unhealed_interval(event: NemesisEvent, history_end: Nanos) -> FaultInterval:
+    kind = find_fault_kind(event.f)
+    if kind is None or kind.needs_heal or event.completed_at is None:
+        return _make_fault_interval(event, history_end, False)
+    applied = _make_fault_interval(event, event.completed_at, True)
+    return replace(applied, start=event.invoked_at, is_permanent=True)
+
+
+# These may disturb the system although they report that the fault was not applied. For example, a
+# node is stopped and then fails to start in its new version, or a removal times out.
+_DISTURBING_ATTEMPTS = frozenset({"upgrade", "shrink", "start-move", "corrupt"})
+
+
+def is_disturbing(f: str, state: str) -> bool:
+    """Return whether the nemesis operation `f`, which reported `state`, acted on the system."""
+    return find_fault_kind(f) is not None and (state != "skipped" or f in _DISTURBING_ATTEMPTS)
+
+
+def find_disturbed_periods(history: History) -> list[tuple[Nanos, Nanos]]:
+    """Return the `(start, end)` of each period in which a fault was applied, active or healed.
+
+    The periods are sorted by their start, and may overlap.
+    """
+    periods = [
+        (fault.start, fault.end)
+        for fault in find_fault_intervals(history)
+        if (kind := find_fault_kind(fault.f)) and kind.disturbs_until_healed
+    ]
+    for event in nemesis_events(history):
+        if is_disturbing(event.f, event.state):
+            start = event.invoked_at if event.step_reached_at is None else event.step_reached_at
+            end = history.end_time if event.completed_at is None else event.completed_at
+            periods.append((start, end))
+    return sorted(periods)
 
 
 def _make_fault_interval(event: NemesisEvent, end: Nanos, ended: bool) -> FaultInterval:

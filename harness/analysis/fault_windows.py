@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.analysis.fault_intervals import find_disturbed_periods
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.history import History
 
@@ -19,7 +19,7 @@ class FaultWindows:
 
     def __init__(self, history: History, recovery_time: Nanos | None) -> None:
         grace = DEFAULT_RECOVERY_TIME if recovery_time is None else recovery_time
-        self._windows = [(it.start, it.end + grace) for it in find_fault_intervals(history)]
+        self._windows = [(start, end + grace) for start, end in find_disturbed_periods(history)]
 
     def overlaps(self, start: Nanos, end: Nanos) -> bool:
         """Return whether the period from `start` to `end`, in nanoseconds, overlaps a window."""

@@ -37,7 +37,7 @@ def count_operations(
 ) -> dict[str, OperationCounts]:
     """Count the outcomes of each operation, by name. `faults` must be sorted by start time."""
     starts = [fault.start for fault in faults]
-    latest_ends = list(accumulate((fault.end for fault in faults), max))
+    latest_ends = list(accumulate((fault.effect_end for fault in faults), max))
 
     def overlaps_fault(start: Nanos, end: Nanos) -> bool:
         started = bisect_right(starts, end)

@@ -564,11 +564,16 @@ class FaultKind(Struct, frozen=True):
         name: The name of the kind.
         start_ops: The nemesis operations that start the fault.
         end_ops: The nemesis operations that end it.
+        needs_heal: If false, a fault that is never healed ends when it has been applied.
+        disturbs_until_healed: If false, only the start and end operations disturb the system, which
+            must work normally between them.
     """
 
     name: str
     start_ops: tuple[str, ...]
     end_ops: tuple[str, ...]
+    needs_heal: bool = True
+    disturbs_until_healed: bool = True
 
 
 FAULT_KINDS: tuple[FaultKind, ...] = (
@@ -579,12 +584,14 @@ FAULT_KINDS: tuple[FaultKind, ...] = (
     FaultKind("kill", ("kill",), ("start",)),
     FaultKind("pause", ("pause",), ("resume",)),
     FaultKind("restart", ("restart",), ("restarted",)),
-    FaultKind("upgrade", ("upgrade",), ("roll-back",)),
-    FaultKind("restore", ("backup",), ("restore",)),
+    FaultKind(
+        "upgrade", ("upgrade",), ("roll-back",), needs_heal=False, disturbs_until_healed=False
+    ),
+    FaultKind("restore", ("backup",), ("restore",), needs_heal=False, disturbs_until_healed=False),
     FaultKind("replace", ("replace",), ("replaced",)),
     FaultKind("exec", ("exec",), ("await-exec",)),
-    FaultKind("membership", ("shrink",), ("grow",)),
-    FaultKind(CUSTOM_FAULT, ("start-fault",), ("stop-fault",)),
+    FaultKind("membership", ("shrink",), ("grow",), needs_heal=False),
+    FaultKind(CUSTOM_FAULT, ("start-fault",), ("stop-fault",), needs_heal=False),
     FaultKind("move-shards", ("start-move",), ("stop-move",)),
     FaultKind("clock", ("bump-clock", "strobe-clock"), ("reset-clock",)),
     FaultKind(

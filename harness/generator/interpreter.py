@@ -205,4 +205,5 @@ def _with_index_and_time(op: Op, index: int, time: Nanos) -> Op:
         op.seq,
         op.position,
         op.observed,
+        op.served,
     )
