@@ -55,6 +55,9 @@ class Op(Struct, frozen=True, gc=False):
             position of the client's previous response.
         served: In a completion that is not ok, whether the system gave every request an answer
             that a healthy system can give, such as a rejection.
+        declared: In a completion of a custom operation that is not ok, True if the plan or the
+            workload's code declares this outcome, as with `fail_on` or `weaklink.Rejected`.
+        report: In a completion of a custom operation, an `OperationReport` as JSON data.
     """
 
     index: int
@@ -71,6 +74,8 @@ class Op(Struct, frozen=True, gc=False):
     position: Any = UNSET
     observed: Any = UNSET
     served: bool | UnsetType = UNSET
+    declared: bool | UnsetType = UNSET
+    report: Any = UNSET
 
     @property
     def is_client(self) -> bool:

@@ -113,7 +113,22 @@ class OperationClients:
             self._login.make_session_keeper(addresses, node_index),
             login_wait_s=settings.timeout / SECOND / 2,  # Leave time for the operation itself.
         )
-        return ClassifyingClient(client, settings.read_operations)
+        return _ReportingClient(client, settings.read_operations)
+
+
+class _ReportingClient(ClassifyingClient):
+    async def invoke(self, op: Op) -> Op:
+        completion = await super().invoke(op)
+        if completion.type == "ok":
+            return completion
+        code = str(completion.code)
+        if completion.error == "refused" or code in ("absent", "on-no-rows"):
+            return replace(completion, served=True, declared=True)
+        if code.startswith("status-"):
+            status = int(code.removeprefix("status-"))
+            return replace(completion, served=status < 500 and status not in (401, 403, 408, 429))
+        served = ("no-rows", "constraint-violated", "busy", "unconfirmed", "assertion-failed")
+        return replace(completion, served=code in served)
 
 
 class ServiceClient:

@@ -330,7 +330,17 @@ def _to_hashable(value: Any) -> Any:
     return value
 
 
-_EXTENSION_FIELDS = ("key", "node", "session", "seq", "position", "observed", "served")
+_EXTENSION_FIELDS = (
+    "key",
+    "node",
+    "session",
+    "seq",
+    "position",
+    "observed",
+    "served",
+    "declared",
+    "report",
+)
 
 
 def encode_edn(op: Op) -> str:

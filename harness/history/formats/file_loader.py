@@ -69,7 +69,18 @@ _JSON_ARRAY_START = re.compile(rb'\s*\[\s*\{\s*"')
 _JSON_LOG_START = re.compile(r'\s*\{(?![^\n]*"process":)[^\n]*"logger_name"')
 _VALUELESS_OPS = frozenset({"acquire", "release"})  # Lock operations.
 _OPTIONAL_FIELDS = frozenset(
-    {"key", "node", "session", "seq", "position", "observed", "served", "error"}
+    {
+        "key",
+        "node",
+        "session",
+        "seq",
+        "position",
+        "observed",
+        "served",
+        "declared",
+        "report",
+        "error",
+    }
 )
 _RESULT_FIELDS = ("result", "output", "response", "return")  # Common names for a result.
 
@@ -92,6 +103,8 @@ class _LenientOp(_RequiredFields, total=False):
     position: Any
     observed: Any
     served: Any
+    declared: Any
+    report: Any
     time: int | None
     index: int | None
 

@@ -214,7 +214,12 @@ class UserClient:
         completion = replace(
             op, type=outcome.type, value={**op.value, **activity.fields}, node=self._urls.home
         )
-        return replace(completion, error=[*outcome.error]) if outcome.error else completion
+        if not outcome.error:
+            return completion
+        if outcome.error[0] == "refused":
+            completion = replace(completion, declared=True)
+        is_served = not (is_library_error or (problem and problem.is_outage))
+        return replace(completion, error=[*outcome.error], served=is_served)
 
     async def close(self) -> None:
         """Call `on_stop`, and end the user's thread."""
