@@ -191,7 +191,16 @@ def expand_services(
     {'targets': 'api.all', 'links': [['api1', 'db1']]}
     """
 
+    def list_nodes(names: Sequence[Any]) -> list[Any]:
+        return [node for name in names for node in services.get(str(name), [name])]
+
     def expand_target(target: Any) -> Any:
+        if isinstance(target, dict) and all(isinstance(it, list) for it in target.values()):
+            grudge: dict[NodeId, list[Any]] = {}
+            for name, blocked in target.items():
+                for node in list_nodes([name]):
+                    grudge.setdefault(node, []).extend(list_nodes(blocked))
+            return grudge
         if isinstance(target, list):
             return [expand_target(entry) for entry in target]
         return f"{target}.all" if isinstance(target, str) and target in services else target
@@ -247,15 +256,19 @@ def list_alternatives(targets: Any) -> list[Any]:
     ]
 
 
-def find_first_node(options: Mapping[str, Any], system: System) -> NodeId:
-    """Return the first node of the service that a fault targets.
+def find_representative_nodes(options: Mapping[str, Any], system: System) -> list[NodeId]:
+    """Return the first node of each service that a fault with these `options` may target.
 
-    `options` are the fault's options from the plan. If the fault's target names no service, return
-    the system's first node. If the target names an unknown service, return "".
+    A target without a service, such as `one`, stands for the system's first node. Unknown services
+    are ignored.
     """
-    service, _ = split_service(list_alternatives(get_targets(options))[0])
-    nodes = system.services.get(service, ()) if service else system.nodes
-    return next(iter(nodes), "")
+    services = system.services
+    service_of = {node: name for name, nodes in services.items() for node in nodes}
+    found: list[NodeId] = []
+    for _, name in names_with_paths(get_targets(expand_services(options, services))):
+        service = service_of.get(name) or split_service(name)[0]
+        found += (services.get(service, ()) if service else system.nodes)[:1]
+    return list(dict.fromkeys(found))
 
 
 def _is_group(targets: list[Any]) -> bool:

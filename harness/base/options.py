@@ -252,6 +252,22 @@ ExtraKeys = Annotated[Mapping[str, T], OptionMarker.EXTRA_KEYS]
 KeyOrder = Annotated[tuple[str, ...], OptionMarker.KEY_ORDER]
 
 
+def _format_environment_value(value: str | float) -> str:
+    if "\0" in str(value):
+        raise ValueError("expected text without NUL characters")
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+EnvironmentValue = Annotated[
+    str,
+    ScalarType(
+        "a string, a number or a boolean",
+        {"type": ["string", "number", "boolean"], "pattern": r"^[^\x00]*$"},
+        _format_environment_value,
+    ),
+]
+
+
 def convert_options(cls: type[S], data: object) -> S:
     """Validate plain data and convert it to an option struct.
 

@@ -57,6 +57,9 @@ from weaklink.harness.history.op import Op
 # Statements that must affect a row. INSERT is not one of them, because it may skip an existing row
 # that the next statement then updates.
 MODIFYING_VERBS = frozenset(("update", "delete", "merge", "replace"))
+# A server also reports a row count for other statements, such as 0 for CREATE TABLE.
+_ROW_COUNT_VERBS = MODIFYING_VERBS | {"insert", "with", "call", "execute"}
+_FIRST_KEYWORD = re.compile(r"(?:\s|(?:--|#)[^\n]*|/\*.*?\*/)*(\w*)", re.DOTALL)
 _COMMIT = re.compile(r"\s*(commit|end)\b", re.IGNORECASE)
 _RETURNING = re.compile(r"\breturning\b", re.IGNORECASE)
 # Matches a string literal, a quoted identifier or a bare placeholder.
@@ -113,6 +116,12 @@ class SqlStatement(Struct, frozen=True):
         pieces.append(text[end:].replace("%", "%%"))
         return cls(restore_braces("".join(pieces)), tuple(parameters))
 
+    @property
+    def verb(self) -> str:
+        """The first keyword after any comments, in lower case."""
+        match = _FIRST_KEYWORD.match(self.text)
+        return match[1].lower() if match else ""
+
     def must_change_rows(self, *, is_alone: bool) -> bool:
         """Return whether changing no rows should make this statement's transaction fail.
 
@@ -120,7 +129,7 @@ class SqlStatement(Struct, frozen=True):
         such as UPDATE. It also applies to any statement that is the only one in its transaction,
         which `is_alone` indicates.
         """
-        return is_alone or self.text.split(maxsplit=1)[0].lower() in MODIFYING_VERBS
+        return is_alone or self.verb in MODIFYING_VERBS
 
     def render_parameters(self, placeholders: Mapping[str, Any]) -> list[Any]:
         """Return the parameter values. Raise ValueError for an unknown placeholder."""
@@ -269,9 +278,8 @@ class SqlClientFactory:
             fetched = await statement.execute(session, placeholders)
             rows = fetched if session.rows_affected is None else rows
             # A `dequeue` that returns no row has found the queue empty.
-            is_unchanged = session.rows_affected == 0 or (
-                op.f not in TAKE_OPERATIONS | READ_OPERATIONS
-                and _changed_no_row(statement, session, fetched)
+            is_unchanged = _changed_no_row(statement, session, fetched) and (
+                session.rows_affected == 0 or op.f not in TAKE_OPERATIONS | READ_OPERATIONS
             )
             if is_unchanged and statement.must_change_rows(
                 is_alone=len(self._statements[op.f]) == 1
@@ -287,6 +295,8 @@ class SqlClientFactory:
 
 def _changed_no_row(statement: SqlStatement, session: SqlSession, rows: Sequence[Any]) -> bool:
     """Return whether the session's last statement was meant to change rows, and changed none."""
+    if statement.verb not in _ROW_COUNT_VERBS:
+        return False
     if session.rows_affected is not None:  # RETURNING may still occur, in a WITH clause.
         return session.rows_affected == 0
     return not rows and bool(_RETURNING.search(statement.text))
@@ -373,7 +383,8 @@ class SqlRequestExecutor:
             fetched = await statement.execute(session, placeholders)
             is_unchanged = _changed_no_row(statement, session, fetched)
             if on_no_rows is None:
-                is_alone = len(self._statements) == 1
+                # MySQL counts only the last statement of a procedure, which may be its COMMIT.
+                is_alone = len(self._statements) == 1 and statement.verb != "call"
                 is_rejected = is_unchanged and statement.must_change_rows(is_alone=is_alone)
             else:
                 is_empty = bool(session.columns) and not fetched

@@ -36,7 +36,7 @@ from weaklink.harness.cluster.protocol import (
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, HealLinks
-from weaklink.harness.contracts.stub_calls import StubCall, StubCalls, SupportsStubCalls
+from weaklink.harness.contracts.stub_calls import StubCalls, SupportsStubCalls
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.history.formatting import strip_control_chars
@@ -136,24 +136,24 @@ class Cluster(FaultInjector):
         return "".join(map(self._read_log, nodes))
 
     def stub(self, service: str) -> StubCalls:
-        """Return the calls that a stub service has received so far.
+        """Return a live view of the calls that a stub service receives.
 
         Args:
             service: The name of the stub service.
 
         Returns:
-            A snapshot. The `time` of a call is in nanoseconds since the cluster became ready.
+            A view that can be read until the cluster is closed. The `time` of a call is in
+            nanoseconds since the cluster became ready.
 
         Raises:
-            UserError: If no stub service has this name, or the cluster is closed.
+            UserError: If no stub service has this name.
         """
         __tracebackhide__ = True
         stubs = [name for name, nodes in self.services.items() if self._is_stub(nodes[0])]
         if service not in stubs:
             hint = suggest_spelling(service, stubs) if stubs else "the plan has none"
             raise UserError(f"unknown stub service {service!r}; {hint}")
-        calls: list[StubCall] = self._call("stub_calls", service)
-        return StubCalls(calls, [call for call in calls if call.is_applied])
+        return StubCalls(lambda: self._call("stub_calls", service))
 
     def http_fault(
         self, *sides: Side, require_effect: bool = True, **options: str | float

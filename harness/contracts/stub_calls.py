@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, NamedTuple, Protocol, runtime_checkable
+from collections.abc import Callable, Sequence
+from typing import Any, Protocol, runtime_checkable
 
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import asdict
@@ -54,16 +54,25 @@ class StubCall(Struct, frozen=True, kw_only=True):
     time: Nanos = 0
 
 
-class StubCalls(NamedTuple):
-    """The calls that a stub service has received.
+class StubCalls:
+    """A live view of the calls that a stub service receives. Weaklink creates the instances.
 
-    Attributes:
-        calls: All calls, in the order of arrival.
-        applied: Those that took effect.
+    Args:
+        fetch: Returns a new list of the calls so far.
     """
 
-    calls: list[StubCall]
-    applied: list[StubCall]
+    def __init__(self, fetch: Callable[[], list[StubCall]]) -> None:
+        self._fetch = fetch
+
+    @property
+    def calls(self) -> list[StubCall]:
+        """A new list of all calls so far, in the order of arrival."""
+        return self._fetch()
+
+    @property
+    def applied(self) -> list[StubCall]:
+        """A new list of the calls so far that took effect."""
+        return [call for call in self._fetch() if call.is_applied]
 
 
 class StubRequest(Struct, frozen=True):

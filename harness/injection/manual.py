@@ -235,7 +235,7 @@ class FaultInjector(ABC):
                 if not (result.applied or isinstance(step, ResumeNode)):
                     raise FaultError(f"cannot heal {description}: {result.reason}")
                 if isinstance(step, HealLinks):
-                    fault.evidence = {name: n for name, n in result.evidence.items() if n}
+                    fault.evidence.update({name: n for name, n in result.evidence.items() if n})
             if require_effect and not fault.evidence:
                 message = f"{description} had no effect, because it affected no traffic"
                 raise FaultError(message, code=ErrorCode.FAULT_WITHOUT_EFFECT, hint=NO_EFFECT_HINT)

@@ -12,6 +12,7 @@ from typing import Any
 from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue
 from weaklink.harness.base.literal_braces import protect_braces, restore_braces
 from weaklink.harness.base.options import (
+    EnvironmentValue,
     OneOrMany,
     OptionCode,
     OptionError,
@@ -38,7 +39,7 @@ class EnvironmentSources(Options):
 
     cwd: OsString = ""
     env_file: OneOrMany[OsString] = ()
-    environment: dict[str, OsString] | None = None
+    environment: dict[str, EnvironmentValue] | None = None
     allow_external: OneOrMany[str] = ()
 
 

@@ -65,6 +65,9 @@ _NEEDED_TO_CHECK = re.compile(
     r"|\.workload(?!\.(operations|login)\.)"
     r"|\.workload\.(login|operations\.[^.]+)(\.\d+)?\.(weight|service)$"
 )
+_ENVIRONMENT_VALUE = re.compile(
+    r"(\.system(\.services\.[^.]+)?|\.nemesis(\.\d+)?\.to)\.(environment|variables)\..+"
+)
 # Fields that select or replace a component, and so decide which rename rules apply.
 _COMPONENT_FIELD = re.compile(
     r"system(\.name|\.command|\.services(\.[^.]+(\.(?P<service_key>[^.]+))?)?)?"
@@ -158,6 +161,8 @@ def parse_plan(
         tree.value.setdefault("driver", build_tree("live"))  # Containers cannot be simulated.
     if system_only:
         _keep_only_system(tree)
+    if not (system and (name := system.child("name")) and is_import_path(str(name.value))):
+        _keep_environment_as_written(tree)
     plan, errors = _convert_tree(tree, path, environ)
     if plan and any("{" in value for _, value in tree.collect_variables()):
         protect_variables(tree, environ, has_programs=plan.system.name in _USER_SYSTEMS)
@@ -166,6 +171,15 @@ def parse_plan(
     if plan and path and not plan.python_path:
         plan = replace(plan, python_path=_find_python_path(plan, path.parent))
     return ParsedPlan(plan, tree, issues, renamer.warnings)
+
+
+def _keep_environment_as_written(node: PlanNode, field: str = "") -> None:
+    """Undo YAML's conversion of environment variables, which would turn 1.10 into 1.1."""
+    has_value = node.value is not None or node.source_text
+    if has_value and node.spelling is not None and _ENVIRONMENT_VALUE.fullmatch(field):
+        node.value = node.spelling
+    for key, child in node.children():
+        _keep_environment_as_written(child, f"{field}.{key}")
 
 
 def _keep_only_system(tree: PlanNode) -> None:

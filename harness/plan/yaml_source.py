@@ -59,6 +59,7 @@ class PlanNode(Struct):
         path: The path at which the user wrote the node. It does not change when keys are renamed.
             None for a node that a rename rule created.
         is_implicit: Whether this is a mapping that `--set a.b=1` created only to hold `b`.
+        spelling: The text of a YAML scalar, such as "1.10" for the number 1.1.
     """
 
     value: Any
@@ -66,6 +67,7 @@ class PlanNode(Struct):
     source_text: str = ""
     path: OptionPath | None = None
     is_implicit: bool = False
+    spelling: str | None = None
 
     def children(self) -> list[tuple[str | int, PlanNode]]:
         """Return the entries of a mapping or a list, each with its key or index."""
@@ -347,7 +349,7 @@ def apply_override(
     new = (
         PlanNode(None, location)
         if value is None
-        else PlanNode(value.value, location, value.source_text)
+        else PlanNode(value.value, location, value.source_text, spelling=value.spelling)
     )
     new.record_paths(tuple(override.field.split(".")))
     problem = _set_at_path(tree, override.field.split("."), new, location)
@@ -600,7 +602,7 @@ class _TreeBuilder:
             return self.report_issue(
                 location, field, f"{OUT_OF_RANGE_MESSAGE}, got {text[:20]}", OptionCode.OUT_OF_RANGE
             )
-        return PlanNode(value, location, source_text)
+        return PlanNode(value, location, source_text, spelling=text)
 
     def expand_variables(self, text: str, field: str, location: SourceLocation) -> str:
         """Replace each `${NAME}` in `text` from the environment, and report unset variables."""

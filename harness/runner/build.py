@@ -41,7 +41,7 @@ from weaklink.harness.runner.seeded_bugs import without_bug
 from weaklink.harness.runner.system_config import locate_errors, log_rules
 from weaklink.harness.runner.validation import check_driver
 from weaklink.nemesis.package import compose_packages
-from weaklink.nemesis.target import find_first_node
+from weaklink.nemesis.target import find_representative_nodes
 
 
 class RunnableTest(Struct, frozen=True):
@@ -210,7 +210,8 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
         upgrades=[
             (node, fault.options["to"])
             for fault in plan.nemesis
-            if fault.name == "upgrade" and (node := find_first_node(fault.options, system))
+            if fault.name == "upgrade"
+            for node in find_representative_nodes(fault.options, system)
         ],
         fault_programs=[
             str(fault.options["command"][0]) for fault in plan.nemesis if fault.name == "exec"

@@ -37,7 +37,7 @@ from weaklink.harness.runner.system_config import (
     log_rules,
 )
 from weaklink.nemesis.package import NemesisPackage
-from weaklink.nemesis.target import expand_services, find_first_node
+from weaklink.nemesis.target import expand_services, find_representative_nodes
 
 
 class CheckablePlan(Struct, frozen=True):
@@ -174,14 +174,13 @@ class PlanBuilder:
     ) -> None:
         """Record an error if the system or the driver does not support a fault of the plan."""
         plan = self.plan
-        self._errors += validation.check_fault(path, fault, package.nemesis, system)
-        if (upgrade := fault.options.get("to")) and (
-            node := find_first_node(fault.options, system)
-        ):
-            spec = self._resolved.spec
-            try_build(
-                self._errors, (*path, "to"), components.build_upgraded_system, spec, node, upgrade
-            )
+        errors = [*validation.check_fault(path, fault, package.nemesis, system)]
+        self._errors += errors
+        is_supported = all(error.code is not OptionCode.UNSUPPORTED for error in errors)
+        if is_supported and (upgrade := fault.options.get("to")):
+            build = partial(components.build_upgraded_system, self._resolved.spec)
+            for node in find_representative_nodes(fault.options, system):
+                try_build(self._errors, (*path, "to"), build, node, upgrade)
         supported = components.build_driver(plan, system).supported_actions
         if missing := package.nemesis.required_actions - supported:
             names = ", ".join(sorted(action.__name__ for action in missing))

@@ -8,7 +8,14 @@ from typing import Annotated, Literal
 from msgspec import Meta, field
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.options import OneOrMany, Options, OsString, Period, PositiveDuration
+from weaklink.harness.base.options import (
+    EnvironmentValue,
+    OneOrMany,
+    Options,
+    OsString,
+    Period,
+    PositiveDuration,
+)
 from weaklink.harness.client.requests import CommandArgv, HttpRequest
 from weaklink.harness.plan.schema import LogRules
 from weaklink.systems.services.client_config import ClientOptions
@@ -64,7 +71,7 @@ class ContainerService(Options):
     replicas: Replicas | None = None
     oneshot: bool | None = None
     depends_on: OneOrMany[str] = ()
-    environment: dict[VariableName, OsString] = field(default_factory=dict)
+    environment: dict[VariableName, EnvironmentValue] = field(default_factory=dict)
     port: Port | Literal["none"] | None = None
     other_ports: OneOrMany[Port] = ()
     url: str = ""
@@ -99,7 +106,7 @@ class ComposeOptions(Options):
     compose: OneOrMany[OsString]
     profiles: OneOrMany[OsString] = ()
     exclude: OneOrMany[str] = ()
-    variables: dict[VariableName, OsString] = field(default_factory=dict)
+    variables: dict[VariableName, EnvironmentValue] = field(default_factory=dict)
     env_file: OneOrMany[OsString] = ()
     services: Mapping[str, ContainerService | OneshotRequest | StubService] = {}
     restart: RestartPolicy = "no"

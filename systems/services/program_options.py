@@ -11,6 +11,7 @@ from msgspec import Meta, field
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import (
+    EnvironmentValue,
     OneOrMany,
     OptionCode,
     OptionError,
@@ -156,7 +157,7 @@ class ProgramOptions(Options):
     ports: PortNames = field(default_factory=lambda: [CLIENT_PORT])
     cwd: OsString = ""
     files: dict[NodeFilePath, str] | None = None
-    environment: dict[VariableName, OsString] | None = None
+    environment: dict[VariableName, EnvironmentValue] | None = None
     env_file: OneOrMany[OsString] = ()
     allow_external: OneOrMany[VariableName] = ()
     init: list[OsString | int | CommandArgv] = field(default_factory=list)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.outcome import ClassifyingClient
 from weaklink.harness.client.requests import (
@@ -34,6 +36,8 @@ class _SetupClient(NamedTuple):
 
 async def send_setup_request(name: str, request: ServiceRequest, sender: RequestSender) -> None:
     """Send a request once, and close `sender`. Raise InfrastructureError unless it succeeds."""
+    if request.kind is RequestKind.SQL:
+        request = replace(request, on_no_rows=request.on_no_rows or "ok")
     client = ClassifyingClient(_SetupClient(request, sender), frozenset())
     try:
         completion = await client.invoke(invoke(name, {}))

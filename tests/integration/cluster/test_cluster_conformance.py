@@ -138,12 +138,19 @@ def test_http_fault_on_the_link_to_a_stub(
     assert [call.is_applied for call in calls] == ([True, False] if reaches_stub else [True])
 
 
+def test_saved_stub_shows_later_calls(cluster: Cluster) -> None:
+    payments = cluster.stub("payments")
+    before = payments.applied
+    http.get(cluster.url("api") + "/charge/later")
+    assert [call.idempotency_key for call in payments.applied[len(before) :]] == ["later"]
+
+
 def test_stub_keeps_its_calls_through_an_outage(cluster: Cluster) -> None:
     charge = http.get(cluster.url("api") + "/charge/outage").text
-    before = cluster.stub("payments")
+    before = cluster.stub("payments").calls
     with cluster.kill("payments"):
         assert get_status(cluster, "api", "/charge/outage") == 502
-        assert cluster.stub("payments") == before
+        assert cluster.stub("payments").calls == before
     assert http.get(cluster.url("api") + "/charge/outage").text == charge
 
 

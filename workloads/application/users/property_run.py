@@ -19,7 +19,7 @@ from weaklink.harness.base.literal_braces import protect_braces
 from weaklink.harness.base.options import OptionErrors, convert_options
 from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.contracts.external_system import NodeAddresses
-from weaklink.harness.contracts.stub_calls import StubCalls
+from weaklink.harness.contracts.stub_calls import StubCall, StubCalls
 from weaklink.harness.history.history import Call
 from weaklink.harness.properties.evaluations import QueryAnswer
 from weaklink.harness.properties.functions import (
@@ -201,7 +201,7 @@ class PropertyRun:
         return self._query(query, " ".join(words), {})
 
     def stub(self, service: str) -> StubCalls:
-        """Return the calls that a stub service has received so far.
+        """Return a live view of the calls that a stub service receives.
 
         Args:
             service: The name of the stub service.
@@ -209,9 +209,16 @@ class PropertyRun:
         if service not in (known := self._target.stub_names):
             hint = suggest_spelling(service, known) if known else "the plan has none"
             raise ApiMisuseError(f"there is no stub service {service!r}: {hint}")
-        calls = deepcopy([it for it in self._context.stub_calls[:] if it.service == service])
-        self._observed.append(f"stub {service}: {len(calls)} calls")
-        return StubCalls(calls, [call for call in calls if call.is_applied])
+
+        calls: list[StubCall] = []
+
+        def fetch() -> list[StubCall]:
+            received = [it for it in self._context.stub_calls[:] if it.service == service]
+            calls.extend(deepcopy(received[len(calls) :]))  # A property may read in a loop.
+            return calls[:]
+
+        self._observed.append(f"stub {service}: {len(fetch())} calls")
+        return StubCalls(fetch)
 
     def assert_exactly_once(
         self,

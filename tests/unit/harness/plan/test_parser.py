@@ -354,3 +354,22 @@ def test_exponential_alias_expansion_is_rejected(tmp_path: Path) -> None:
     path.write_text("\n".join(lines))
     with pytest.raises(PlanError, match="the plan has more than 100,000 values"):
         load_plan(path)
+
+
+@pytest.mark.parametrize(
+    "text", ["30", "1.10", "010", "1e3", "1.0e+3", "0x1F", "1_0", "yes", "True"]
+)
+def test_environment_values_keep_their_spelling(tmp_path: Path, text: str) -> None:
+    variables = f"environment: {{A: {text}}}"
+    rest = f"\nworkload: register\nnemesis: {{fault: upgrade, to: {{{variables}}}}}"
+    program = f"{{command: [x], {variables}}}"
+    overrides = f"system.environment.B={text}", "system.environment.C=${N}"
+    plan = read_plan_text(tmp_path, f"system: {program}{rest}", *overrides, N=text)
+    assert plan.system.options["environment"] == dict.fromkeys("ABC", text)
+    assert plan.nemesis[0].options["to"] == {"environment": {"A": text}}
+
+    services = f"services: {{api: {{{variables}}}}}"
+    for system in (services, f"compose: c.yaml, variables: {{A: {text}}}, {services}"):
+        plan = read_plan_text(tmp_path, f"system: {{{system}}}{rest}")
+        assert plan.system.options["services"]["api"]["environment"] == {"A": text}
+    assert plan.system.options["variables"] == {"A": text}
