@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 
 EXIT_OK = 0  # Every verdict matches the plan's expectation.
 EXIT_FAILED = 1  # At least one verdict does not.
@@ -17,15 +17,12 @@ EXIT_DESCRIPTIONS = {  # Labels for the outcome of a run.
     EXIT_UNKNOWN: "unknown",
     EXIT_ERROR: "error",
 }
+_BY_SEVERITY = (EXIT_OK, EXIT_UNKNOWN, EXIT_FAILED, EXIT_USAGE, EXIT_ERROR)
 
 
-def combine_check_exit_codes(exit_codes: Sequence[int]) -> int:
-    """Return the most severe exit code of one run's checks: error, failed, unknown, then ok."""
-    return max(
-        exit_codes, key=(EXIT_OK, EXIT_UNKNOWN, EXIT_FAILED, EXIT_ERROR).index, default=EXIT_OK
-    )
+def combine_exit_codes(exit_codes: Iterable[int]) -> int:
+    """Return the most severe exit code of several checks, runs or files.
 
-
-def combine_run_exit_codes(exit_codes: Sequence[int]) -> int:
-    """Combine the exit codes of several runs. The highest wins, as in Jepsen's test-all."""
-    return max(exit_codes, default=EXIT_OK)
+    A failure outranks an unknown verdict, so a job that tolerates the latter hides no failure.
+    """
+    return max(exit_codes, key=_BY_SEVERITY.index, default=EXIT_OK)

@@ -81,6 +81,12 @@ set_option = click.option(
     metavar="KEY=VALUE",
     help="Override a plan key, such as nodes=5. Repeatable.",
 )
+accept_gap_option = click.option(
+    "--accept-gap",
+    multiple=True,
+    metavar="CODE",
+    help="Pass although something was not checked. Adds to the plan's `accept_gaps`. Repeatable.",
+)
 results_dir_option = click.option(
     "--results-dir",
     type=Path,
@@ -184,6 +190,7 @@ def register_command(
     help="Number of runs of each plan, with consecutive seeds. Default: from the plan.",
 )
 @set_option
+@accept_gap_option
 @jobs_option
 @shard_option
 @dask_scheduler_option
@@ -209,6 +216,7 @@ def run(
     time_limit: str | None,
     test_count: int | None,
     set_: tuple[str, ...],
+    accept_gap: tuple[str, ...],
     jobs: int | None,
     shard: str,
     dask_scheduler: str,
@@ -228,7 +236,15 @@ def run(
     from weaklink.harness.runner.plan_loader import PlanOverrides
 
     overrides = PlanOverrides(
-        driver, seed, time_limit, test_count, set_, results_dir, hosts, plot=plot
+        driver,
+        seed,
+        time_limit,
+        test_count,
+        set_,
+        results_dir,
+        hosts,
+        plot=plot,
+        accept_gaps=accept_gap,
     )
     if smoke:
         from weaklink.harness.cli.commands.smoke import run_smoke_tests
@@ -261,6 +277,7 @@ def run(
 @hosts_option
 @random_seed_option
 @set_option
+@accept_gap_option
 @jobs_option
 @shard_option
 @dask_scheduler_option
@@ -274,6 +291,7 @@ def chaos(
     hosts: str | None,
     seed: int | None,
     set_: tuple[str, ...],
+    accept_gap: tuple[str, ...],
     jobs: int | None,
     shard: str,
     dask_scheduler: str,
@@ -292,7 +310,9 @@ def chaos(
     from weaklink.harness.search.campaign import CampaignOptions
 
     options = CampaignOptions(
-        PlanOverrides(driver, seed, time_limit, None, set_, results_dir, hosts),
+        PlanOverrides(
+            driver, seed, time_limit, None, set_, results_dir, hosts, accept_gaps=accept_gap
+        ),
         parse_duration_option("--max-time", max_time),
         ExecutorConfig(jobs, shard, dask_scheduler),
         junit_xml,
@@ -317,6 +337,7 @@ def chaos(
 @hosts_option
 @random_seed_option
 @set_option
+@accept_gap_option
 @jobs_option
 @shard_option
 @dask_scheduler_option
@@ -330,6 +351,7 @@ def fuzz(
     hosts: str | None,
     seed: int | None,
     set_: tuple[str, ...],
+    accept_gap: tuple[str, ...],
     jobs: int | None,
     shard: str,
     dask_scheduler: str,
@@ -349,7 +371,9 @@ def fuzz(
     from weaklink.harness.search.campaign import CampaignOptions
 
     options = CampaignOptions(
-        PlanOverrides(driver, seed, time_limit, None, set_, results_dir, hosts),
+        PlanOverrides(
+            driver, seed, time_limit, None, set_, results_dir, hosts, accept_gaps=accept_gap
+        ),
         parse_duration_option("--max-time", max_time),
         ExecutorConfig(jobs, shard, dask_scheduler),
         junit_xml,
@@ -376,6 +400,7 @@ def fuzz(
 @driver_option
 @seed_option
 @set_option
+@accept_gap_option
 @jobs_option
 @shard_option
 @dask_scheduler_option
@@ -390,6 +415,7 @@ def sweep(
     driver: str | None,
     seed: int | None,
     set_: tuple[str, ...],
+    accept_gap: tuple[str, ...],
     jobs: int | None,
     shard: str,
     dask_scheduler: str,
@@ -409,7 +435,7 @@ def sweep(
     from weaklink.harness.search.campaign import CampaignOptions
 
     options = CampaignOptions(
-        PlanOverrides(driver, seed, time_limit, None, set_, results_dir),
+        PlanOverrides(driver, seed, time_limit, None, set_, results_dir, accept_gaps=accept_gap),
         parse_duration_option("--max-time", max_time),
         ExecutorConfig(jobs, shard, dask_scheduler),
         junit_xml,
@@ -564,6 +590,7 @@ def mutate(
     metavar="DIRECTORY",
     help="Write an SVG plot and an interactive page for the first five invalid keys.",
 )
+@accept_gap_option
 @json_option
 def check(
     histories: tuple[str, ...],
@@ -582,6 +609,7 @@ def check(
     memory_limit: str | None,
     jobs: int | None,
     plot_dir: Path | None,
+    accept_gap: tuple[str, ...],
     json: bool,
 ) -> int:
     """Check recorded histories from Weaklink or other tools.
@@ -591,6 +619,7 @@ def check(
     """
     from weaklink.harness.cli.commands import check as commands
 
+    accepted = commands.parse_gap_codes(accept_gap)
     if model is None:
         commands.reject_without_model(
             {
@@ -608,7 +637,9 @@ def check(
                 "--show-linearization": show_linearization or None,
             }
         )
-        return commands.check_directories(histories, timeout, memory_limit, as_json=json)
+        return commands.check_directories(
+            histories, timeout, memory_limit, as_json=json, accept_gaps=accepted
+        )
     options = commands.parse_check_options(
         model,
         timeout,
@@ -624,6 +655,7 @@ def check(
         allowed_anomalies=allow_anomalies,
         columns=columns,
         show_linearization=show_linearization,
+        accept_gaps=accepted,
     )
     return commands.check_files(histories, options, as_json=json, plot_dir=plot_dir)
 

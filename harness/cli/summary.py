@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import (
     EXIT_FAILED,
     EXIT_OK,
-    combine_run_exit_codes,
+    combine_exit_codes,
 )
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.cli.layout import (
@@ -32,11 +35,16 @@ from weaklink.harness.history.antithesis_assertions import (
 )
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.plan.schema import Plan, format_hosts
-from weaklink.harness.report.evidence import describe_caveats, describe_evidence
+from weaklink.harness.report.evidence import (
+    describe_caveats,
+    describe_evidence,
+    describe_gap_counts,
+)
 from weaklink.harness.report.warnings import (
     describe_seeded_bugs,
     explain_outcome,
     has_invariant_violation,
+    is_unknown_from_early_stop,
     order_failures_first,
 )
 from weaklink.harness.runner.plan_info import describe_system
@@ -71,7 +79,7 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
     """
     heading = _format_run_heading(outcome, plan)
     evidence = outcome.evidence
-    has_remarks = outcome.notes or evidence.warnings or extra_fields
+    has_remarks = outcome.notes or evidence.warnings or evidence.gaps or extra_fields
     if plan.test_count > 1 and outcome.exit_code == EXIT_OK and not has_remarks:
         settings = sanitize_line(", ".join(check.setting for check in evidence.disabled))
         parts = (
@@ -135,7 +143,7 @@ def format_checks(
     """Format a table of the checks with their verdicts and reasons, followed by the evidence.
 
     Auxiliary checks that are valid as expected, and have nothing to report, are omitted. Unless the
-    run passed, only the warnings and disabled checks of the evidence are shown.
+    run passed, only the warnings, gaps and disabled checks of the evidence are shown.
     """
     repeated = _find_repeated_unknowns(results)
     rows = {
@@ -147,6 +155,9 @@ def format_checks(
         or not check.verdict == check.expected == Verdict.VALID
     }
     if evidence is not None:
+        shown = [finding for check in results.values() for finding in check.findings]
+        gaps = tuple(gap for gap in evidence.gaps if gap.to_finding() not in shown)
+        evidence = replace(evidence, gaps=gaps)
         has_passed = bool(results) and not any(check.exit_code for check in results.values())
         more = describe_evidence(evidence, brief=True) if has_passed else describe_caveats(evidence)
         for label, lines in more.items():
@@ -193,6 +204,8 @@ def _describe_check(
     if check.exit_code == EXIT_OK:
         verdict += ", as the plan expects"
     reasons = _list_reasons(check, results)
+    if not is_unknown_from_early_stop(check, results):
+        reasons += check.remedy.splitlines()
     excerpts = map(strip_control_chars, format_log_excerpts(check.log_excerpts, check.message))
     if check.anomalies and check.verdict == Verdict.INVALID:
         count = len(check.anomalies)
@@ -314,12 +327,13 @@ def print_anomaly_graph(outcomes: Sequence[RunResult]) -> None:
 
 
 def print_totals(outcomes: Sequence[RunResult], paragraphs: Sequence[str]) -> None:
-    """Print `paragraphs`, and then a line that counts the runs by status.
+    """Print `paragraphs`, the runs' gaps, and then a line that counts the runs by status.
 
     An example of that line is "13 runs: 12 passed, 1 unknown".
     """
-    for text in paragraphs:
+    gaps = Counter(code for run in outcomes for code in {str(gap.code) for gap in run.gaps})
+    for text in (*paragraphs, *describe_gap_counts(gaps)):
         echo(text)
     counts = format_exit_counts([outcome.exit_code for outcome in outcomes])
-    color = STATUS_COLORS[combine_run_exit_codes([outcome.exit_code for outcome in outcomes])]
+    color = STATUS_COLORS[combine_exit_codes([outcome.exit_code for outcome in outcomes])]
     echo(f"{pluralize(len(outcomes), 'run')}: {counts}", color=color)

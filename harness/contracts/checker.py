@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Collection, Generator, Iterable, Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Protocol
 
 from msgspec import Struct
-from msgspec.structs import force_setattr
+from msgspec.structs import force_setattr, replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.history.op import Op
 
 if TYPE_CHECKING:
@@ -322,6 +322,17 @@ class CheckResult(Struct, frozen=True):
             data: JSON-compatible statistics.
         """
         return cls(Verdict.UNKNOWN, finding.message, data or {}, findings=(finding,))
+
+
+def apply_gaps(result: CheckResult, accepted: Collection[GapCode]) -> CheckResult:
+    """Return `result`, made unknown if it has no violation, but a gap that is not `accepted`."""
+    result = replace(result, gaps=mark_accepted(result.gaps, accepted))
+    findings = tuple(gap.to_finding() for gap in result.gaps if not gap.is_accepted)
+    if result.verdict == Verdict.INVALID or not findings:
+        return result
+    if result.verdict == Verdict.UNKNOWN:
+        return replace(result, findings=(*result.findings, *findings))
+    return replace(result, verdict=Verdict.UNKNOWN, message=findings[0].message, findings=findings)
 
 
 class CheckBudget(Protocol):

@@ -6,6 +6,7 @@ stored in failure signatures, so changing one makes known failures appear as new
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from enum import StrEnum
 from typing import Any
 
@@ -42,6 +43,27 @@ class Finding(Struct, frozen=True, omit_defaults=True):
 
     def __str__(self) -> str:
         return self.message
+
+
+def list_remedies(findings: Iterable[Finding], message: str | None) -> list[str]:
+    """Return the lines that follow a check's `message`, and say how to resolve its findings.
+
+    Each distinct remedy appears once. After the first, it follows the message of its finding,
+    unless `message` already contains that.
+
+    >>> findings = [Finding("a", "no reads", remedy="Read."), Finding("b", "late", remedy="Wait.")]
+    >>> list_remedies(findings * 2, "no reads")
+    ['Read.', 'late', 'Wait.']
+    """
+    lines: list[str] = []
+    seen = {""}
+    for index, finding in enumerate(findings):
+        if finding.remedy not in seen:
+            seen.add(finding.remedy)
+            if index and finding.message not in (message or ""):
+                lines += finding.message.splitlines()[:1]
+            lines += finding.remedy.splitlines()
+    return lines
 
 
 class FindingCode(StrEnum):

@@ -40,10 +40,13 @@ class Gap(Struct, frozen=True):
     remedy: str
     is_accepted: bool = False
 
+    def __str__(self) -> str:
+        return f"{self.message} [{self.code}{', accepted' if self.is_accepted else ''}]"
+
     def to_finding(self) -> Finding:
         """Return the gap as the reason for an unknown verdict."""
-        remedy = f"{self.remedy} To pass without this check, add `accept_gaps: [{self.code}]`."
-        return Finding(self.code.value, self.message, remedy=remedy)
+        accept = f"To pass without this check, add `accept_gaps: [{self.code}]` to the plan."
+        return Finding(self.code.value, self.message, remedy=f"{self.remedy}\n{accept}")
 
 
 def mark_accepted(gaps: Iterable[Gap], accepted: Collection[GapCode]) -> tuple[Gap, ...]:

@@ -234,11 +234,13 @@ class FieldOverride(Struct, frozen=True):
         flag: The flag as the user wrote it, for error messages.
         field: The dotted path of the field.
         text: The new value, as YAML.
+        appends: Whether the value is added to the list in a top-level field.
     """
 
     flag: str
     field: str
     text: str
+    appends: bool = False
 
 
 def sort_issues(issues: Iterable[ValidationIssue]) -> list[ValidationIssue]:
@@ -352,6 +354,9 @@ def apply_override(
         else PlanNode(value.value, location, value.source_text, spelling=value.spelling)
     )
     new.record_paths(tuple(override.field.split(".")))
+    if override.appends and (old := tree.child(override.field)) and old.value is not None:
+        items = old.value if isinstance(old.value, list) else [old]
+        new = PlanNode([*items, new], old.location, path=old.path)
     problem = _set_at_path(tree, override.field.split("."), new, location)
     if problem:
         issues.append(ValidationIssue(location, override.field, problem, OptionCode.UNKNOWN_KEY))

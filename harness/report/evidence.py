@@ -14,7 +14,7 @@ from msgspec.structs import astuple
 from weaklink.harness.analysis.fault_intervals import FaultInterval, find_fault_intervals
 from weaklink.harness.analysis.operation_counts import OperationCounts, count_operations
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.plan.schema import SERVICES, Plan, list_package_names
@@ -60,6 +60,7 @@ def collect_evidence(
             if outcome.data.get("warning")
         },
         disabled=find_disabled_checks(plan, outcomes),
+        gaps=tuple(gap for outcome in outcomes.values() for gap in outcome.gaps),
     )
 
 
@@ -120,13 +121,23 @@ def describe_evidence(evidence: RunEvidence, *, brief: bool = False) -> dict[str
 
 
 def describe_caveats(evidence: RunEvidence) -> dict[str, list[str]]:
-    """Describe only a run's warnings and disabled checks, in the format of `describe_evidence`."""
+    """Describe only a run's warnings, gaps and disabled checks, as `describe_evidence` does."""
     return _clean_rows(
         {
             "warning": [f"{name}: {text}" for name, text in evidence.warnings.items()],
+            "not checked": [str(gap) for gap in evidence.gaps],
             "disabled": [str(check) for check in evidence.disabled],
         }
     )
+
+
+def describe_gap_counts(runs_by_code: Mapping[str, int]) -> list[str]:
+    """Return a line for each kind of gap in several runs.
+
+    >>> describe_gap_counts({"recovery-not-checked": 2})
+    ['Gap in 2 runs: recovery-not-checked']
+    """
+    return [f"Gap in {pluralize(n, 'run')}: {code}" for code, n in sorted(runs_by_code.items())]
 
 
 def _clean_rows(rows: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:

@@ -186,6 +186,7 @@ class FailureReport(Struct, frozen=True):
     replay: ReplayResult | None = None
     sequence: ItemSequence | None = None
     divergence: ReplicaDivergence | None = None
+    remedies: dict[str, str] = {}
 
 
 def write_failure_report(
@@ -285,6 +286,7 @@ def write_failure_report(
         evidence=collect_evidence(plan, history, outcomes),
         replay=replay,
         sequence=sequence,
+        remedies={name: outcome.remedy for name, outcome in failures.items() if outcome.remedy},
     )
     _save_report(run_dir, report)
 

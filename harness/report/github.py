@@ -16,6 +16,7 @@ from msgspec import Struct
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.report import failure_report
+from weaklink.harness.report.evidence import describe_gap_counts
 from weaklink.harness.report.html.index_page import format_triage_title
 from weaklink.harness.report.markdown import escape_markdown, format_code_block
 from weaklink.harness.store.triage import (
@@ -64,6 +65,7 @@ def format_job_summary(triage: TriageReport, links: GitHubLinks, notes: list[str
 
     `triage` must have at least one session.
     """
+    notes = [*notes, *describe_gap_counts(triage.sessions[-1].gaps)]
     parts = [f"## {format_triage_title(triage)}", *(f"> {escape_markdown(note)}" for note in notes)]
     detailed = select_active_groups(triage)[:MAX_DETAILED_GROUPS]
     for group in detailed:
@@ -99,6 +101,7 @@ def _format_group_details(group: FailureGroup, links: GitHubLinks) -> list[str]:
     parts = [
         f"### {group.state.capitalize()}: {escape_markdown(group.summary)}",
         escape_markdown(group.explanation) + _format_issue_link(group, " [Issue]({})"),
+        *([format_code_block(group.remedy)] if group.remedy else []),
         *_format_image(group, links),
         *([format_code_block(group.reproduce, "sh")] if group.reproduce else []),
     ]

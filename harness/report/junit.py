@@ -26,7 +26,7 @@ def write_junit_xml(
 
     An unexpected verdict is a failure. An unknown verdict and an error in the harness are errors of
     different types. Runs whose exit code is in `skipped_exit_codes` are marked as skipped. The
-    evidence of a run is its `system-out`, and each disabled check is also a property.
+    evidence of a run is its `system-out`, and each disabled check and gap is also a property.
 
     Raises:
         UserError: If the file cannot be written, or exists and was not written by Weaklink.
@@ -84,10 +84,12 @@ def _build_test_case(run: RunResult, skipped_exit_codes: Collection[int]) -> xml
     """
     name = f"seed {run.seed} ({run.driver})"
     case = xml.Element("testcase", classname=run.plan, name=name, time=f"{run.duration_s:.3f}")
-    if run.evidence.disabled:
+    caveats = [("disabled", str(check)) for check in run.evidence.disabled]
+    caveats += [("gap", str(gap)) for gap in run.gaps]
+    if caveats:
         properties = xml.SubElement(case, "properties")
-        for check in run.evidence.disabled:
-            xml.SubElement(properties, "property", name="disabled", value=_sanitize_xml(str(check)))
+        for kind, text in caveats:
+            xml.SubElement(properties, "property", name=kind, value=_sanitize_xml(text))
     if run.exit_code != EXIT_OK:
         case.append(_build_problem(run, skipped_exit_codes))
     rows = describe_evidence(run.evidence)
@@ -116,10 +118,10 @@ def _build_problem(run: RunResult, skipped_exit_codes: Collection[int]) -> xml.E
 
 
 def _list_failure_reasons(run: RunResult) -> list[str]:
-    """Return a line for each unexpected verdict of a run, followed by its error and notes."""
+    """Describe each unexpected verdict of a run and its remedy, followed by its error and notes."""
     reasons = [
         f"{name}: {outcome.verdict} (expected {outcome.expected}): "
-        f"{explain_outcome(outcome, run.results)}"
+        f"{explain_outcome(outcome, run.results)}\n{outcome.remedy}".rstrip()
         for name, outcome in order_failures_first(run.results).items()
         if outcome.exit_code
     ]

@@ -55,9 +55,11 @@ from weaklink.harness.contracts.checker import (
     Detail,
     LogExcerpt,
     Verdict,
+    apply_gaps,
     iter_check_stages,
 )
 from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formats.import_assumptions import describe_assumptions
 from weaklink.harness.history.history import History
@@ -105,6 +107,7 @@ class CheckOptions(Struct, frozen=True):
     checker_options: dict[str, str] = {}
     columns: ColumnMapping | None = None
     show_linearization: bool = False
+    accept_gaps: tuple[GapCode, ...] = ()
 
 
 class HistoryReport(Struct, frozen=True, omit_defaults=True):
@@ -131,6 +134,7 @@ class HistoryReport(Struct, frozen=True, omit_defaults=True):
     findings: tuple[Finding, ...] = ()
     linearization: tuple[dict[str, Any], ...] = ()  # For each key, with --show-linearization.
     omitted: tuple[Detail, ...] = ()  # What a limit cut short after the verdict.
+    gaps: tuple[Gap, ...] = ()
 
     @property
     def exit_code(self) -> int:
@@ -209,22 +213,25 @@ class HistoryCheck:
             first = self._node_failures.pop(self.checker_name)
             statement = f"{self.checker_name} {Verdict.INVALID}"
             self.result = replace(first, data={"statement": statement})
+        result = apply_gaps(self.result, self._options.accept_gaps)
         self.report = HistoryReport(
             self._file,
             self._options.model,
-            self.result.verdict,
+            result.verdict,
             _count_operations(self.history),
             check_ms=_elapsed_ms(start),
             total_ms=0.0,
-            message=self.result.message,
+            message=result.message,
             notes=self._assumptions,
-            findings=self.result.findings,
-            omitted=self.result.omitted,
+            findings=result.findings,
+            omitted=result.omitted,
+            gaps=result.gaps,
         )
 
     def explain(self) -> None:
         """Add as many details to `result` and `report` as the limits allow."""
         result = explain_verdict(self.result, self._stages, self._budget)
+        result = apply_gaps(result, self._options.accept_gaps)
         self.result = result = with_limit_hint(result, *LIMIT_HINTS)
         failures = self._node_failures.values()
         has_data = self.checker_name != "linearizable" or result.verdict == Verdict.UNKNOWN

@@ -45,6 +45,7 @@ class PlanOverrides(Struct, frozen=True):
     hosts: str | None = None
     fuzz_targets: tuple[str, ...] = ()  # The arguments of `fuzz`, which generates a plan per seed.
     plot: bool = False
+    accept_gaps: tuple[str, ...] = ()
 
     def to_list(self) -> list[str | FieldOverride]:
         """Return these command-line flags as a list of changes to apply to a plan.
@@ -62,6 +63,10 @@ class PlanOverrides(Struct, frozen=True):
             FieldOverride(mask_passwords(f"{flag} {value}"), field, str(value))
             for flag, field, value in flags
             if value is not None
+        ]
+        from_flags += [
+            FieldOverride(f"--accept-gap {code}", "accept_gaps", code, appends=True)
+            for code in self.accept_gaps
         ]
         return [*self.set_options, *from_flags]
 

@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from msgspec import Struct, convert
+from msgspec.structs import replace
 
 from weaklink.checker.base.budget import LimitExceeded, TimeBudget, run_within_limits
 from weaklink.checker.base.limited_check import describe_omission, load_within_limit
 from weaklink.harness import report
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError
-from weaklink.harness.base.exit_codes import EXIT_ERROR, combine_check_exit_codes
+from weaklink.harness.base.exit_codes import EXIT_ERROR, combine_exit_codes
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.html.anomaly_index import ANOMALIES_DIR, OUTPUT_SUFFIXES
@@ -53,7 +56,7 @@ class RecheckedRun(Struct, frozen=True):
     @property
     def exit_code(self) -> int:
         """The exit code for the fresh results."""
-        return combine_check_exit_codes([outcome.exit_code for outcome in self.outcomes.values()])
+        return combine_exit_codes([outcome.exit_code for outcome in self.outcomes.values()])
 
     @property
     def driver(self) -> DriverKind:
@@ -75,6 +78,7 @@ def recheck_run(
     time_limit: Nanos | None = None,
     *,
     on_verdict: Callable[[RecheckedRun], None] | None = None,
+    accept_gaps: Sequence[GapCode] = (),
 ) -> RecheckedRun:
     """Check a saved history again, without running any user code named in its plan.
 
@@ -86,6 +90,7 @@ def recheck_run(
         time_limit: The CPU time limit for reading the run and for all checks together. None gives
             each checker the default limit.
         on_verdict: Called as soon as all verdicts are known, before they are explained.
+        accept_gaps: The gaps to accept in addition to those that the plan accepts.
 
     Raises:
         UserError: If `run_dir` is not a readable run directory.
@@ -98,6 +103,7 @@ def recheck_run(
         if time_limit is not None
         else (load_run(run_dir), None)
     )
+    run = run._replace(plan=replace(run.plan, accept_gaps=(*run.plan.accept_gaps, *accept_gaps)))
     notes = _early_end_notes(run)
     try:
         checkers = build.build_recheck_checkers(run.plan, run.history)
@@ -117,16 +123,11 @@ def recheck_run(
         checkers.pop(EVIDENCE_CHECK, None)
     checkers = node_reports.add_node_report_checkers(checkers, run.history)
     suite = CheckSuite(checkers, run.history, budget)
-    copied = {}
-    for name, stored in saved_results.items():
-        if name not in checkers:
-            copied[name] = CheckResult(
-                stored["verdict"],
-                stored.get("message"),
-                stored.get("data") or {},
-                summary=str(stored.get("summary") or ""),
-                findings=convert(stored.get("findings", ()), tuple[Finding, ...]),
-            )
+    copied = {
+        name: _restore_result(saved)
+        for name, saved in saved_results.items()
+        if name not in checkers
+    }
     if on_verdict:
         results = suite.results | copied
         on_verdict(RecheckedRun(run, results, compare_all_with_expected(results, run.plan)))
@@ -135,6 +136,22 @@ def recheck_run(
     if "convergence" not in results and not run.history.node_states:
         notes += ("convergence was not checked, because the nodes' final states were not saved",)
     return RecheckedRun(run, results, compare_all_with_expected(results, run.plan), notes, budget)
+
+
+def _restore_result(saved: Mapping[str, Any]) -> CheckResult:
+    """Convert a check's entry in results.json to its result before any gaps were applied."""
+    gaps, data = convert(saved.get("gaps", ()), tuple[Gap, ...]), saved.get("data") or {}
+    findings = tuple(
+        finding
+        for finding in convert(saved.get("findings", ()), tuple[Finding, ...])
+        if all(finding.code != gap.code for gap in gaps)
+    )
+    if gaps and not findings:
+        return CheckResult(Verdict.VALID, data=data, gaps=gaps)
+    summary = str(saved.get("summary") or "")
+    return CheckResult(
+        saved["verdict"], saved.get("message"), data, summary=summary, findings=findings, gaps=gaps
+    )
 
 
 def rewrite_report(run_dir: Path) -> list[str]:

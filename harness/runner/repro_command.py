@@ -37,6 +37,8 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
     for assignment in overrides.set_options:
         if not assignment.startswith("test_count="):
             argv += ["--set", assignment]
+    for code in overrides.accept_gaps:
+        argv += ["--accept-gap", code]
     if overrides.results_dir != Path("results"):
         argv += ["--results-dir", str(overrides.results_dir)]
     return _format_env_prefix(plan.shell_variables) + shlex.join(argv)

@@ -25,7 +25,7 @@ from weaklink.harness.base.errors import (
     UserError,
     describe_exception,
 )
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, combine_check_exit_codes
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, combine_exit_codes
 from weaklink.harness.base.log import redacting
 from weaklink.harness.base.run_notes import NoteCode, RunNote, find_nondeterminism_codes
 from weaklink.harness.contracts.checker import (
@@ -87,6 +87,7 @@ from weaklink.harness.store.run_result import (
     compare_all_with_expected,
     failure_signatures,
     format_headline,
+    get_main_remedy,
     primary_failures,
 )
 from weaklink.systems import get_system_traits
@@ -459,7 +460,7 @@ def _summarize_verdicts(
         started=started.isoformat(),
         directory=None,
         results=outcomes,
-        exit_code=combine_check_exit_codes([outcome.exit_code for outcome in outcomes.values()]),
+        exit_code=combine_exit_codes([outcome.exit_code for outcome in outcomes.values()]),
         duration_s=round(time.monotonic() - start, 3),
         ops=len(run.history.calls),
         reproduce="",
@@ -487,6 +488,7 @@ def _build_run_result(
         reproduce=command,
         signature=run_signature(plan, outcomes),
         summary=format_headline(outcomes),
+        remedy=get_main_remedy(outcomes),
         metrics=run.driver_result.metrics,
         notes=tuple(_collect_notes(run, check_results)),
         stop_reason=run.alarm.description if run.alarm else None,

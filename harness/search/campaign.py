@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.state_coverage import CoveragePoint
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import UserError, WeaklinkError
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN, combine_run_exit_codes
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN, combine_exit_codes
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.driver_kind import DriverMode
@@ -402,7 +402,7 @@ class Campaign(Generic[R]):
         tolerated = self._tolerated_exit_codes()
         exit_codes = [run.exit_code for run in self._outcomes if run.exit_code not in tolerated]
         return CampaignResult(
-            exit_code=combine_run_exit_codes(exit_codes or [EXIT_UNKNOWN]),
+            exit_code=combine_exit_codes(exit_codes or [EXIT_UNKNOWN]),
             runs=self._outcomes,
             failures=self._failures,
             unknown_reasons=group_unknown_runs(self._unknown_runs),

@@ -20,10 +20,11 @@ RandomizedSettings = Mapping[str, SettingValue]  # Includes the node count, as "
 
 
 class UnknownReason(Struct, frozen=True):
-    """A reason for unknown verdicts, and the randomized settings of each run that it affected."""
+    """A reason for unknown verdicts, its remedy, and the random settings of each affected run."""
 
     message: str
     runs: list[RandomizedSettings]
+    remedy: str = ""
 
 
 class CampaignResult(Struct, frozen=True):
@@ -31,7 +32,7 @@ class CampaignResult(Struct, frozen=True):
 
     Attributes:
         exit_code: 0 if the runs passed, 1 if one failed, 2 if the verdict is unknown or nothing
-            ran, and 255 after an error. The highest applies.
+            ran, and 255 after an error. An error outranks a failure, which outranks the rest.
         runs: The result of each run, in the order in which they finished.
         failures: The failed runs, by failure signature.
         unknown_reasons: Why other runs had no verdict, the most frequent reason first.
@@ -62,8 +63,10 @@ class CampaignResult(Struct, frozen=True):
         for failure in self.failures.values():
             shrunk = failure.shrink_result
             run = shrunk.outcome if shrunk and shrunk.reproductions else failure.runs[0]
-            lines += [f"{run.plan}: {run.summary}", f"  Reproduce: {run.reproduce}"]
-        lines += [f"unknown verdict: {reason.message}" for reason in self.unknown_reasons]
+            lines += [f"{run.plan}: {run.summary}", *_indent(run.remedy)]
+            lines.append(f"  Reproduce: {run.reproduce}")
+        for reason in self.unknown_reasons:
+            lines += [f"unknown verdict: {reason.message}", *_indent(reason.remedy)]
         return "\n".join(lines)
 
     def __bool__(self) -> bool:
@@ -73,6 +76,10 @@ class CampaignResult(Struct, frozen=True):
         return f"<CampaignResult: exit code {self.exit_code}, {pluralize(len(self.runs), 'run')}>"
 
 
+def _indent(text: str) -> list[str]:
+    return [f"  {line}" for line in text.splitlines()]
+
+
 def group_unknown_runs(runs: Iterable[tuple[RunResult, RandomizedSettings]]) -> list[UnknownReason]:
     """Group runs by the reasons for their unknown verdicts, the most frequent reason first."""
     reasons: dict[FailureSignature, UnknownReason] = {}
@@ -80,6 +87,6 @@ def group_unknown_runs(runs: Iterable[tuple[RunResult, RandomizedSettings]]) -> 
         for name, check in run.results.items():
             if check.exit_code == EXIT_UNKNOWN:
                 signature = FailureSignature.from_finding(name, check.verdict, check.findings[0])
-                reason = UnknownReason(f"{name}: {check.message}", [])
+                reason = UnknownReason(f"{name}: {check.message}", [], check.findings[0].remedy)
                 reasons.setdefault(signature, reason).runs.append(settings)
     return sorted(reasons.values(), key=lambda reason: -len(reason.runs))

@@ -17,7 +17,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_FAILED,
     EXIT_OK,
     EXIT_UNKNOWN,
-    combine_run_exit_codes,
+    combine_exit_codes,
 )
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.formatting import pluralize
@@ -189,7 +189,7 @@ def _test_plans(testers: Sequence[_MutationTester], runs_per_mutation: int) -> S
         for mutation in MUTATIONS:
             exit_code = yield from tester.test_mutation(mutation, passing)
             exit_codes.append(exit_code)
-    yield SearchFinished(combine_run_exit_codes(exit_codes))
+    yield SearchFinished(combine_exit_codes(exit_codes))
 
 
 class _MutationTester:

@@ -17,7 +17,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_FAILED,
     EXIT_OK,
     EXIT_UNKNOWN,
-    combine_run_exit_codes,
+    combine_exit_codes,
 )
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -119,7 +119,7 @@ class SweepResult(Struct, frozen=True):
             return self.recording.exit_code
         statuses = {case.status for case in self.cases}
         codes = [code for code, status in _STATUS_BY_EXIT_CODE.items() if status in statuses]
-        return combine_run_exit_codes(codes or [EXIT_UNKNOWN])
+        return combine_exit_codes(codes or [EXIT_UNKNOWN])
 
     @property
     def passed(self) -> bool:

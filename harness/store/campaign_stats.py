@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage, merge_coverage
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.store.run_directory import (
@@ -51,6 +52,10 @@ _OVERRIDE_FLAGS = re.compile(r" --(?:set|time-limit|hosts) (?:'[^']*'|[^\s'])+")
 _RUN_DIRECTORY_PATTERN = re.compile(r"\d{8}T\d{6}\.\d{3}")  # Matches within a command.
 
 
+class _SavedEvidence(Struct, frozen=True):
+    gaps: tuple[Gap, ...] = ()
+
+
 class SavedRunSummary(Struct):
     """The main fields of a saved run's results.json.
 
@@ -69,6 +74,8 @@ class SavedRunSummary(Struct):
     reproduce: str = ""
     signature: str = ""
     summary: str = ""
+    remedy: str = ""
+    evidence: _SavedEvidence = _SavedEvidence()
     assertion_coverage: dict[str, AssertionCoverage] = {}
     directory: str = ""
     start_time: datetime = datetime.min
@@ -92,6 +99,7 @@ class FailureStats(Struct, omit_defaults=True):
     summary: str
     reproduce: str
     directory: str = ""
+    remedy: str = ""
 
 
 class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMAT_VERSION):
@@ -105,6 +113,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         campaigns: Each campaign's command and shard, such as "chaos 2/4".
         directories: The run directories that the campaign kept.
         assertion_coverage: The combined coverage of each of the nodes' assertions.
+        gaps: The number of runs with each kind of gap, whether or not it was accepted.
     """
 
     started: AwareDatetime
@@ -116,6 +125,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
     campaigns: list[str] = []
     directories: list[str] = []
     assertion_coverage: dict[str, AssertionCoverage] = {}
+    gaps: dict[str, RunCount] = {}
 
     def add_run(
         self, run: RunResult | SavedRunSummary, start_time: datetime, directory: str, signature: str
@@ -130,6 +140,8 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         self.started = min(self.started, start_time)  # The clocks of Dask workers may differ.
         self.exit_codes[run.exit_code] = self.exit_codes.get(run.exit_code, 0) + 1
         merge_coverage(self.assertion_coverage, run.assertion_coverage)
+        for code in {str(gap.code) for gap in run.evidence.gaps}:
+            self.gaps[code] = self.gaps.get(code, 0) + 1
         configurations = (
             {} if is_replay_command(run.reproduce) else {describe_configuration(run): 1}
         )
@@ -145,6 +157,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
                 run.summary,
                 run.reproduce,
                 directory,
+                run.remedy,
             )
             self._add_failure_stats(signature, stats)
 
@@ -316,6 +329,8 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
             exits[code] += runs
         for name, runs in tally.passed.items():
             passed[name] += runs
+        for name, runs in tally.gaps.items():
+            session.gaps[name] = session.gaps.get(name, 0) + runs
         merge_coverage(session.assertion_coverage, tally.assertion_coverage)
         session.campaigns += tally.campaigns
         for name, stats in tally.failures.items():

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.plan.disabled_checks import DisabledCheck
 
 
@@ -31,6 +32,7 @@ class RunEvidence(Struct, frozen=True):
         recovery_ns: The time that this recovery took, if it was measured.
         warnings: The warning of each check that has one, by name.
         disabled: The checks, and parts of checks, that the plan turned off.
+        gaps: What should have been checked, but was not.
     """
 
     operations: Mapping[str, OperationCounts] = {}
@@ -41,3 +43,4 @@ class RunEvidence(Struct, frozen=True):
     recovery_ns: Nanos | None = None
     warnings: Mapping[str, str] = {}
     disabled: tuple[DisabledCheck, ...] = ()
+    gaps: tuple[Gap, ...] = ()

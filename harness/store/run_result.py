@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -21,13 +21,15 @@ from weaklink.harness.contracts.checker import (
     LogExcerpt,
     PartialLinearization,
     Verdict,
+    apply_gaps,
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
+from weaklink.harness.contracts.findings import Finding, FindingCode, list_remedies
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage
+from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.store.error_findings import find_crash_cause
 from weaklink.harness.store.replay_result import ReplayResult
@@ -75,6 +77,11 @@ class CheckOutcome(Struct, frozen=True):
         return any(finding.code in codes for finding in self.findings)
 
     @property
+    def remedy(self) -> str:
+        """How to resolve the findings, in one or more lines, or ""."""
+        return strip_control_chars("\n".join(list_remedies(self.findings, self.message)))
+
+    @property
     def crash_cause(self) -> str:
         """The exception type or panic message if the first finding is a crash, or else ""."""
         if self.findings and self.findings[0].code in _ERROR_CODES:
@@ -114,6 +121,7 @@ class RunResult(Struct, frozen=True):
         reproduce: The command that reproduces the run.
         signature: The signature that identifies the failure across plans and seeds, or "".
         summary: A one-sentence description of the failure, or "".
+        remedy: How to resolve the unknown verdict that `summary` describes, or "".
         metrics: Metrics of the run, by name.
         notes: Warnings, such as about a plot that could not be rendered.
         error: The error that prevented the run from finishing, if any.
@@ -149,6 +157,7 @@ class RunResult(Struct, frozen=True):
     replay: ReplayResult | None = None
     changed_settings: tuple[DatabaseSettings, ...] = ()
     steps: tuple[StepEvent, ...] = ()
+    remedy: str = ""
 
     @property
     def gaps(self) -> tuple[Gap, ...]:
@@ -175,21 +184,12 @@ def compare_all_with_expected(
     disabled = {item.check for item in find_disabled_checks(plan, results) if not item.part}
     return {
         name: replace(
-            compare_with_expected(name, _apply_gaps(result, plan.accept_gaps), plan.expect),
+            compare_with_expected(name, apply_gaps(result, plan.accept_gaps), plan.expect),
             is_property=name in plan.property_names or "failed_queries" in result.data,
             is_disabled=name in disabled and result.verdict == Verdict.VALID,
         )
         for name, result in results.items()
     }
-
-
-def _apply_gaps(result: CheckResult, accepted: Collection[GapCode]) -> CheckResult:
-    """Turn a valid verdict into an unknown one if the check has a gap that is not accepted."""
-    result = replace(result, gaps=mark_accepted(result.gaps, accepted))
-    findings = tuple(gap.to_finding() for gap in result.gaps if not gap.is_accepted)
-    if result.verdict != Verdict.VALID or not findings:
-        return result
-    return replace(result, verdict=Verdict.UNKNOWN, message=findings[0].message, findings=findings)
 
 
 def compare_with_expected(
@@ -244,6 +244,11 @@ def format_headline(outcomes: Mapping[str, CheckOutcome]) -> str:
     for name, outcome in primary_failures(outcomes).items():
         return capitalize_sentence(describe_outcome(name, outcome))
     return ""
+
+
+def get_main_remedy(outcomes: Mapping[str, CheckOutcome]) -> str:
+    """Return the remedy for the most important unexpected verdict, or "" if there is none."""
+    return next((outcome.remedy for outcome in primary_failures(outcomes).values()), "")
 
 
 def format_error_headline(error: ErrorInfo) -> str:

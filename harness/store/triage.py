@@ -16,7 +16,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history.antithesis_assertions import find_uncovered_assertions
-from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.campaign_stats import FailureStats, RunTally, SavedRunSummary
 from weaklink.harness.store.run_directory import (
@@ -73,7 +73,7 @@ class FailureRecord(Struct):
 
 
 class SessionSummary(Struct, frozen=True):
-    """The number of runs in a session, by result. `errored` runs ended before any verdict."""
+    """The number of runs in a session, by result and by gap. `errored` runs have no verdict."""
 
     start_time: datetime
     end_time: datetime
@@ -82,6 +82,7 @@ class SessionSummary(Struct, frozen=True):
     failed: int
     unknown: int
     errored: int
+    gaps: Mapping[str, int] = {}
 
 
 class SessionStatus(Struct, frozen=True):
@@ -108,6 +109,7 @@ class FailureGroup(Struct, frozen=True):
         statuses: The status after each session, oldest first.
         plot: A PNG file.
         link: The URL from failures.json, or "".
+        remedy: How to resolve an unknown verdict, or "".
     """
 
     signature: str
@@ -125,6 +127,7 @@ class FailureGroup(Struct, frozen=True):
     report: Path | None
     failure_report: Path | None
     link: str
+    remedy: str = ""
 
 
 class TriageReport(Struct, frozen=True):
@@ -299,6 +302,7 @@ def _build_failure_group(
         report=_existing_file(run_dir, "report.html"),
         failure_report=_existing_file(run_dir, FAILURE_REPORT_FILE),
         link=record.link,
+        remedy=strip_control_chars(example.remedy),
     )
 
 
@@ -426,4 +430,6 @@ def _summarize_session(tally: RunTally) -> SessionSummary:
     codes = (EXIT_OK, EXIT_FAILED, EXIT_UNKNOWN, EXIT_ERROR)
     passed, failed, unknown, errored = (tally.exit_codes.get(code, 0) for code in codes)
     runs = sum(tally.exit_codes.values())
-    return SessionSummary(tally.started, tally.ended, runs, passed, failed, unknown, errored)
+    return SessionSummary(
+        tally.started, tally.ended, runs, passed, failed, unknown, errored, tally.gaps
+    )

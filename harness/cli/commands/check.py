@@ -32,12 +32,12 @@ from weaklink.checker.lookup import (
 )
 from weaklink.harness.base.cpu_count import available_cpus
 from weaklink.harness.base.durations import parse_duration_option
-from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.exit_codes import (
     EXIT_OK,
     EXIT_UNKNOWN,
     EXIT_USAGE,
-    combine_run_exit_codes,
+    combine_exit_codes,
 )
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.cli.layout import (
@@ -52,7 +52,8 @@ from weaklink.harness.contracts.checker import (
     CheckResult,
     format_log_excerpts,
 )
-from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.contracts.findings import Finding, list_remedies
+from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formatting import (
     format_value,
@@ -110,6 +111,7 @@ def parse_check_options(
     allowed_anomalies: str = "",
     columns: str = "",
     show_linearization: bool = False,
+    accept_gaps: tuple[GapCode, ...] = (),
 ) -> CheckOptions:
     """Validate the flags of `weaklink check` and convert them to options.
 
@@ -173,7 +175,17 @@ def parse_check_options(
         checker_options=checker_options,
         columns=column_mapping,
         show_linearization=show_linearization,
+        accept_gaps=accept_gaps,
     )
+
+
+def parse_gap_codes(texts: Sequence[str]) -> tuple[GapCode, ...]:
+    """Convert the values of `--accept-gap`. Raise UserError if one is not the code of a gap."""
+    codes = [code.value for code in GapCode]
+    for text in texts:
+        if text not in codes:
+            raise UserError(f"--accept-gap {text}: no such gap; {suggest_spelling(text, codes)}")
+    return tuple(map(GapCode, texts))
 
 
 def _resolve_model_options(
@@ -244,11 +256,16 @@ def check_files(
     exit_codes = call_in_limited_process(tasks, options.time_limit)
     if not as_json and len(files) > 1:
         echo(f"{len(files)} histories: {_format_verdict_counts(exit_codes)}")
-    return combine_run_exit_codes(exit_codes)
+    return combine_exit_codes(exit_codes)
 
 
 def check_directories(
-    names: Sequence[str], time_limit: str, memory_limit: str | None, *, as_json: bool
+    names: Sequence[str],
+    time_limit: str,
+    memory_limit: str | None,
+    *,
+    as_json: bool,
+    accept_gaps: Sequence[GapCode] = (),
 ) -> int:
     """Check saved runs or reports of etcd's robustness tests, and return the exit code.
 
@@ -271,13 +288,21 @@ def check_directories(
     tasks = []
     for name in names:
         model = ETCD_MODEL if is_etcd_report(Path(name)) else ""
-        check = partial(_check_directory, name, model, time_limit_ns, memory_bytes, as_json)
+        check = partial(
+            _check_directory, name, model, time_limit_ns, memory_bytes, accept_gaps, as_json
+        )
         tasks.append(LimitedTask(check, partial(_print_stopped, name, model, as_json)))
-    return combine_run_exit_codes(call_in_limited_process(tasks, time_limit_ns))
+    return combine_exit_codes(call_in_limited_process(tasks, time_limit_ns))
 
 
 def _check_directory(
-    name: str, model: str, time_limit: int, memory_limit: int, as_json: bool, on_verdict: OnVerdict
+    name: str,
+    model: str,
+    time_limit: int,
+    memory_limit: int,
+    accept_gaps: Sequence[GapCode],
+    as_json: bool,
+    on_verdict: OnVerdict,
 ) -> int:
     """Check an etcd report, or a saved run if `model` is "", and return the exit code."""
     if model == ETCD_MODEL:
@@ -288,7 +313,11 @@ def _check_directory(
     from weaklink.harness.cli.commands.report import check_saved_run
 
     return check_saved_run(
-        name, time_limit, lambda verdict: on_verdict(_CheckProgress(*verdict)), as_json=as_json
+        name,
+        time_limit,
+        lambda verdict: on_verdict(_CheckProgress(*verdict)),
+        as_json=as_json,
+        accept_gaps=accept_gaps,
     )
 
 
@@ -369,7 +398,7 @@ def _print_stopped(
             echo_json(report)
         else:
             print_status_line(EXIT_UNKNOWN, format_status_line(EXIT_UNKNOWN, _format_file(name)))
-            print_indented([str(report.message)])
+            print_indented([str(report.message), *list_remedies(report.findings, report.message)])
         return EXIT_UNKNOWN
     if (document := progress.document) is not None:
         note = describe_omission("the remaining details", reason, *LIMIT_HINTS)
@@ -396,7 +425,8 @@ def _print_etcd_report(report: HistoryReport, result: CheckResult, as_json: bool
         return report.exit_code
     data, violations = report.data, result.data.get("violations", ())
     reason = f": {result.summary or result.message}" if result.message else ""
-    lines = [] if violations else format_rows({ETCD_MODEL: [f"{result.verdict}{reason}"]})
+    row = [f"{result.verdict}{reason}", *list_remedies(result.findings, result.message)]
+    lines = [] if violations else format_rows({ETCD_MODEL: row})
     for violation in violations:
         suffix = f" (the first of {violation['count']:,})" if violation["count"] > 1 else ""
         lines.append(f"{violation['message']}{suffix}")
@@ -447,9 +477,11 @@ def _format_report(report: HistoryReport, checker_name: str) -> list[str]:
     row = [
         ": ".join([report.verdict, *reasons[:1]]),
         *reasons[1:],
+        *list_remedies(report.findings, report.message),
         *map(strip_control_chars, format_log_excerpts(report.log_excerpts, report.message)),
         *_format_staleness(report),
         *_format_unchecked_rules(report.data),
+        *(f"not checked: {gap}" for gap in report.gaps if gap.to_finding() not in report.findings),
     ]
     return [
         *format_rows({checker_name or _format_model(report.model): row}),

@@ -123,7 +123,8 @@ def _format_failure_groups(
 def _format_unknown_reason(reason: UnknownReason) -> str:
     common = _format_common_settings(reason.runs)
     suffix = f" (random settings: {common})" if common else ""
-    return f"unknown verdict in {pluralize(len(reason.runs), 'run')}: {reason.message}{suffix}"
+    heading = f"unknown verdict in {pluralize(len(reason.runs), 'run')}: {reason.message}{suffix}"
+    return format_block(heading, reason.remedy.splitlines())
 
 
 def _format_common_settings(runs: Sequence[RandomizedSettings]) -> str:

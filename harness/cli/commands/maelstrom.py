@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.exit_codes import combine_run_exit_codes
+from weaklink.harness.base.exit_codes import combine_exit_codes
 from weaklink.harness.cli.commands import run
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.reports import write_reports
@@ -32,4 +32,4 @@ def run_maelstrom_test(flags: MaelstromFlags, *, as_json: bool) -> int:
             )
     finally:
         write_reports(outcomes, flags.results_dir, None)
-    return combine_run_exit_codes([outcome.exit_code for outcome in outcomes])
+    return combine_exit_codes([outcome.exit_code for outcome in outcomes])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from weaklink.harness.base.durations import Nanos
@@ -18,6 +18,7 @@ from weaklink.harness.cli.layout import (
     print_status_line,
 )
 from weaklink.harness.cli.terminal import echo, echo_json
+from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.plan_info import system_name
 from weaklink.harness.runner.recheck import (
@@ -52,12 +53,13 @@ def check_saved_run(
     on_verdict: Callable[[tuple[int, dict[str, Any]]], None],
     *,
     as_json: bool,
+    accept_gaps: Sequence[GapCode] = (),
 ) -> int:
     """Check a saved run according to its plan, print the verdicts, and return the exit code.
 
     `name` is a run directory, or a name such as "latest". `time_limit` applies to reading the run
     and to all checks together. `on_verdict` gets the exit code and the result for `--json` as soon
-    as the verdicts are known.
+    as the verdicts are known. `accept_gaps` adds to the plan's key of that name.
 
     Raises:
         LimitExceeded: If the run is too large to read in that time.
@@ -78,7 +80,7 @@ def check_saved_run(
             print_status_line(exit_code, line)
         on_verdict((exit_code, serialize(verdicts, RunEvidence())))
 
-    rechecked = recheck_run(run_dir, time_limit, on_verdict=announce)
+    rechecked = recheck_run(run_dir, time_limit, on_verdict=announce, accept_gaps=accept_gaps)
     if not rechecked.outcomes:
         raise UserError(f"{run_dir}: {'; '.join(rechecked.notes)}; check it with --model")
     exit_code = rechecked.exit_code

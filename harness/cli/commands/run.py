@@ -14,8 +14,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import (
     EXIT_OK,
-    combine_check_exit_codes,
-    combine_run_exit_codes,
+    combine_exit_codes,
 )
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.layout import STATUS_LABELS
@@ -93,7 +92,7 @@ def run_plans(
         summary.print_totals(outcomes, [*_format_failed_runs(outcomes), *coverage_lines])
         if len(plans) > 1:
             summary.print_anomaly_graph(outcomes)
-    return combine_run_exit_codes([outcome.exit_code for outcome in outcomes])
+    return combine_exit_codes([outcome.exit_code for outcome in outcomes])
 
 
 def run_and_print(
@@ -200,7 +199,7 @@ def replay_run(
     comparison_code, comparison = (
         compare_histories(replay.run_dir, outcome) if plan.driver.deterministic else (EXIT_OK, "")
     )
-    exit_code = combine_check_exit_codes([outcome.exit_code, comparison_code])
+    exit_code = combine_exit_codes([outcome.exit_code, comparison_code])
     summary.print_run_summary(replace(outcome, exit_code=exit_code), plan, {"History": comparison})
     write_reports([outcome], overrides.results_dir, None)
     return exit_code

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 
 from weaklink.harness.base.errors import truncate_middle
-from weaklink.harness.base.exit_codes import combine_run_exit_codes
+from weaklink.harness.base.exit_codes import combine_exit_codes
 from weaklink.harness.cli.layout import (
     format_block,
     format_status_line,
@@ -45,7 +45,7 @@ def run_smoke_tests(names: Sequence[str], overrides: PlanOverrides, *, as_json: 
         else:
             _print_result(plan, result)
         exit_codes.append(result.exit_code)
-    return combine_run_exit_codes(exit_codes)
+    return combine_exit_codes(exit_codes)
 
 
 def _print_result(plan: Plan, result: SmokeResult) -> None:

@@ -91,6 +91,7 @@ class VerdictRow(Struct, frozen=True):
     data: Any
     is_property: bool = False
     is_disabled: bool = False
+    remedy: str = ""
 
     @property
     def css_class(self) -> str:
@@ -139,6 +140,7 @@ def build_verdict_rows(outcomes: Mapping[str, CheckOutcome]) -> list[VerdictRow]
                 data,
                 outcome.is_property,
                 outcome.is_disabled,
+                outcome.remedy,
             )
         )
     severity_order, stopped = {"bad": 0, "unsure": 1, "good": 2}, has_invariant_violation(outcomes)
@@ -218,8 +220,8 @@ def summarize_verdicts(outcomes: Mapping[str, CheckOutcome]) -> tuple[str, str]:
 
 
 def _describe_pass(outcomes: Mapping[str, CheckOutcome]) -> str:
-    """Return the heading of a passing run, which says "enabled checks" if any is disabled."""
-    has_disabled = any(outcome.is_disabled for outcome in outcomes.values())
+    """Return the heading of a passing run, which says "enabled checks" if any was skipped."""
+    has_disabled = any(outcome.is_disabled or outcome.gaps for outcome in outcomes.values())
     return ENABLED_PASSED_MESSAGE if has_disabled else ALL_PASSED_MESSAGE
 
 

@@ -20,7 +20,6 @@ import pytest
 from bench.bugs.__main__ import main as bugs_main
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import ErrorInfo, PlanError
-from weaklink.harness.base.exit_codes import combine_check_exit_codes, combine_run_exit_codes
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
@@ -952,30 +951,6 @@ def test_plans_in_subdirectories_are_listed_and_found_by_name(capsys: Output) ->
         assert "plans/recipes/tiny.yaml: ok: Tiny" in capsys.readouterr().out
     assert main(["validate", "tiney"]) == 254
     assert "did you mean 'tiny'?" in capsys.readouterr().err
-
-
-def test_exit_code_within_run_ranks_error_then_fail_then_unknown() -> None:
-    assert [
-        combine_check_exit_codes(codes) for codes in ([], [0, 0], [0, 2], [2, 1, 0], [1, 255])
-    ] == [
-        0,
-        0,
-        2,
-        1,
-        255,
-    ]
-
-
-def test_exit_code_across_runs_ranks_error_then_unknown_then_fail() -> None:
-    assert [
-        combine_run_exit_codes(codes) for codes in ([], [0, 1], [0, 2, 1], [2, 254], [254, 255])
-    ] == [
-        0,
-        1,
-        2,
-        254,
-        255,
-    ]
 
 
 @pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM])

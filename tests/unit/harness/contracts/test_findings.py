@@ -9,6 +9,7 @@ import pytest
 
 from tests.support.paths import ROOT
 from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.gaps import GapCode
 
 SOURCES = {
     path.relative_to(ROOT): path.read_text()
@@ -45,6 +46,12 @@ def test_reference_lists_each_code_with_its_identifying_fields() -> None:
     rows = re.findall(r"^\| `([a-z-]+)` \|([^|]*)\| \S", section, re.MULTILINE)
     documented = [(code, tuple(re.findall(r"`(\w+)`", fields))) for code, fields in rows]
     assert documented == [(code.value, code.identifying_fields) for code in FindingCode]
+
+
+def test_reference_lists_each_gap() -> None:
+    page = (ROOT / "docs/reference/codes.md").read_text()
+    section = page.partition("\n## Gaps\n")[2].partition("\n## ")[0]
+    assert sorted(re.findall(r"^\| `([a-z-]+)` \| \S", section, re.MULTILINE)) == sorted(GapCode)
 
 
 def test_every_code_is_used() -> None:
