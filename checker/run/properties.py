@@ -35,6 +35,7 @@ from weaklink.harness.properties.syntax import (
 )
 from weaklink.harness.properties.timing import AlwaysMonitor, EventuallyMonitor, PropertyMonitor
 from weaklink.harness.properties.values import MAX_LISTED_VALUES, equality_key
+from weaklink.harness.properties.watch_periods import may_be_late, progress_timeout
 from weaklink.harness.store.signature import normalize_message, normalize_summary
 
 MAX_OPS_PER_ID = 3  # A value shared by more operations than this does not identify them.
@@ -46,9 +47,15 @@ MIN_UNEXPLAINED_FRACTION = 1 / 3
 
 
 class PropertyChecker:
-    """Checks one property: a query with an expected result, or a Python function."""
+    """Checks one property: a query with an expected result, or a Python function.
 
-    def __init__(self, prop: Property) -> None:
+    Args:
+        prop: The property.
+        is_live: Whether the run was live. It then watched only briefly, and the result says so.
+    """
+
+    def __init__(self, prop: Property, *, is_live: bool = False) -> None:
+        self._is_live = is_live
         self.name = prop.name
         self._property = prop
 
@@ -118,11 +125,16 @@ class PropertyChecker:
         if monitor.compared:
             data["compared"] = monitor.compared
             parts.append(f"{pluralize(monitor.compared, 'value')} compared")
-        if prop.kind is PropertyKind.EVENTUALLY and last and last.phase and prop.settle:
-            data["settle_ns"] = prop.settle
-            parts.append(f"held for {format_duration(prop.settle)}")
-        else:
+        if isinstance(monitor, EventuallyMonitor) and monitor.delay:
+            data["delay_ns"] = monitor.delay
+            parts.append(f"took up to {format_duration(monitor.delay)} after the workload")
+        if prop.kind is PropertyKind.ALWAYS or not prop.settle:
             parts.append(f"evaluated {pluralize(monitor.evaluated, 'time')}")
+        if last and 0 < prop.settle <= last.asked:
+            data["settle_ns"] = prop.settle
+            when = " after the workload" if prop.kind is PropertyKind.ALWAYS else ""
+            advice = " (`settle` extends this)" if self._is_live else ""
+            parts.append(f"held for {format_duration(prop.settle)}{when}{advice}")
         if monitor.failed:
             parts.append(f"{pluralize(monitor.failed, 'evaluation')} failed")
         return data | {"evidence": "; ".join(parts)}
@@ -138,11 +150,10 @@ class PropertyChecker:
         assert failure.code is not None
         time = evaluation.returned
         is_eventual = self._property.kind is PropertyKind.EVENTUALLY
-        when = (
-            f"still after {format_duration(self._property.within)}"
-            if is_eventual
-            else f"at {format_duration(time)}"
-        )
+        waited = format_duration(progress_timeout(self._property, failure))
+        when = f"still after {waited}" if is_eventual else f"at {format_duration(time)}"
+        if is_eventual and self._is_live and may_be_late(self._property, failure):
+            data = data | {"warning": _suggest_longer_wait(self._property)}
         cause = f"{failure.message}, {when}"
         hint = f"; {failure.hint}" if failure.hint else ""
         headline = f'"{self.name}" is broken: {failure.message}'
@@ -170,7 +181,7 @@ class PropertyChecker:
                 history, [Violation(rule, cause + fault_context + hint, fields=fields)], data
             )
         if failure.hint:  # The summary of a run shows the headline instead of the cause.
-            data = data | {"warning": failure.hint}
+            data = data | {"warning": "; ".join(filter(None, (failure.hint, data.get("warning"))))}
         first, *others = related[: MAX_LISTED_VALUES + 1]
         similar = [call.invoke.index for call in filter_calls(others, first.invoke.f)]
         lost = first if first.is_ok else None
@@ -231,6 +242,15 @@ def _find_unreliable_query(history: History, evaluations: Sequence[Evaluation]) 
     return FindingCode.PROPERTY_QUERY_FAILED.finding(
         f"{failed:,} of {failed + succeeded:,} queries failed while no fault was active or recent"
         f"{f' ({error})' if error else ''}, which may hide a violation; make the query reliable"
+    )
+
+
+def _suggest_longer_wait(prop: Property) -> str:
+    longer = f"{max(2, 4 * prop.within // (60 * SECOND))}m"
+    setting = f"within: {longer}" if isinstance(prop, QueryProperty) else f'within="{longer}"'
+    return (
+        f"the run waited {format_duration(prop.within)} for progress; if the work may only be "
+        f"late, set `{setting}` in `eventually`"
     )
 
 

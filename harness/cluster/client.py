@@ -44,11 +44,13 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.manual import FaultInjector, InjectedFault, Side, describe_call
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, Plan
+from weaklink.harness.properties.watch_periods import SIMULATED_MAX_DELAY
 from weaklink.harness.store.node_logs import NODE_LOG_FILE
 
 LOG_TAIL_LINES = 10  # Per node, in a failure summary.
 POLL_INTERVAL = 100 * MS  # How often `Cluster.run` evaluates an `until` condition.
-DEFAULT_UNTIL_TIMEOUT = "60s"
+POLL_BACKOFF_DIVISOR = 100  # The interval grows to this fraction of the time waited.
+LIVE_UNTIL_TIMEOUT = 60 * SECOND
 HTTP_FAULT_OPTIONS = ("effect", "status", "delay", "method", "path", "probability")
 STOP_TIMEOUT_S = 20.0  # After this, the server is killed, and its reaper kills the nodes.
 
@@ -205,9 +207,9 @@ class Cluster(FaultInjector):
 
         Args:
             for_: A duration such as "2s", or a number of seconds. Together with `until` it is a
-                timeout, which defaults to 60 seconds.
+                timeout, which defaults to 10 minutes in simulation, and to 60 seconds live.
             until: A function that returns a true value when it is time to stop. It is called every
-                100 ms on the cluster's clock.
+                100 ms on the cluster's clock, and less often after 10 seconds.
 
         Raises:
             UserError: If neither argument is given.
@@ -216,18 +218,21 @@ class Cluster(FaultInjector):
         __tracebackhide__ = True
         if for_ is None and until is None:
             raise UserError("run() requires a duration (`for_`), a condition (`until`), or both")
-        duration = parse_duration(DEFAULT_UNTIL_TIMEOUT if for_ is None else for_)
+        default = SIMULATED_MAX_DELAY if self._plan.driver.deterministic else LIVE_UNTIL_TIMEOUT
+        duration = default if for_ is None else parse_duration(for_)
         if until is None:
             self._sleep(duration)
             return
-        deadline = self.now + duration / SECOND
+        started = self.now
         while not until():
-            if self.now >= deadline:
+            waited = round((self.now - started) * SECOND)
+            if waited >= duration:
                 raise InfrastructureError(
-                    f"the `until` condition did not become true within {format_duration(duration)}",
+                    f"the `until` condition did not become true within {format_duration(duration)}"
+                    "; to wait longer, pass a duration as the first argument",
                     code=ErrorCode.CONDITION_TIMEOUT,
                 )
-            self._sleep(POLL_INTERVAL)
+            self._sleep(max(POLL_INTERVAL, min(waited // POLL_BACKOFF_DIVISOR, duration - waited)))
 
     def check(self) -> None:
         """Raise an error if a node has crashed unexpectedly since the previous check.

@@ -87,6 +87,8 @@ def _find_workload_settings(plan: Plan) -> Iterator[DisabledCheck]:
 
 def _find_property_settings(plan: Plan) -> Iterator[DisabledCheck]:
     """Yield the parts of property checks that options such as `ignore_others` disable."""
+    if plan.settle == 0:
+        yield DisabledCheck("", "settle", "the settling period")
     for index, entry in enumerate(plan.properties):
         for timing in ("always", "eventually"):
             name, query = str(entry.get("name")), entry.get(timing)

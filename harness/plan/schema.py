@@ -370,6 +370,8 @@ class PlanDocument(Options, kw_only=False):
         logs: What nodes must not log.
         service_times: How long a simulated node takes to handle each kind of message.
         properties: Named queries with expected results.
+        settle: How long properties must keep holding after the workload, unless they set their own
+            `settle`. With faults, the default is 2 minutes in simulation, and 2 s in a live run.
         python_path: A directory with the modules of a Python workload and Python properties. By
             default, they are next to the plan or in the current directory.
         driver_options: Options of the driver, such as `latency` or `base_port`.
@@ -406,6 +408,7 @@ class PlanDocument(Options, kw_only=False):
     logs: LogRules = LogRules()
     service_times: ServiceTimes = ServiceTimes()
     properties: tuple[Mapping[str, Any], ...] = ()
+    settle: Duration | None = None
     driver_options: Mapping[str, Any] = {}
     overrides: Mapping[str, _Setting] = {}
     python_path: str = ""
@@ -511,7 +514,7 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
         document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
     unused = ("burst_on_role_change", "pinned_clients", "overrides", "python_path", "secrets")
     omitted = [key for key in (*unused, "record_steps") if not getattr(plan, key)]
-    omitted += ["recovery_time"] * (plan.recovery_time is None)
+    omitted += [key for key in ("recovery_time", "settle") if getattr(plan, key) is None]
     for key in (*omitted, *(("title", "description") if compact else ())):
         document.pop(key, None)
     header = f"# Run again with: {command}\n" if command else ""

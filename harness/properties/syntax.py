@@ -42,8 +42,8 @@ from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.properties.sql_aggregates import returns_one_aggregate
 
 FIELD_REFERENCE = re.compile(r"\{([a-z][\w-]*)\.(\w+)\}")  # {order.id}
-# The default settling periods. Waiting costs no real time in simulation.
-SIMULATED_SETTLE = 30 * SECOND
+# `watch_periods` extends these defaults in a simulation.
+DEFAULT_WITHIN = 30 * SECOND
 LIVE_SETTLE = 2 * SECOND
 
 
@@ -164,10 +164,11 @@ class PropertyQuery(StubQuery):
             upserts, sets and idempotent creates.
         ignore_others: For `contains_each`: the result may contain values that no successful
             operation sent.
-        within: An `eventually` property is violated after this time without progress. A query that
-            fails at the end of the run is retried for this long.
-        settle: For `eventually`: how long the property must keep holding. The default is 30 s in
-            simulation and 2 s in a live run.
+        within: An `eventually` property is violated after this time without progress: by default
+            10 minutes in simulation, and 30 s in a live run. A query that fails at the end of the
+            run is retried for this long: by default 30 s.
+        settle: For `eventually`: how long the property must keep holding. The default is the
+            plan's `settle`.
         every: For `always`: the interval between evaluations.
     """
 
@@ -176,7 +177,7 @@ class PropertyQuery(StubQuery):
     occurs: Occurrence | UnsetType = UNSET
     distinct: bool = False
     ignore_others: bool = False
-    within: Duration = 30 * SECOND
+    within: Duration | UnsetType = UNSET
     settle: Duration | UnsetType = UNSET
     every: PositiveDuration = SECOND
 
@@ -292,7 +293,7 @@ class PropertyOptions(Options):
         if self.always:
             position, query = _find_query(self.always)
             if query.settle is not UNSET:
-                message = "only an `eventually` property has a settling period"
+                message = "for an `always` property, set `settle` at the top level of the plan"
                 yield OptionError(("always", *position, "settle"), message, OptionCode.CONFLICT)
         if self.python and not is_import_path(self.python):
             yield OptionError(("python",), f"expected module:function, got {self.python!r}")
@@ -312,9 +313,12 @@ class PythonProperty(Struct, frozen=True):
     name: str
     function: str
     kind: PropertyKind = PropertyKind.ALWAYS
-    within: Nanos = 30 * SECOND
+    within: Nanos = DEFAULT_WITHIN
     every: Nanos = SECOND
     settle: Nanos = LIVE_SETTLE
+    sets_within: bool = True
+    sets_settle: bool = True
+    max_delay: Nanos = 0
 
 
 class QueryProperty(Struct, frozen=True):
@@ -332,7 +336,10 @@ class QueryProperty(Struct, frozen=True):
         lookup_fields: The fields of that operation that the query refers to.
         distinct: Whether operations with the same value share one element of the result.
         ignore_others: Whether the result may contain rejected and unknown values.
-        settle: How long an `EVENTUALLY` property must keep holding, in nanoseconds.
+        settle: How long the property must keep holding after the workload, in nanoseconds.
+        sets_within: Whether the user chose `within`.
+        sets_settle: Whether the user chose `settle` for this property.
+        max_delay: Extends `within` for a result that may only be late, in nanoseconds.
         operations_on_url: The operations that request the same URL as the query, apart from the
             values of placeholders. If one of them succeeds, the URL is not misspelled.
     """
@@ -342,13 +349,16 @@ class QueryProperty(Struct, frozen=True):
     query: ServiceRequest
     expect: Expectation = Emptiness.EMPTY
     occurs: Occurrence = Occurrence.EXACTLY_ONCE
-    within: Nanos = 30 * SECOND
+    within: Nanos = DEFAULT_WITHIN
     every: Nanos = SECOND
     for_each: str = ""
     lookup_fields: tuple[str, ...] = ()
     distinct: bool = False
     ignore_others: bool = False
     settle: Nanos = LIVE_SETTLE
+    sets_within: bool = True
+    sets_settle: bool = True
+    max_delay: Nanos = 0
     operations_on_url: frozenset[str] = frozenset()
 
     @property
@@ -393,16 +403,10 @@ class QueryProperty(Struct, frozen=True):
 Property = QueryProperty | PythonProperty
 
 
-def default_settle(*, is_simulated: bool) -> Nanos:
-    """Return the settling period of an `eventually` property that sets none."""
-    return SIMULATED_SETTLE if is_simulated else LIVE_SETTLE
-
-
 def parse_properties(
     entries: Sequence[Mapping[str, Any]],
     operations: Mapping[str, OperationTemplate] | None,
     *,
-    is_simulated: bool = False,
     has_login: bool = False,
 ) -> list[Property]:
     """Validate and parse a plan's `properties`.
@@ -411,18 +415,16 @@ def parse_properties(
         entries: The properties as the plan has them.
         operations: The plan's custom operations. None if they are invalid; references to them are
             not checked in that case.
-        is_simulated: Whether the run is simulated, which selects the default settling period.
         has_login: Whether `{login.NAME}` refers to the login step instead of an operation.
 
     Raises:
         OptionErrors: With paths that start with the index of the property.
     """
     properties, errors = list[Property](), list[OptionError]()
-    settle = default_settle(is_simulated=is_simulated)
     for index, entry in enumerate(entries):
         with collect_errors(errors, index):
             options = convert_options(PropertyOptions, entry)
-            properties.append(_parse_property(options, operations, settle, has_login))
+            properties.append(_parse_property(options, operations, has_login))
         if "name" in entry and entry["name"] in [other.get("name") for other in entries[:index]]:
             message = "another property has the same name"
             errors.append(OptionError((index, "name"), message, OptionCode.DUPLICATE_KEY))
@@ -433,7 +435,6 @@ def parse_properties(
 def _parse_property(
     options: PropertyOptions,
     operations: Mapping[str, OperationTemplate] | None,
-    default_settle: Nanos,
     has_login: bool,
 ) -> Property:
     """Convert one entry of a plan's `properties` to a query property or a Python property.
@@ -472,13 +473,15 @@ def _parse_property(
         query=query_request,
         expect=Emptiness.EMPTY if query.expect is UNSET else query.expect,
         occurs=query.occurs or Occurrence.EXACTLY_ONCE,
-        within=query.within,
+        within=DEFAULT_WITHIN if query.within is UNSET else query.within,
         every=query.every,
         for_each=next((name for _, name, _ in _find_references(request)), ""),
         lookup_fields=tuple(dict.fromkeys(field for _, _, field in _find_references(request))),
         distinct=query.distinct,
         ignore_others=query.ignore_others,
-        settle=default_settle if query.settle is UNSET else query.settle,
+        settle=LIVE_SETTLE if query.settle is UNSET else query.settle,
+        sets_within=query.within is not UNSET,
+        sets_settle=query.settle is not UNSET,
         operations_on_url=frozenset(
             name
             for name, operation in (operations or {}).items()

@@ -21,11 +21,14 @@ from weaklink.harness.properties.assessment import (
 )
 from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase
 from weaklink.harness.properties.syntax import Property, PropertyKind
+from weaklink.harness.properties.watch_periods import progress_timeout
 
 MAX_WITHIN_FACTOR = 20  # Progress extends the wait to at most this multiple of `within`.
+MAX_DELAY_FACTOR = 3  # The same for `max_delay`.
 MIN_POLL_INTERVAL = SECOND // 2
+_FULL_RATE_PERIOD = 10 * SECOND  # After the workload, `always` keeps its interval for this long.
 # The interval grows to this fraction of the elapsed time, and of the settling period. In
-# simulation, waiting is free and only the queries take real time.
+# simulation, queries take more real time than waiting.
 _BACKOFF_DIVISOR = 5
 _RECORDED_PROBLEMS = 4  # Of each kind. After these, the intervals between records double.
 
@@ -33,8 +36,18 @@ _RECORDED_PROBLEMS = 4  # Of each kind. After these, the intervals between recor
 def max_polling_time(prop: Property) -> Nanos:
     """Return roughly the longest time for which `prop` is polled after the workload."""
     if prop.kind is PropertyKind.ALWAYS:
-        return prop.within
+        return prop.settle + prop.within
     return 2 * (MAX_WITHIN_FACTOR * prop.within + prop.settle)  # The limit restarts once.
+
+
+def backoff_interval(elapsed: Nanos) -> Nanos:
+    """Return the interval between the polls of a wait that has lasted `elapsed` nanoseconds."""
+    return max(MIN_POLL_INTERVAL, elapsed // _BACKOFF_DIVISOR)
+
+
+def always_interval(prop: Property, since_workload: Nanos) -> Nanos:
+    """Return the interval of an `always` property, which grows after the end of the workload."""
+    return max(prop.every, prop.every * since_workload // _FULL_RATE_PERIOD)
 
 
 class PropertyConclusion(Struct, frozen=True):
@@ -165,12 +178,16 @@ class EventuallyMonitor(PropertyMonitor):
     """Decides an `eventually` property, and tells the poller when to query again.
 
     Attributes:
-        conclusion: None while more evaluations are needed.
+        conclusion: None while more evaluations are needed. A later evaluation can revoke a pass.
+        delay: The time from the first evaluation until the property last began to hold.
     """
 
     def __init__(self, prop: Property) -> None:
         super().__init__(prop)
         self.conclusion: PropertyConclusion | None = None
+        self.delay: Nanos = 0
+        self._first_asked = self._last_asked = 0
+        self._timeout = prop.within  # For progress from the latest result.
         self._started: Nanos | None = None  # Restarts when the property first stops holding.
         self._holding_since: Nanos | None = None
         self._failing_since: Nanos | None = None
@@ -185,13 +202,28 @@ class EventuallyMonitor(PropertyMonitor):
         """
         return self.conclusion or self._conclude_incomplete()
 
-    def has_reached_deadline(self, now: Nanos) -> bool:
-        """Return whether a wrong evaluation that begins `now` could end the polling."""
-        within = self._property.within
+    @property
+    def has_passed(self) -> bool:
+        """Whether the property has held for its settling period."""
+        return bool(self.conclusion and self.conclusion.assessment.status is AssessmentStatus.HOLDS)
+
+    def needs_full_evaluation(self, now: Nanos) -> bool:
+        """Return whether all lookups are due, even if one of them is known to be wrong.
+
+        They are due if they could end the polling. They are also due once after `within`, because
+        early progress that is noticed only after `max_delay` would double the wait.
+        """
+        progress = self._last_progress or 0
         return (
-            now - (self._last_progress or 0) >= within
-            or now - (self._started or 0) >= MAX_WITHIN_FACTOR * within
+            now - progress >= self._timeout
+            or self._last_asked < progress + self._property.within <= now
+            or now - (self._started or 0) >= self._total_timeout()
         )
+
+    def _total_timeout(self) -> Nanos:
+        """Return the limit for the whole wait. A property that keeps relapsing is not late."""
+        max_delay = self._property.max_delay if self._relapses < 2 else 0
+        return max(MAX_WITHIN_FACTOR * self._property.within, MAX_DELAY_FACTOR * max_delay)
 
     def next_poll_delay(self, now: Nanos) -> Nanos:
         """Return how long to wait before the next evaluation."""
@@ -202,19 +234,20 @@ class EventuallyMonitor(PropertyMonitor):
             interval, deadline = self._property.settle, self._holding_since + self._property.settle
         else:
             interval = now - (self._started or 0)
-            deadline = (self._last_progress or 0) + self._property.within
-        return max(MIN_POLL_INTERVAL, min(interval // _BACKOFF_DIVISOR, deadline - now))
+            deadline = (self._last_progress or 0) + self._timeout
+        return max(MIN_POLL_INTERVAL, min(backoff_interval(interval), deadline - now))
 
     def _advance(self, evaluation: Evaluation, assessment: Assessment) -> bool:
         """Process one evaluation of an `eventually` property's query.
 
         Returns whether the evaluation must be recorded in the history, because it can affect the
-        verdict. Evaluations that arrive after the verdict are ignored.
+        verdict. Evaluations that arrive after any verdict but a pass are ignored.
         """
-        if self.conclusion:
+        if self.conclusion and not self.has_passed:
             return False
+        self.conclusion, self._last_asked = None, evaluation.asked
         if self._started is None:
-            self._started = evaluation.asked
+            self._started = self._first_asked = evaluation.asked
         assessment = assessment.resolve(is_shape_known=self._is_shape_known)
         if assessment.status is AssessmentStatus.FAILED:
             return self._on_failure(evaluation)
@@ -243,6 +276,7 @@ class EventuallyMonitor(PropertyMonitor):
         is_first = self._holding_since is None
         if self._holding_since is None:
             self._holding_since = evaluation.returned
+            self.delay = evaluation.asked - self._first_asked
         if max(0, evaluation.asked - self._holding_since) >= self._property.settle:
             self.conclusion = PropertyConclusion(assessment, evaluation)
         return is_first or self.conclusion is not None
@@ -250,25 +284,26 @@ class EventuallyMonitor(PropertyMonitor):
     def _on_miss(self, evaluation: Evaluation, assessment: Assessment) -> bool:
         """Handle an evaluation whose query succeeded, but did not satisfy the property.
 
-        Polling ends if the result has come no closer to the expected one for the property's
-        `within` duration. Polling also ends after MAX_WITHIN_FACTOR times that duration in total.
+        Polling ends if the result has come no closer to the expected one for its
+        `progress_timeout`, or if the limit for the whole wait is reached.
 
         Returns whether to record the evaluation in the history, which is so if it shows progress or
         ends the polling.
         """
         is_relapse, self._holding_since = self._holding_since is not None, None
         self._relapses += is_relapse
+        self._timeout = progress_timeout(self._property, assessment)
         if is_relapse and self._relapses == 1:
             self._started = evaluation.asked
         is_progress = is_relapse or assessment.distance < self._min_distance
         if is_progress or self._last_progress is None:
             is_progress = True
             self._last_progress, self._min_distance = evaluation.returned, assessment.distance
-        elif evaluation.asked - self._last_progress >= self._property.within:
+        elif evaluation.asked - self._last_progress >= self._timeout:
             self.conclusion = PropertyConclusion(assessment, evaluation)
             return True
         waited = evaluation.asked - (self._started or 0)
-        if waited and waited >= MAX_WITHIN_FACTOR * self._property.within:
+        if waited and waited >= self._total_timeout():
             if assessment.status is AssessmentStatus.WRONG and self._relapses < 2:
                 message = (
                     f"the result was still improving after {format_duration(waited)}: "

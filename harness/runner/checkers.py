@@ -56,7 +56,8 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
         checkers["convergence"] = ConvergenceChecker(nodes)
     if plan.has_user_class:
         checkers[OperationAssertionChecker.name] = OperationAssertionChecker()
-    checkers |= {prop.name: PropertyChecker(prop) for prop in built.properties}
+    is_live = not built.plan.driver.deterministic
+    checkers |= {prop.name: PropertyChecker(prop, is_live=is_live) for prop in built.properties}
     kinds = [fault_kind(fault.name) for fault in plan.nemesis]
     checkers["faults-applied"] = FaultsAppliedChecker(
         kinds, required=plan.thresholds.all_faults_applied, requires_overlap=True

@@ -30,6 +30,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, list_package_names
 from weaklink.harness.properties.python_declarations import PythonDeclarations
 from weaklink.harness.properties.syntax import Property, parse_properties
+from weaklink.harness.properties.watch_periods import apply_default_periods
 from weaklink.harness.runner import components, validation
 from weaklink.harness.runner.resolved_plan import ResolvedPlan, try_build
 from weaklink.harness.runner.system_config import (
@@ -197,7 +198,6 @@ class PlanBuilder:
             parse_properties,
             self.plan.properties,
             operations,
-            is_simulated=self.plan.driver == DriverMode.SIM,
             has_login=has_login(self.plan.workload.options),
         )
         self._properties = try_build(self._errors, ("properties",), parse) or ()
@@ -207,4 +207,12 @@ class PlanBuilder:
                 self._errors, ("properties",), check, self._properties, operations, login, system
             )
         declared = {prop.name: prop for prop in self._resolved.python.properties}
-        self._properties = [*({prop.name: prop for prop in self._properties} | declared).values()]
+        self._properties = [
+            apply_default_periods(
+                prop,
+                self.plan.settle,
+                is_simulated=self.plan.driver == DriverMode.SIM,
+                has_faults=bool(self.plan.nemesis),
+            )
+            for prop in ({prop.name: prop for prop in self._properties} | declared).values()
+        ]

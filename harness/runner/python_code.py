@@ -15,7 +15,7 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.python_declarations import PythonDeclarations, PythonOperation
-from weaklink.harness.properties.syntax import PythonProperty, default_settle
+from weaklink.harness.properties.syntax import PythonProperty
 
 if TYPE_CHECKING:
     from weaklink.workloads.application.users.runtime import UserCode
@@ -39,7 +39,6 @@ def import_python_code(plan: Plan) -> tuple[PythonDeclarations, UserCode]:
     from weaklink.workloads.application.users.runtime import UserCode
 
     code, errors = UserCode(seed=plan.seed), list[OptionError]()
-    settle = default_settle(is_simulated=plan.driver.deterministic)
     properties: list[PythonProperty] = []
     if plan.has_user_class:
         with collect_errors(errors, "workload"):
@@ -47,11 +46,11 @@ def import_python_code(plan: Plan) -> tuple[PythonDeclarations, UserCode]:
             operations = loader.describe_operations(user_class)
             code = replace(code, user_class=user_class, operations=operations)
             module_name = plan.workload.name.partition(":")[0]
-            properties += loader.describe_module_properties(module, module_name, settle)
+            properties += loader.describe_module_properties(module, module_name)
     for index, reference in plan.python_properties.items():
         with collect_errors(errors, "properties", index, "python"):
             function = loader.load_property_function(reference, plan.python_path)
-            prop = loader.describe_property(function, reference, settle)
+            prop = loader.describe_property(function, reference)
             properties = [other for other in properties if other.function != reference]
             properties.append(replace(prop, name=str(plan.properties[index].get("name"))))
     raise_errors(errors)

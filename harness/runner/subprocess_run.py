@@ -14,6 +14,7 @@ from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.syntax import Property, parse_properties
 from weaklink.harness.properties.timing import max_polling_time
+from weaklink.harness.properties.watch_periods import SIMULATED_MAX_DELAY
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.harness.runner.python_code import import_python_code
@@ -28,7 +29,10 @@ def run_timeout(plan: Plan) -> float:
     A simulated run gets twice as long, because it is replayed if it fails.
     """
     timeout_s = 300 + 5 * (plan.time_limit + plan.final_read_delay) / SECOND
+    timeout_s += 2 * (plan.settle or 0) / SECOND
     if plan.driver.deterministic:
+        if plan.properties or plan.has_user_class:  # Busy programs may be no faster than live.
+            timeout_s += SIMULATED_MAX_DELAY / SECOND
         return 2 * timeout_s
     properties: list[Property] = []
     with suppress(OptionErrors):  # The run reports them.

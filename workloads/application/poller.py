@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.base.request_trace import SMOKE_RESULT_F
 from weaklink.harness.contracts.application import RunClock
@@ -42,7 +43,10 @@ from weaklink.harness.properties.timing import (
     AlwaysMonitor,
     EventuallyMonitor,
     PropertyMonitor,
+    always_interval,
+    backoff_interval,
 )
+from weaklink.harness.properties.watch_periods import progress_timeout
 from weaklink.workloads.application.queries import QueryExecutor
 
 if TYPE_CHECKING:
@@ -84,6 +88,7 @@ class PropertyPoller:
         self.operations = OperationLog()
         self._stub_calls = stub_calls  # The driver appends to it.
         self._baselines: dict[str, QueryAnswer] = {}
+        self._workload_end: Nanos | None = None
         self._always = [
             (prop, AlwaysMonitor(prop)) for prop in properties if prop.kind is PropertyKind.ALWAYS
         ]
@@ -119,8 +124,8 @@ class PropertyPoller:
         """Run the workload, and evaluate the plan's properties during and after it.
 
         `always` properties are polled throughout. After the workload, each `eventually` property is
-        polled until it passes or fails. The `always` properties are then evaluated once more,
-        because a recovering system often repeats work.
+        polled until it passes or fails. The `always` properties are evaluated once more after that
+        and after their settling period, because a recovering system often repeats work.
         """
         for prop in self._properties:
             if answer := self._baselines.get(prop.name):
@@ -131,8 +136,9 @@ class PropertyPoller:
         tasks = [*polls]
         try:
             await run_workload()
+            self._workload_end = self._clock.now()
             tasks.append(asyncio.create_task(self._keep_clock_running()))
-            await asyncio.gather(*map(self._poll_eventually, eventual))
+            await asyncio.gather(self._decide_eventual(eventual), self._let_always_settle())
             for task in polls:
                 if not task.cancel():
                     task.result()  # A poll ends only with an exception.
@@ -144,7 +150,7 @@ class PropertyPoller:
     async def evaluate_each_once(self) -> None:
         """Evaluate one property after another, and record the results for a smoke run.
 
-        An `eventually` property is repeated until it holds, for at most the duration `within`.
+        An `eventually` property is repeated until it holds, for at most its `progress_timeout`.
         """
         for prop in self._properties:
             started = self._clock.now()
@@ -170,10 +176,12 @@ class PropertyPoller:
                 result = [prop.name, verdict.value, message]
                 self._on_observation(observation(SMOKE_RESULT_F, result))
                 may_improve = verdict is Verdict.INVALID or assessment.if_shape_known
-                limit = prop.within if may_improve else min(prop.within, SMOKE_RETRY_TIME)
-                if is_final or self._clock.now() - started >= limit:
+                timeout, elapsed = progress_timeout(prop, assessment), self._clock.now() - started
+                limit = timeout if may_improve else min(timeout, SMOKE_RETRY_TIME)
+                if is_final or elapsed >= limit:
                     break
-                await asyncio.sleep(_RETRY_INTERVAL_S)
+                pause = max(MIN_POLL_INTERVAL, min(backoff_interval(elapsed), limit - elapsed))
+                await self._sleep_with_clock_running(pause)
 
     def close(self) -> None:
         """Close the connections of the queries."""
@@ -191,11 +199,26 @@ class PropertyPoller:
             self._clock.now()
             await asyncio.sleep(_RETRY_INTERVAL_S)
 
+    async def _sleep_with_clock_running(self, duration: Nanos) -> None:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._keep_clock_running(), duration / SECOND)
+
+    async def _let_always_settle(self) -> None:
+        """Wait for the settling period of the `always` properties that are not yet violated."""
+        periods = [0]
+        for prop, monitor in self._always:
+            # An operation that was in progress during the evaluation may explain it by now.
+            suspect = monitor.conclude().evaluation
+            if not suspect or self._assess(prop, suspect).status is not AssessmentStatus.WRONG:
+                periods.append(prop.settle)
+        await asyncio.sleep(max(periods) / SECOND)
+
     async def _poll_always(self, prop: Property, monitor: AlwaysMonitor) -> None:
         task = asyncio.current_task()
         while task and not task.cancelling():  # A client library may swallow a cancellation.
             await self._evaluate(prop, monitor)
-            await asyncio.sleep(prop.every / SECOND)
+            idle = 0 if self._workload_end is None else self._clock.now() - self._workload_end
+            await asyncio.sleep(always_interval(prop, idle) / SECOND)
 
     async def _evaluate_finally(self, prop: Property, monitor: AlwaysMonitor) -> None:
         """Evaluate an `always` property one last time, at the end of the run.
@@ -216,13 +239,30 @@ class PropertyPoller:
                 return
             await asyncio.sleep(_RETRY_INTERVAL_S)
 
-    async def _poll_eventually(self, prop: Property) -> None:
+    async def _decide_eventual(self, properties: Sequence[Property]) -> None:
+        """Poll the `eventually` properties until each has passed or failed.
+
+        The late work that satisfies one property can break another that has already passed, as when
+        a redelivered job charges again before it ships. Such a property is therefore polled again.
+        """
+        pairs = [(prop, EventuallyMonitor(prop)) for prop in properties]
+        await asyncio.gather(*(self._poll_eventually(*pair) for pair in pairs))
+        passed = [(prop, monitor) for prop, monitor in pairs if monitor.has_passed]
+        longest_delay = max((monitor.delay for _, monitor in passed), default=0)
+        await asyncio.gather(
+            *(
+                self._poll_eventually(prop, monitor)
+                for prop, monitor in passed
+                if monitor.delay < longest_delay and not prop.sets_settle
+            )
+        )
+
+    async def _poll_eventually(self, prop: Property, monitor: EventuallyMonitor) -> None:
         """Evaluate an `eventually` property repeatedly, until it has passed or failed."""
-        monitor = EventuallyMonitor(prop)
         last = await self._evaluate(prop, monitor)
         while monitor.conclusion is None:
             await asyncio.sleep(monitor.next_poll_delay(self._clock.now()) / SECOND)
-            is_due = monitor.has_reached_deadline(self._clock.now())
+            is_due = monitor.needs_full_evaluation(self._clock.now())
             if is_due or not await self._is_still_wrong(prop, last):
                 last = await self._evaluate(prop, monitor)
 

@@ -323,7 +323,7 @@ MUTANTS = {
         timing.EventuallyMonitor._on_hold, "self._property.settle", "0", "duplicates later"
     ),
     "eventually tolerates a wrong result": Mutant(
-        _ON_MISS, ">= self._property.within", ">= 0", "duplicates briefly"
+        _ON_MISS, ">= self._timeout", ">= 0", "duplicates briefly"
     ),
     "progress extends the wait": Mutant(
         _ON_MISS, "assessment.distance < self._min_distance", "False", "slow"
@@ -332,7 +332,7 @@ MUTANTS = {
         _ON_MISS, "distance < self", "distance <= self", "stalls"
     ),
     "progress extends the wait only so far": Mutant(
-        _ON_MISS, "MAX_WITHIN_FACTOR", "1000", "crawls"
+        _ON_MISS, "self._total_timeout()", "inf", "crawls"
     ),
     "a result that still improves is unknown": Mutant(
         _ON_MISS, "self._relapses < 2", "False", "crawls"

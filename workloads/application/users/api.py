@@ -125,7 +125,7 @@ class PropertyMark(Struct, frozen=True):
 
     name: str
     kind: PropertyKind
-    within: Nanos
+    within: Nanos | None
     every: Nanos = SECOND
     settle: Nanos | None = None
 
@@ -209,17 +209,18 @@ def always(
 def eventually(function: F, /) -> F: ...
 @overload
 def eventually(
-    *, within: str = "30s", settle: str | None = None, name: str = ""
+    *, within: str | None = None, settle: str | None = None, name: str = ""
 ) -> Callable[[F], F]: ...
 def eventually(
-    function: Any = None, /, *, within: str = "30s", settle: str | None = None, name: str = ""
+    function: Any = None, /, *, within: str | None = None, settle: str | None = None, name: str = ""
 ) -> Any:
     """Mark a function as a liveness property, which is polled after all faults are healed.
 
     Args:
         function: A function that takes a `PropertyRun`, if the decorator has no parentheses.
-        within: The property is violated after this time without progress.
-        settle: How long it must keep holding. By default 30 s in simulation, and 2 s live.
+        within: The property is violated after this time without progress. By default 10 minutes in
+            simulation, and 30 s live.
+        settle: How long it must keep holding. By default, the plan's `settle`.
         name: The name in results. By default, the name of the function.
 
     Returns:
@@ -230,7 +231,7 @@ def eventually(
         ValueError: If a duration is invalid.
     """
     period = None if settle is None else _parse_duration("settle", settle)
-    limit = _parse_duration("within", within)
+    limit = None if within is None else _parse_duration("within", within)
     mark = PropertyMark(str(name), PropertyKind.EVENTUALLY, limit, settle=period)
     return _apply_mark(function, 'eventually(within="60s")', mark)
 

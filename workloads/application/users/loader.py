@@ -13,11 +13,10 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.properties.python_declarations import PythonOperation
-from weaklink.harness.properties.syntax import PythonProperty
+from weaklink.harness.properties.syntax import DEFAULT_WITHIN, LIVE_SETTLE, PythonProperty
 from weaklink.workloads.application.users.api import (
     MARK_ATTRIBUTE,
     OperationMark,
@@ -174,9 +173,7 @@ def _find_operation_problems(name: str, method: Any, operations: list[str]) -> I
             yield f"the parameter {parameter!r} of {name} must name an operation: {hint}"
 
 
-def describe_module_properties(
-    module: ModuleType, module_name: str, default_settle: Nanos
-) -> list[PythonProperty]:
+def describe_module_properties(module: ModuleType, module_name: str) -> list[PythonProperty]:
     """Return the properties that a module defines or imports.
 
     Raises:
@@ -184,8 +181,7 @@ def describe_module_properties(
     """
     names = {value: name for name, value in vars(module).items() if _get_mark(value)}
     return [
-        describe_property(function, f"{module_name}:{name}", default_settle)
-        for function, name in names.items()
+        describe_property(function, f"{module_name}:{name}") for function, name in names.items()
     ]
 
 
@@ -199,7 +195,7 @@ def load_property_function(reference: str, python_path: str) -> Callable[..., An
     return function
 
 
-def describe_property(function: Any, reference: str, default_settle: Nanos) -> PythonProperty:
+def describe_property(function: Any, reference: str) -> PythonProperty:
     """Return the property that a decorated function defines. Raise OptionError if it is invalid."""
     mark, name = _get_mark(function), reference.partition(":")[2]
     if isinstance(mark, OperationMark):
@@ -212,8 +208,16 @@ def describe_property(function: Any, reference: str, default_settle: Nanos) -> P
         raise _definition_error(function, problem)
     if len(_list_required_parameters(function)) != 1:
         raise _definition_error(function, f"{name} must take one parameter, `run`")
-    settle = default_settle if mark.settle is None else mark.settle
-    return PythonProperty(mark.name or name, reference, mark.kind, mark.within, mark.every, settle)
+    return PythonProperty(
+        mark.name or name,
+        reference,
+        mark.kind,
+        within=DEFAULT_WITHIN if mark.within is None else mark.within,
+        every=mark.every,
+        settle=LIVE_SETTLE if mark.settle is None else mark.settle,
+        sets_within=mark.within is not None,
+        sets_settle=mark.settle is not None,
+    )
 
 
 def _get_mark(value: object) -> OperationMark | PropertyMark | None:

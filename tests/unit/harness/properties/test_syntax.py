@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from tests.support.builders.programs import option_errors
-from weaklink.harness.base.durations import SECOND
 from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.properties.syntax import QueryProperty, parse_properties
 
@@ -16,9 +15,9 @@ OP_TEMPLATES = parse_custom_operations(
 )
 
 
-def parse_query(*, is_simulated: bool = False, **query: Any) -> QueryProperty:
+def parse_query(**query: Any) -> QueryProperty:
     entries = [{"name": "it holds", "eventually": query}]
-    (prop,) = parse_properties(entries, OP_TEMPLATES, is_simulated=is_simulated)
+    (prop,) = parse_properties(entries, OP_TEMPLATES)
     assert isinstance(prop, QueryProperty)
     return prop
 
@@ -27,12 +26,6 @@ def test_query_with_placeholders_runs_once_per_operation() -> None:
     prop = parse_query(get="/orders/{order.id}", value_path="item", expect="{order.item}")
     assert (prop.for_each, prop.query.get) == ("order", "/orders/{id}")
     assert prop.required_fields == ("id", "item")
-
-
-def test_default_settling_period_depends_on_the_driver() -> None:
-    assert parse_query(get="/", expect=1).settle == 2 * SECOND
-    assert parse_query(get="/", expect=1, is_simulated=True).settle == 30 * SECOND
-    assert parse_query(get="/", expect=1, settle="0s", is_simulated=True).settle == 0
 
 
 @pytest.mark.parametrize(

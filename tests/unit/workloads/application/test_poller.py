@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, NamedTuple
@@ -11,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.fakes.virtual_time import VirtualTimeSelector
+from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import default_budget
 from weaklink.checker.run.properties import PropertyChecker
 from weaklink.harness.base.durations import SECOND
@@ -19,7 +21,8 @@ from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.drivers.live import clocks_and_timers
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F, Op, invoke, ok
-from weaklink.harness.properties.syntax import QueryProperty, parse_properties
+from weaklink.harness.properties.syntax import parse_properties
+from weaklink.harness.properties.watch_periods import apply_default_periods
 from weaklink.workloads.application.poller import PropertyPoller
 
 ERROR = ConnectionError("refused")
@@ -37,11 +40,21 @@ class PolledRun(NamedTuple):
         return self.result.findings[0].code if self.result.findings else "valid"
 
 
-def poll(timeline: Timeline, *specs: dict[str, Any], workload_s: float = 0) -> PolledRun:
+def poll(
+    timeline: Timeline,
+    *specs: dict[str, Any],
+    workload_s: float = 0,
+    is_live: bool = False,
+    has_faults: bool = False,
+    other: Timeline = lambda t: 0,
+) -> PolledRun:
     """Poll properties during and after a workload that begins with one acknowledged order."""
     selector, history, query_times = VirtualTimeSelector(), list[Op](), []
     entries = [{"name": str(index), **spec} for index, spec in enumerate(specs)]
-    properties = [p for p in parse_properties(entries, None) if isinstance(p, QueryProperty)]
+    properties = [
+        apply_default_periods(prop, None, is_simulated=not is_live, has_faults=has_faults)
+        for prop in parse_properties(entries, None)
+    ]
     clock, loop = clocks_and_timers.ControllerClock(), asyncio.SelectorEventLoop(selector)
 
     def record(op: Op) -> None:
@@ -49,7 +62,7 @@ def poll(timeline: Timeline, *specs: dict[str, Any], workload_s: float = 0) -> P
 
     async def run_query(query: ServiceRequest, *_: Any) -> QueryResult:
         query_times.append(selector.now)
-        result = timeline(selector.now) if query.get == "/" else 0
+        result = (other if query.get == "/other" else timeline)(selector.now)
         await asyncio.sleep(0.01)
         if isinstance(result, Exception):
             raise result
@@ -74,7 +87,9 @@ def poll(timeline: Timeline, *specs: dict[str, Any], workload_s: float = 0) -> P
         clock.start(0)
         runner.run(poller.poll_during(run_workload))
     assert not clock.stalled_time
-    result = PropertyChecker(properties[0]).check(History(history), default_budget())
+    result = PropertyChecker(properties[0], is_live=is_live).check(
+        History(history), default_budget()
+    )
     records = sum(op.f == PROPERTY_F for op in history)
     return PolledRun(result, selector.now, len(query_times), records)
 
@@ -136,6 +151,66 @@ def test_long_run_records_few_evaluations_but_counts_all(result: Any) -> None:
     run = poll(lambda t: result, always(), workload_s=600)
     assert run.records < 15
     assert run.result.data["evaluated"] + run.result.data["failed_queries"] == run.queries > 500
+
+
+EACH_ORDER = {"get": "/", "expect": {"contains_each": "{order.id}"}}
+ZERO = {"get": "/", "expect": 0}
+
+
+def charged_at(*times_s: float) -> Timeline:
+    return lambda t: [1 for time_s in times_s if t > time_s]
+
+
+def test_simulation_passes_exactly_if_order_is_charged_once_in_time(seeds: Seeds) -> None:
+    for seed in seeds(12):
+        rng = random.Random(seed)
+        first = rng.choice([0, rng.uniform(1, 599), rng.uniform(602, 900)])
+        charges = [first, first + rng.uniform(0, 120)][: rng.randint(1, 2)]
+        run = poll(charged_at(*charges), {"eventually": EACH_ORDER}, has_faults=True)
+        is_correct = len(charges) == 1 and first < 600
+        assert run.result.verdict == ("valid" if is_correct else "invalid")
+        assert run.queries < 80 and run.records < 8
+        if is_correct:
+            assert first - 1 <= run.result.data.get("delay_ns", 0) / SECOND <= 1.2 * first + 1
+
+
+def test_explicit_periods_are_not_extended() -> None:
+    spec = {"eventually": EACH_ORDER | {"within": "30s", "settle": "2s"}}
+    assert poll(charged_at(60), spec, has_faults=True).code == "property-items-missing"
+    assert poll(charged_at(0, 60), spec, has_faults=True).code == "valid"
+
+
+def test_only_surplus_of_stub_calls_is_reported_early() -> None:
+    def compensated(t: float) -> list[int]:
+        return [1] if t > 90 else [1, 1] if t else []
+
+    assert poll(compensated, {"eventually": EACH_ORDER}).code == "valid"
+    calls = {"applied": "POST /charges", "expect": EACH_ORDER["expect"]}
+    run = poll(charged_at(0, 0), {"eventually": calls})
+    assert run.code == "property-items-duplicated" and run.duration_s < 32
+
+
+def test_always_alone_watches_after_faults_until_it_is_violated() -> None:
+    late = poll(lambda t: int(t > 120), {"always": ZERO}, workload_s=4, has_faults=True)
+    assert late.code == "property-wrong-value" and late.queries < 50
+    early = poll(lambda t: int(1 < t < 3), {"always": ZERO}, workload_s=4, has_faults=True)
+    assert early.code == "property-wrong-value" and early.duration_s < 5
+
+
+def test_late_work_for_another_property_revokes_a_pass() -> None:
+    specs = {"eventually": EACH_ORDER}, {"eventually": ZERO | {"get": "/other"}}
+    for charges, code in (([0], "valid"), ([0, 300], "property-items-duplicated")):
+        assert poll(charged_at(*charges), *specs, other=lambda t: int(t < 300)).code == code
+
+
+def test_live_run_names_the_key_that_extends_its_watch() -> None:
+    for spec in ({"eventually": ZERO}, {"always": ZERO}):
+        data = poll(lambda t: 0, spec, is_live=True, has_faults=True).result.data
+        assert data["settle_ns"] == 2 * SECOND and "`settle`" in data["evidence"]
+    failed = poll(charged_at(60), {"eventually": EACH_ORDER}, is_live=True)
+    assert failed.duration_s < 32 and "`within: 2m`" in failed.result.data["warning"]
+    longer = {"eventually": EACH_ORDER | {"within": "2m"}}
+    assert poll(charged_at(60), longer, is_live=True).code == "valid"
 
 
 def test_baseline_is_subtracted() -> None:
