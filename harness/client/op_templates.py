@@ -88,10 +88,13 @@ class OperationsOptions(WorkloadOptions):
         operations: The request of each operation, or a list of requests, by name.
         login: A request, or a list of requests, that each client sends before its first operation.
             Later requests send its cookies, and can use what it captures, as in `{login.token}`.
+        headers: Headers for every HTTP request that does not set them itself, including the
+            queries of properties. The login omits those that use its own fields.
     """
 
     operations: Annotated[Mapping[OperationName, OperationRequests], Meta(min_length=1)]
     login: OperationRequests | None = None
+    headers: Mapping[str, str] = {}
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error for each misplaced `weight` or `min_ok_ops`, and an ambiguous `login`."""
@@ -214,7 +217,8 @@ def has_login(workload_options: Mapping[str, Any]) -> bool:
 def _convert_operations(workload_options: Mapping[str, Any]) -> OperationsOptions | None:
     if "operations" not in workload_options:
         return None
-    data = {key: workload_options[key] for key in ("operations", LOGIN) if key in workload_options}
+    keys = ("operations", LOGIN, "headers")
+    data = {key: workload_options[key] for key in keys if key in workload_options}
     return convert_options(OperationsOptions, data)
 
 
@@ -235,7 +239,7 @@ def find_login_references(request: ServiceRequest) -> list[tuple[KeyPath, str]]:
     """Return the position and the field name of each use of a login value in a parsed request."""
     return [
         (path, name)
-        for path, text in _find_strings(asdict(request))
+        for path, text in find_strings(asdict(request))
         for name in _LOGIN_PLACEHOLDER.findall(text)
     ]
 
@@ -303,7 +307,7 @@ def _parse_operation(
         keys = options.key_order or options.__struct_fields__
         request = {key: getattr(options, key) for key in keys}
         request = rename_login_references(request) if has_login else request
-        field_names = _name_fields([path for path, text in _find_strings(request) if "{" in text])
+        field_names = _name_fields([path for path, text in find_strings(request) if "{" in text])
         taken = dict.fromkeys(sorted({*reserved, *composed_fields}), "") | expressions
         named = {
             key: _name_placeholders(value, taken, (key,), field_names)
@@ -311,7 +315,7 @@ def _parse_operation(
         }
         expressions = {field: expression for field, expression in taken.items() if expression}
         # Generated values in the keys of a mapping change the paths, but not their order.
-        strings = zip(_find_strings(request), _find_strings(named), strict=False)
+        strings = zip(find_strings(request), find_strings(named), strict=False)
         composed_fields |= {
             field_names[path]: text
             for (path, _), (_, text) in strings
@@ -327,13 +331,13 @@ def _parse_operation(
     return OperationTemplate(name, tuple(requests), expressions, composed_fields, is_list)
 
 
-def _find_strings(data: Any, path: KeyPath = ()) -> Iterator[tuple[KeyPath, str]]:
+def find_strings(data: Any, path: KeyPath = ()) -> Iterator[tuple[KeyPath, str]]:
     """Yield each string in nested JSON data, with its path."""
     if isinstance(data, str):
         yield path, data
     elif isinstance(data, (Mapping, list)):
         for key, part in data.items() if isinstance(data, Mapping) else enumerate(data):
-            yield from _find_strings(part, (*path, key))
+            yield from find_strings(part, (*path, key))
 
 
 def _name_fields(paths: list[KeyPath]) -> dict[KeyPath, str]:

@@ -100,6 +100,23 @@ def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iter
     yield from check_placeholders(("run",), request.run, known_names)
 
 
+def check_request_in_system(
+    system: MultiServiceSystem,
+    request: ServiceRequest,
+    placeholders: Collection[str],
+    login: OperationTemplate | None,
+) -> list[OptionError]:
+    """Apply `check_request` with `placeholders`, and those of the services and of the login."""
+    known_names = [*placeholders, *system.placeholder_names]
+    errors: list[OptionError] = []
+    if login:
+        for path, name in find_login_references(request):
+            errors += check_reference(path, f"{LOGIN}.{name}", {LOGIN: login})
+            known_names.append(LOGIN_PREFIX + name)
+    errors += check_request(request, known_names)
+    return errors
+
+
 def resolve_request(
     system: MultiServiceSystem,
     request: RequestT,
@@ -117,13 +134,7 @@ def resolve_request(
     Raises:
         OptionErrors: With paths relative to the request.
     """
-    known_names = [*placeholders, *system.placeholder_names]
-    errors: list[OptionError] = []
-    if login:
-        for path, name in find_login_references(request):
-            errors += check_reference(path, f"{LOGIN}.{name}", {LOGIN: login})
-            known_names.append(LOGIN_PREFIX + name)
-    errors += check_request(request, known_names)
+    errors = check_request_in_system(system, request, placeholders, login)
     with collect_errors(errors):
         request = replace(request, service=system.route_request(request))
         if request.node:

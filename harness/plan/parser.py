@@ -62,7 +62,7 @@ _NEEDED_TO_CHECK = re.compile(
     r"\.properties\.\d+\.(name|python)$"
     r"|\.properties\.\d+\.(always|eventually)(\.\d+)?"
     r"\.(expect(\..+)?|occurs|within|every|service)$"
-    r"|\.workload(?!\.(operations|login)\.)"
+    r"|\.workload(?!\.(operations|login|headers)\.)"
     r"|\.workload\.(login|operations\.[^.]+)(\.\d+)?\.(weight|service)$"
 )
 _ENVIRONMENT_VALUE = re.compile(

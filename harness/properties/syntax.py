@@ -538,11 +538,22 @@ def _check_references(
         for nested_path, name, field in _find_references(expect, path):
             message = f'select one value with `value_path`, and expect only "{{{name}.{field}}}"'
             yield OptionError(nested_path, message)
+    for nested_path, name, _ in _find_references(expect, path):
+        if parsed.for_each not in ("", name):
+            message = f"a query can refer to only one operation, not {parsed.for_each} and {name}"
+            yield OptionError(nested_path, message)
+    if isinstance(expect, str) and re.fullmatch(r"\{(\w+|[\w-]+(\|[\w-]+)+|\d+\.\.\d+)\}", expect):
+        message = (
+            'a property can expect only fields of operations, as in "{OPERATION.FIELD}"; to expect '
+            f"this exact text, write {{equals: {expect!r}}}"
+        )
+        yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
     if operations is None:
         return
     expected = expect.contains_each if isinstance(expect, ExpectEach) else expect
     for reference_path, name, field in (*in_request, *_find_references(expected, path)):
-        if field != COUNT_FIELD or name not in operations or isinstance(expect, ExpectEach):
+        is_count = field == COUNT_FIELD and not (parsed.for_each or isinstance(expect, ExpectEach))
+        if not is_count or name not in operations:
             yield from check_reference(reference_path, f"{name}.{field}", operations)
 
 

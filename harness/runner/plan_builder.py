@@ -18,7 +18,12 @@ from weaklink.harness.base.options import (
     OptionErrors,
     OptionPath,
 )
-from weaklink.harness.client.op_templates import has_login, parse_custom_operations, parse_login
+from weaklink.harness.client.op_templates import (
+    OperationTemplate,
+    has_login,
+    parse_custom_operations,
+    parse_login,
+)
 from weaklink.harness.contracts.application import ApplicationPort
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec
@@ -28,6 +33,7 @@ from weaklink.harness.contracts.system import System, is_import_path
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, list_package_names
+from weaklink.harness.properties.language_limits import add_python_hint, reject_expressions
 from weaklink.harness.properties.python_declarations import PythonDeclarations
 from weaklink.harness.properties.syntax import Property, parse_properties
 from weaklink.harness.properties.watch_periods import apply_default_periods
@@ -95,7 +101,7 @@ class PlanBuilder:
         self._properties: Sequence[Property] = ()
         self._checkers: dict[str, Checker] = {}
         self._build()
-        self.errors = locate_errors(plan, self._errors)
+        self.errors = locate_errors(plan, [*map(add_python_hint, self._errors)])
 
     def to_checkable_plan(self) -> CheckablePlan:
         """Return the plan with the workload, properties and checkers needed to check a history.
@@ -206,6 +212,8 @@ class PlanBuilder:
             try_build(
                 self._errors, ("properties",), check, self._properties, operations, login, system
             )
+        if operations:
+            self._check_expressions(operations)
         declared = {prop.name: prop for prop in self._resolved.python.properties}
         self._properties = [
             apply_default_periods(
@@ -216,3 +224,12 @@ class PlanBuilder:
             )
             for prop in ({prop.name: prop for prop in self._properties} | declared).values()
         ]
+
+    def _check_expressions(self, operations: Mapping[str, OperationTemplate]) -> None:
+        written = self.plan.workload.options["operations"]
+        errors = [
+            *reject_expressions(("workload", "operations"), written, operations),
+            *reject_expressions(("properties",), [*self.plan.properties], operations),
+        ]
+        paths = {error.path for error in errors}  # Other errors there are only consequences.
+        self._errors = [error for error in self._errors if error.path not in paths] + errors

@@ -231,7 +231,7 @@ def check_fault_nodes(
 
     for option in ("targets", "links"):
         for name_path, name in names_with_paths(fault.options.get(option), (*path, option)):
-            if is_node_name(name) and name not in system.services:
+            if is_node_name(name):
                 yield from check_node(name_path, name, all_node_ids(system))
 
 

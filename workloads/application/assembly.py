@@ -67,12 +67,12 @@ class ApplicationWorkload:
     def __init__(
         self, system: MultiServiceSystem, options: Mapping[str, Any], code: UserCode | None
     ) -> None:
-        requests, login_template = route_operations(system, options)
+        requests, login_template, headers = route_operations(system, options)
         login = LoginStep(system, login_template)
         self.clients: ClientProvider = (
             OperationClients(system, requests, login) if requests else system
         )
-        self._queries = QueryExecutor(system, login)
+        self._queries = QueryExecutor(system, login, headers)
         self._python: PythonRuntime | None = None
         if code:
             from weaklink.workloads.application.users import runtime

@@ -39,6 +39,11 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.workloads.application.headers import (
+    add_default_headers,
+    omit_login_headers,
+    parse_default_headers,
+)
 from weaklink.workloads.application.login import LoginStep, SessionKeeper
 
 
@@ -47,6 +52,7 @@ class RoutedOperations(NamedTuple):
 
     requests: Mapping[str, Sequence[ServiceRequest]]
     login: OperationTemplate | None
+    headers: Mapping[str, str]  # The workload's defaults, which these requests already have.
 
 
 def route_operations(system: MultiServiceSystem, options: Mapping[str, Any]) -> RoutedOperations:
@@ -58,18 +64,26 @@ def route_operations(system: MultiServiceSystem, options: Mapping[str, Any]) -> 
     templates, login = parse_custom_operations(options), parse_login(options)
     requests: dict[str, Sequence[ServiceRequest]] = {}
     errors: list[OptionError] = []
+    headers: Mapping[str, str] = {}
+    if templates:
+        with collect_errors(errors):
+            headers = parse_default_headers(system, options, login)
     if login:
         with collect_errors(errors, LOGIN):
-            login = replace(login, requests=_route_template(system, login, login))
+            routed = _route_template(system, login, login, omit_login_headers(headers))
+            login = replace(login, requests=routed)
     for name, template in templates.items():
         with collect_errors(errors, "operations", name):
-            requests[name] = _route_template(system, template, login)
+            requests[name] = _route_template(system, template, login, headers)
     raise_errors(errors)
-    return RoutedOperations(requests, login)
+    return RoutedOperations(requests, login, headers)
 
 
 def _route_template(
-    system: MultiServiceSystem, template: OperationTemplate, login: OperationTemplate | None
+    system: MultiServiceSystem,
+    template: OperationTemplate,
+    login: OperationTemplate | None,
+    headers: Mapping[str, str],
 ) -> tuple[OperationOptions, ...]:
     known_names = [*template.expressions, *template.composed_fields]
     resolved, errors = list[OperationOptions](), list[OptionError]()
@@ -78,7 +92,7 @@ def _route_template(
             resolved.append(resolve_request(system, request, known_names, login))
         known_names += request.capture
     raise_errors(errors)
-    return tuple(resolved)
+    return tuple(add_default_headers(request, headers) for request in resolved)
 
 
 class OperationClients:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from contextlib import closing
 from typing import Any
 
 from msgspec.structs import replace
@@ -65,6 +66,7 @@ from weaklink.harness.client.sql import IdleSqlSessions, SqlRequestExecutor
 from weaklink.harness.contracts.external_system import (
     NodeAddresses,
 )
+from weaklink.workloads.application.headers import add_default_headers, omit_login_headers
 from weaklink.workloads.application.login import LoginStep, SessionKeeper
 
 MAX_IDLE_SQL_SESSIONS = 16  # A Python property may build a different statement for each query.
@@ -73,8 +75,10 @@ MAX_IDLE_SQL_SESSIONS = 16  # A Python property may build a different statement 
 class QueryExecutor:
     """Sends the queries of one run. They share one login, and reuse their SQL connections."""
 
-    def __init__(self, system: MultiServiceSystem, login: LoginStep) -> None:
-        self._system, self._login = system, login
+    def __init__(
+        self, system: MultiServiceSystem, login: LoginStep, headers: Mapping[str, str] | None = None
+    ) -> None:
+        self._system, self._login, self._headers = system, login, headers or {}
         self._sessions: SessionKeeper | None = None
         self._idle_sessions: IdleSqlSessions = {}
 
@@ -98,7 +102,22 @@ class QueryExecutor:
         self._sessions = self._sessions or self._login.make_session_keeper(addresses)
         while len(self._idle_sessions) > MAX_IDLE_SQL_SESSIONS:
             self._idle_sessions.pop(next(iter(self._idle_sessions))).close()
+        query = add_default_headers(query, self._headers)
         return await send_query(query, resolve, placeholders, self._idle_sessions, self._sessions)
+
+    async def render_headers(self, addresses: NodeAddresses) -> dict[str, str]:
+        """Return the workload's `headers` for another client, with a new login if necessary.
+
+        Raises:
+            DefiniteFailureError: If the login fails.
+        """
+        if not self._headers:
+            return {}
+        values = {**self._system.url_placeholders(addresses)}
+        if omit_login_headers(self._headers) != self._headers:
+            with closing(self._login.make_session_keeper(addresses)) as sessions:
+                values.update((await sessions.get_session([ServiceRequest(get="/")])).placeholders)
+        return {name: render_text(template, values) for name, template in self._headers.items()}
 
     def close(self) -> None:
         """Close the connections that `run_query` has left open."""

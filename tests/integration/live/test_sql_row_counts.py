@@ -10,7 +10,11 @@ from weaklink.harness.runner.subprocess_run import run_in_user_namespace
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("database", ["postgres", "galera"])
+@pytest.mark.live
+@pytest.mark.parametrize(
+    "database",
+    [pytest.param(it, marks=pytest.mark.needs(f"system: {it}")) for it in ("postgres", "galera")],
+)
 def test_row_count_rejects_only_operations_that_should_change_rows(database: str) -> None:
     services = {
         "db": database,

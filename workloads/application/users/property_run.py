@@ -365,9 +365,11 @@ class PropertyRun:
 
     def _start_user(self) -> None:
         session, requests = self._session, self._session.activity.requests
-        result, passed = CallResult(), HOOKS.passed
+        result, passed, target = CallResult(), HOOKS.passed, self._target
         try:
             session.start_user()
+            if headers := self._wait(lambda: target.queries.render_headers(target.addresses)):
+                session.user.http.headers.update(headers)
         except Exception as error:
             if is_certainly_bug(error):
                 raise

@@ -23,6 +23,8 @@ from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase
 from weaklink.harness.properties.functions import EvaluationContext, assess_function
 from weaklink.harness.properties.operations import OperationLog
 from weaklink.harness.properties.syntax import PythonProperty
+from weaklink.workloads.application.login import LoginStep
+from weaklink.workloads.application.queries import QueryExecutor
 from weaklink.workloads.application.users.api import User
 from weaklink.workloads.application.users.client import UserClientFactory
 from weaklink.workloads.application.users.property_run import (
@@ -64,7 +66,8 @@ class Evaluator:
     def __init__(self, runner: asyncio.Runner) -> None:
         system: Any = None
         users = UserClientFactory(User, (), 0, SECOND)
-        target = PropertyTarget(system, {}, URLS, users, frozenset({"order"}), frozenset({"pay"}))
+        queries = QueryExecutor(system, LoginStep(system, None))
+        target = PropertyTarget(queries, {}, URLS, users, frozenset({"order"}), frozenset({"pay"}))
         self.inner = PropertyEvaluator(PROPERTY, lambda run: self._function(run), target)
         self._runner = runner
 

@@ -1,0 +1,67 @@
+"""Whole runs with `headers`, with `expect`, and with the documented Python properties."""
+
+from __future__ import annotations
+
+import re
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.cli.main import main
+
+HERE = Path(__file__).parent
+GUIDE = (HERE.parents[2] / "docs/how-to/python-properties.md").read_text()
+EXAMPLE = yaml.safe_load(re.findall(r"```yaml\n(.*?)```", GUIDE, re.DOTALL)[0])
+BUY = EXAMPLE["workload"]["operations"]["buy"]
+# Both leave operations indeterminate. Only those whose response is lost take effect.
+FAULTS = [
+    {"fault": "http", "targets": "api", "effect": effect, "at": at, "duration": "400ms"}
+    for effect, at in (("lose-response", "1s"), ("reset", "2s"))
+]
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", sys.path[:])
+    monkeypatch.setitem(sys.modules, "checks", None)
+    Path("checks.py").write_text("\n".join(re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)))
+
+
+def run_shop(environment: dict[str, str], **keys: Any) -> int:
+    command = [sys.executable, str(HERE / "ticket_server.py"), "{client}"]
+    system = {"services": {"api": {"command": command, "environment": environment}}}
+    plan = {"system": system, "seed": 1, "time_limit": "4s", **keys}
+    Path("plan.yaml").write_text(yaml.safe_dump(plan))
+    return main(["run", "plan.yaml"])
+
+
+def test_documented_properties_allow_for_indeterminate_operations() -> None:
+    assert run_shop({}, **EXAMPLE, nemesis=FAULTS) == EXIT_OK
+
+
+@pytest.mark.parametrize(("bug", "index"), [("overcharges", 0), ("drops", 1), ("keeps", 1)])
+def test_documented_property_finds_bug(bug: str, index: int) -> None:
+    plan = {**EXAMPLE, "properties": [EXAMPLE["properties"][index]]}
+    assert run_shop({"BUG": bug}, **plan, nemesis=FAULTS) == EXIT_FAILED
+
+
+def test_headers_reach_every_request_and_are_not_saved(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TENANT_SECRET", "maple-{unique}-7c1d")
+    workload = {
+        "login": {"post": "/login", "capture": {"token": "token"}},
+        "headers": {"Authorization": "{login.token}", "X-Tenant": "${TENANT_SECRET}"},
+        # The server rejects a repeated header.
+        "operations": {"buy": {**BUY, "headers": {"authorization": "{login.token}"}}},
+    }
+    count = {"get": "/tickets", "value_path": "length(tickets)", "expect": "{buy.count}"}
+    counted = {"name": "counted", "eventually": [{"get": "/takings"}, count]}
+    plan = {"workload": workload, "properties": [counted, EXAMPLE["properties"][0]]}
+    assert run_shop({"LOGIN": "${TENANT_SECRET}"}, **plan) == EXIT_OK
+    saved = b"".join(it.read_bytes() for it in Path("results").rglob("*") if it.is_file())
+    assert b"X-Tenant" in saved
+    assert b"maple-" not in saved and b"example-4f9a1c7e" not in saved
