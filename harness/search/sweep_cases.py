@@ -30,6 +30,7 @@ from weaklink.harness.contracts.steps import (
 )
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, Thresholds
+from weaklink.harness.properties.watch_periods import SIMULATED_SETTLE
 
 DEFAULT_TIME_LIMIT, MAX_RATE = 3 * SECOND, 8.0
 # The long delays outlast common timeouts and leases, which are at most 30 s.
@@ -105,10 +106,12 @@ class SweepCase(Struct, frozen=True):
 
     Attributes:
         cost: Cases with lower costs run first.
+        awaits_retries: Whether a simulation watches for late retries, even if all properties hold.
     """
 
     faults: tuple[PlacedFault, ...]
     cost: int
+    awaits_retries: bool = True
 
     def __str__(self) -> str:
         return ", then ".join(map(str, self.faults))
@@ -186,8 +189,12 @@ def _with_restart(service: Any) -> Any:
 def make_case_plan(recording: Plan, case: SweepCase) -> Plan:
     """Return the plan that injects the faults of a case. It lasts until they have ended."""
     end = max(it.time + it.duration for it in case.faults)
+    settle = recording.settle
+    if settle is None and recording.driver.deterministic and not case.awaits_retries:
+        settle = SIMULATED_SETTLE
     return replace(
         recording,
+        settle=settle,
         title=str(case),
         nemesis=tuple(it.to_spec() for it in case.faults),
         time_limit=max(recording.time_limit, (end // SECOND + 2) * SECOND),
@@ -205,8 +212,25 @@ def list_cases(
             # A crash inside a transaction is like one before its COMMIT, but a race is not.
             is_race = effect is StepEffect.HOLD and event.kind is StepKind.UNCOMMITTED_WRITE
             discount = _KIND_COSTS[event.kind] if is_race else 0
-            cases.append(SweepCase((placed,), cost - discount + _EFFECT_COSTS.get(effect, 0)))
+            cases.append(
+                SweepCase(
+                    (placed,),
+                    cost - discount + _EFFECT_COSTS.get(effect, 0),
+                    _awaits_retries(event, effect),
+                )
+            )
     return sorted(cases, key=lambda case: (case.cost, case.faults[0].time))
+
+
+def _awaits_retries(event: StepEvent, effect: StepEffect) -> bool:
+    """Return whether a case needs the long watch for a repeated write.
+
+    Clients do not retry after the workload. A failed read can make a service repeat a whole job, so
+    one of its cases watches too. A crash at a read leaves the same state as one at the next write.
+    """
+    if event.step.sender == CLIENTS or effect is StepEffect.HOLD:
+        return False
+    return event.kind is StepKind.WRITE or effect is StepEffect.LOSE_REPLY
 
 
 def _select_events(

@@ -36,6 +36,7 @@ from weaklink.harness.report.plots.dependency_graph import (
     find_shortest_cycle,
 )
 from weaklink.harness.report.plots.palette import get_fault_color
+from weaklink.harness.report.plots.panels import find_activity_end
 from weaklink.harness.report.plots.swimlanes import (
     distance_to_time,
     fill_to_limits,
@@ -81,7 +82,7 @@ def build_page_context(
 ) -> AnomalyPageContext:
     """Compute the data that all anomaly pages of a history share."""
     return AnomalyPageContext(
-        calls, faults, build_histogram(calls.values(), history.end_time), history.is_timed
+        calls, faults, build_histogram(calls.values(), find_activity_end(history)), history.is_timed
     )
 
 

@@ -16,7 +16,11 @@ from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.report.plots.canvas import OUTCOME_LABELS, save_figure, use_plot_style
 from weaklink.harness.report.plots.palette import OUTCOME_COLORS
-from weaklink.harness.report.plots.panels import create_time_panels, draw_panel_title
+from weaklink.harness.report.plots.panels import (
+    create_time_panels,
+    draw_panel_title,
+    find_activity_end,
+)
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -82,14 +86,14 @@ def plot_latency(
     legend += [(color, _format_quantile(q)) for q, color in _QUANTILES]
     heights = [170.0 if len(all_series) < 3 else 130.0] * max(len(all_series), 1)
     with use_plot_style():
-        span = (0, history.end_time)
+        span = (0, find_activity_end(history))
         figure, axes = create_time_panels("Latency", note, faults, span, heights, legend)
         fault_stalls = find_fault_impacts(history, exclude_epochs(faults))
         for panel, series, sample in zip(axes, all_series, samples, strict=False):
             _draw_points(panel, series, sample, shown_count > _MAX_VECTOR_POINTS)
             _draw_quantiles(panel, series)
             _style_panel(panel, series)
-            _draw_outages(panel, select_outages(fault_stalls, series.f), history.end_time)
+            _draw_outages(panel, select_outages(fault_stalls, series.f), span[1])
         save_figure(figure, path)
 
 

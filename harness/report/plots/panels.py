@@ -41,6 +41,14 @@ MAX_STRIPS = 10
 STRIP_HEIGHT = 14.0  # In points.
 
 
+def find_activity_end(history: History) -> Nanos:
+    """Return where a time axis ends, which is before a long wait without operations or faults."""
+    times = [call.end_time for call in history.calls]
+    times += [history.ops[position].time for position in history.fault_positions]
+    last = max(times, default=0)
+    return round(last * 1.05) if 0 < 2 * last < history.end_time else history.end_time
+
+
 def create_time_panels(
     title: str,
     note: str,

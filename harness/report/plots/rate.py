@@ -16,7 +16,11 @@ from weaklink.harness.history.op import OK
 from weaklink.harness.report.plots.canvas import OUTCOME_LABELS, save_figure, use_plot_style
 from weaklink.harness.report.plots.latency import LatencySeries, group_into_series
 from weaklink.harness.report.plots.palette import OUTCOME_COLORS
-from weaklink.harness.report.plots.panels import create_time_panels, draw_panel_title
+from weaklink.harness.report.plots.panels import (
+    create_time_panels,
+    draw_panel_title,
+    find_activity_end,
+)
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -43,13 +47,13 @@ _BIN_WIDTHS_S = (
 def plot_rate(path: Path, history: History, faults: Sequence[FaultInterval]) -> None:
     """Plot completed operations per second as an SVG file at `path`."""
     all_series = group_into_series(history.calls)
-    duration_s = max(history.end_time / SECOND, 1e-6)
+    span = (0, find_activity_end(history))
+    duration_s = max(span[1] / SECOND, 1e-6)
     bin_width_s = next((w for w in _BIN_WIDTHS_S if duration_s / w <= 150), duration_s / 150)
     legend = [(OUTCOME_COLORS[outcome], OUTCOME_LABELS[outcome]) for outcome in OUTCOME_COLORS]
     note = f"in bins of {bin_width_s:g} s" if all_series else "no operation finished"
     heights = [120.0 if len(all_series) < 3 else 95.0] * max(len(all_series), 1)
     with use_plot_style():
-        span = (0, history.end_time)
         figure, axes = create_time_panels(
             "Operations per second", note, faults, span, heights, legend
         )

@@ -14,7 +14,7 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import ProcessId
 from weaklink.harness.report.plots.canvas import OUTCOME_LABELS, save_figure, use_plot_style
 from weaklink.harness.report.plots.palette import OUTCOME_COLORS, RED
-from weaklink.harness.report.plots.panels import WIDTH, create_time_panels
+from weaklink.harness.report.plots.panels import WIDTH, create_time_panels, find_activity_end
 from weaklink.harness.report.plots.swimlanes import (
     MARK_COLORS,
     MARK_LABELS,
@@ -57,7 +57,7 @@ def plot_timeline(
     lanes = _assign_lanes(shown_calls, concurrency)
     lane_ids = sorted(set(lanes))
     rows = {name: i for i, name in enumerate(lane_ids)}
-    span = (0, history.end_time)
+    span = (0, find_activity_end(history))
     if len(shown_calls) < len(history.calls):
         span = (
             shown_calls[0].invoke.time,
