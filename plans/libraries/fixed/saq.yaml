@@ -37,7 +37,7 @@ workload:
     job: {post: "/{unique}"}
 properties:
   - name: no job is left waiting
-    eventually: {sql: "select count(*) from saq_jobs where status = 'queued'", expect: 0}
+    eventually: {sql: "select count(*) from saq_jobs where status = 'queued'", expect: 0, within: 30s}
 time_limit: 10s
 rate: 4
 concurrency: 2
