@@ -68,7 +68,6 @@ class SystemTraits(NamedTuple):
         runs_project_files: Whether its commands may use any file of the user's project.
         named_after_program: Whether its display name comes from the program in its options.
         plan_defines_client: Whether the plan defines the client's operations and the state dump.
-        can_report_state: Whether its protocol has any way for nodes to report their state.
     """
 
     first_node_number: int = 1
@@ -76,13 +75,10 @@ class SystemTraits(NamedTuple):
     runs_project_files: bool = False
     named_after_program: bool = False
     plan_defines_client: bool = False
-    can_report_state: bool = True
 
 
 _TRAITS = {
-    "maelstrom": SystemTraits(
-        first_node_number=0, named_after_program=True, can_report_state=False
-    ),
+    "maelstrom": SystemTraits(first_node_number=0, named_after_program=True),
     "program": SystemTraits(
         runs_project_files=True, named_after_program=True, plan_defines_client=True
     ),

@@ -305,3 +305,44 @@ def test_infrastructure_errors_and_bundled_invariants_have_their_own_codes() -> 
     ]
     assert calls
     assert [location for location, keywords in calls if "code" not in keywords] == []
+
+
+BROAD_HANDLER = re.compile(
+    r"\bexcept:|\b(except |suppress\()[^:]*\b(Exception|BaseException|WeaklinkError)\b"
+)
+
+
+def find_unexplained_handlers(source: str) -> list[int]:
+    """Return the lines that discard a broad exception, without a comment there or just above."""
+    lines, found = ["", *source.splitlines()], []
+    for node in ast.walk(ast.parse(source)) if BROAD_HANDLER.search(source) else ():
+        if isinstance(node, ast.ExceptHandler):
+            # Ruff reports a name that the handler does not use.
+            if node.name or isinstance(node.body[-1], ast.Raise):
+                continue
+        elif not isinstance(node, ast.With):
+            continue
+        header = " ".join(lines[node.lineno : node.body[0].lineno])
+        has_reason = "# " in header or lines[node.lineno - 1].lstrip().startswith("#")
+        if BROAD_HANDLER.search(header) and not has_reason:
+            found.append(node.lineno)
+    return found
+
+
+def test_discarded_broad_exceptions_have_a_stated_reason() -> None:
+    """See docs/explanation/verdict-rules.md for the reasons that are acceptable."""
+    found = {path: find_unexplained_handlers(path.read_text()) for path in FILES}
+    assert {path: lines for path, lines in found.items() if lines} == {}
+
+
+@pytest.mark.parametrize(
+    ("source", "lines"),
+    [
+        ("try: f()\nexcept (OSError, Exception):\n    pass", [2]),
+        ("with suppress(Exception):\n    f()", [1]),
+        ("with suppress(Exception):  # A reason.\n    f()", []),
+        ("try: f()\nexcept Exception:\n    raise", []),
+    ],
+)
+def test_discarded_exception_is_detected(source: str, lines: list[int]) -> None:
+    assert find_unexplained_handlers(source) == lines

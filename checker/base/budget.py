@@ -255,26 +255,32 @@ def memory_limit_reached(limit_bytes: int) -> Finding:
 
 
 def with_limit_hint(result: CheckResult, time_hint: str, memory_hint: str) -> CheckResult:
-    """If a time or memory limit stopped the check, append the matching hint to its message.
+    """If a time or memory limit stopped the check, make the matching hint its remedy.
 
     Each hint tells the user how to raise that limit. Other results are returned unchanged.
 
     >>> result = CheckResult.unknown(memory_limit_reached(1 << 30))
-    >>> with_limit_hint(result, "wait", "buy more").message
-    'memory limit of 1 GB. To allow more memory, buy more'
+    >>> with_limit_hint(result, "wait", "buy more").findings[0].remedy
+    'To allow more memory, buy more.'
     """
-    for finding in result.findings:
-        if suffix := format_limit_hint(finding, time_hint, memory_hint):
-            return replace(result, message=f"{result.message}{suffix}")
-    return result
+    findings = tuple(
+        replace(it, remedy=f"{hint}.") if (hint := _select_hint(it, time_hint, memory_hint)) else it
+        for it in result.findings
+    )
+    return replace(result, findings=findings)
 
 
 def format_limit_hint(finding: Finding, time_hint: str, memory_hint: str) -> str:
     """Return the sentence to append to the message of a limit, or "" for any other finding."""
+    hint = _select_hint(finding, time_hint, memory_hint)
+    return f". {hint}" if hint else ""
+
+
+def _select_hint(finding: Finding, time_hint: str, memory_hint: str) -> str:
     if finding.code == FindingCode.TIME_LIMIT:
-        return f". To allow more time, {time_hint}"
+        return f"To allow more time, {time_hint}"
     if finding.code == FindingCode.MEMORY_LIMIT:
-        return f". To allow more memory, {memory_hint}"
+        return f"To allow more memory, {memory_hint}"
     return ""
 
 

@@ -285,7 +285,7 @@ def step_ignoring_result(model: Model, state: Any, f: str, value: Any) -> Any:
     """
     try:
         return model.step(state, f, value, UNKNOWN)
-    except Exception:
+    except Exception:  # The model need not support unknown results.
         return None
 
 

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from msgspec import UNSET, Struct
 
 from weaklink.checker.base.op_queries import group_by
+from weaklink.checker.run.thresholds import suggest_lower_thresholds
 from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
@@ -50,6 +51,7 @@ class EvidenceChecker:
         thresholds: The plan's thresholds. Only those that the plan sets apply.
         nodes: The nodes that clients send requests to.
         has_checks: Whether the plan has a property, or names any other check.
+        is_python: Whether the operations are written in Python.
     """
 
     name = "evidence"
@@ -61,7 +63,9 @@ class EvidenceChecker:
         nodes: Sequence[NodeId],
         *,
         has_checks: bool,
+        is_python: bool = False,
     ) -> None:
+        self._is_python = is_python
         self._operations, self._thresholds = operations, thresholds
         self._nodes, self._has_checks = nodes, has_checks
 
@@ -85,10 +89,7 @@ class EvidenceChecker:
             *self._check_faults(history),
         )
         if not self._has_checks and not history.observations(ASSERTION_F):
-            message = (
-                "nothing checks the results of the operations (add `properties`, or write "
-                "`checkers: [availability]` to test only for crashes and recovery)"
-            )
+            message = "nothing checks the results of the operations"
             findings += (FindingCode.NOTHING_CHECKED.finding(message),)
         if not findings:
             return CheckResult(Verdict.VALID)
@@ -111,18 +112,24 @@ class EvidenceChecker:
                 owner = "`thresholds." if operation.min_ok_ops is None else "its `"
                 yield FindingCode.TOO_FEW_OPERATIONS.finding(
                     f"{pluralize(succeeded[name], f'`{name}` operation')} succeeded, but "
-                    f"{owner}min_ok_ops` requires {minimum:,} (increase --time-limit or lower the "
-                    "threshold)",
+                    f"{owner}min_ok_ops` requires {minimum:,}",
+                    remedy="Increase --time-limit. If this is enough, "
+                    f"{self._suggest_minimum(name, succeeded[name])}.",
                     operation=name,
                     threshold="min_ok_ops",
                 )
             elif name in calls:
-                yield _explain_failures(name, calls[name])
+                yield _explain_failures(name, calls[name], self._suggest_minimum(name, 0))
             else:
                 blocked_by = sorted(
                     other for other in operation.dependencies if not succeeded[other]
                 )
-                yield _explain_never_invoked(name, blocked_by)
+                yield _explain_never_invoked(name, blocked_by, self._suggest_minimum(name, 0))
+
+    def _suggest_minimum(self, name: str, count: int) -> str:
+        if self._is_python:
+            return f"decorate `{name}` with `@weaklink.operation(min_ok_ops={count})`"
+        return f"set `min_ok_ops: {count}` on the operation `{name}`"
 
     def _check_reads(self, history: History) -> Iterator[Finding]:
         """Yield a finding for each node that served fewer reads than the plan requires."""
@@ -136,8 +143,8 @@ class EvidenceChecker:
             if served[node] < minimum:
                 yield FindingCode.TOO_FEW_OPERATIONS.finding(
                     f"{node} served {pluralize(served[node], 'read')}, but "
-                    f"`thresholds.reads_per_node` requires {minimum:,} (increase --time-limit or "
-                    "lower the threshold)",
+                    f"`thresholds.reads_per_node` requires {minimum:,}",
+                    remedy=suggest_lower_thresholds({"reads_per_node": served[node]}),
                     node=node,
                     threshold="reads_per_node",
                 )
@@ -152,14 +159,14 @@ class EvidenceChecker:
             if count < minimum:
                 yield FindingCode.TOO_FEW_OPERATIONS.finding(
                     f"{pluralize(count, 'operation')} succeeded during `{kind}` faults, but "
-                    f"`thresholds.min_ok_ops_during_faults` requires {minimum:,} (lengthen the "
-                    "faults or lower the threshold)",
+                    f"`thresholds.min_ok_ops_during_faults` requires {minimum:,}",
+                    remedy=suggest_lower_thresholds({"min_ok_ops_during_faults": count}),
                     fault=kind,
                     threshold="min_ok_ops_during_faults",
                 )
 
 
-def _explain_failures(name: str, calls: Sequence[Call]) -> Finding:
+def _explain_failures(name: str, calls: Sequence[Call], make_optional: str) -> Finding:
     """Return the finding for an operation whose `calls` all failed, with its most common errors."""
     by_code = group_by(
         calls, lambda call: str(call.last_op.code or "no-error") if call.completion else "open"
@@ -170,8 +177,9 @@ def _explain_failures(name: str, calls: Sequence[Call]) -> Finding:
         for code in codes[:MAX_ERRORS_SHOWN]
     )
     return FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
-        f"`{name}` never succeeded: {errors} (correct the request, or set `min_ok_ops: 0` on the "
-        "operation if it is meant to be rejected)",
+        f"`{name}` never succeeded: {errors}",
+        remedy=f"Correct the request; --smoke shows it. If it is meant to be rejected, "
+        f"{make_optional}.",
         operation=name,
         errors={code: len(by_code[code]) for code in codes},
     )
@@ -185,7 +193,7 @@ def _quote_error_detail(call: Call) -> str:
     return f" '{truncate_end(detail, MAX_ERROR_DETAIL_CHARS)}'" if detail else ""
 
 
-def _explain_never_invoked(name: str, blocked_by: Collection[str]) -> Finding:
+def _explain_never_invoked(name: str, blocked_by: Collection[str], make_optional: str) -> Finding:
     """Return the finding for an operation that was never invoked.
 
     `blocked_by` are the operations that it depends on, and that never succeeded.
@@ -193,11 +201,13 @@ def _explain_never_invoked(name: str, blocked_by: Collection[str]) -> Finding:
     if blocked_by:
         others = join_with_conjunction([f"`{other}`" for other in blocked_by], "and")
         reason = f", because it needs a value from {others}, which never succeeded"
+        remedy = f"Correct {others}, or {make_optional}."
     else:
-        reason = (
-            " (increase --time-limit or its `weight`, or set `min_ok_ops: 0` on the operation if "
-            "it is meant to be rare)"
-        )
+        reason = ""
+        remedy = f"Increase --time-limit or its `weight`. If it is rare, {make_optional}."
     return FindingCode.OPERATION_NEVER_INVOKED.finding(
-        f"`{name}` was never invoked{reason}", operation=name, blocked_by=list(blocked_by)
+        f"`{name}` was never invoked{reason}",
+        remedy=remedy,
+        operation=name,
+        blocked_by=list(blocked_by),
     )

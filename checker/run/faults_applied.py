@@ -29,7 +29,7 @@ INSTALLED = "installed"
 # had nothing to lose because the program had correctly synced them.
 _NO_PACKET_EFFECT = "did not delay, drop, duplicate or reorder any message"
 _NO_REQUEST_EFFECT = (
-    "affected no request (check its links, method and path; only plain HTTP/1 is recognized)"
+    "affected no request (only plain HTTP/1 with its links, method and path is recognized)"
 )
 REQUIRED_EVIDENCE: dict[str, tuple[str, ...]] = {
     "partition": ("dropped no message", "dropped", "unused"),
@@ -101,8 +101,7 @@ def _check_overlap(history: History) -> Finding | None:
     ):
         return None
     return FindingCode.NO_OPERATION_DURING_FAULTS.finding(
-        "no operation was attempted while a fault was active (lengthen the faults, schedule them "
-        "earlier or increase `rate`)"
+        "no operation was attempted while a fault was active"
     )
 
 
@@ -149,21 +148,17 @@ def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
 
 
 def _not_scheduled_finding(kind: str) -> Finding:
-    return FindingCode.FAULT_NOT_SCHEDULED.finding(_describe_not_scheduled([kind]), fault=kind)
+    remedy = "If the program has changed, run `weaklink sweep` to list its steps."
+    return FindingCode.FAULT_NOT_SCHEDULED.finding(
+        _describe_not_scheduled([kind]), remedy=remedy if kind == "step" else "", fault=kind
+    )
 
 
 def _describe_not_scheduled(kinds: Sequence[str]) -> str:
-    """Say that the run ended before any fault of these kinds started, and what to change."""
     if [*kinds] == ["step"]:
-        return (
-            "the step of a `step` fault was not reached (if the program has changed, run "
-            "`weaklink sweep` to list its steps)"
-        )
+        return "the step of a `step` fault was not reached"
     names = join_with_conjunction([f"`{kind}`" for kind in kinds], "or")
-    return (
-        f"the run ended before the first {names} fault (increase --time-limit or schedule the "
-        f"{'fault' if len(kinds) == 1 else 'faults'} earlier)"
-    )
+    return f"the run ended before the first {names} fault"
 
 
 def _describe_problems(problems: Sequence[Finding]) -> str:

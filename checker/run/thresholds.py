@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import chain
+from typing import NamedTuple
 
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
@@ -43,18 +44,26 @@ def _describe_timeouts(history: History) -> list[str]:
     return [f"{pluralize(timeouts, 'operation')} timed out"] if timeouts > len(errors) / 2 else []
 
 
-def _describe_shortfall(counts: Sequence[str], key: str, minimum: int, remedy: str) -> list[str]:
-    """Format the message that says a run missed the threshold named `key`.
+def suggest_lower_thresholds(reached: Mapping[str, int]) -> str:
+    """Return the remedy for missed thresholds, given the count that the run reached for each."""
+    only_faults = set(reached) == {"min_ok_ops_during_faults"}
+    increase = "the faults' `duration`" if only_faults else "--time-limit"
+    values = ", ".join(f"{key}: {count}" for key, count in reached.items())
+    return f"Increase {increase}. If this is enough, set `thresholds: {{{values}}}` in the plan."
 
-    `counts` are phrases that state the counts below `minimum`. `remedy` tells the user what to
-    change. Return a list with the one message, or an empty list if `counts` is empty.
-    """
-    if not counts:
-        return []
-    return [
-        f"{join_with_conjunction(counts, 'and')}, but `thresholds.{key}` requires {minimum:,}"
-        f"{' each' if len(counts) > 1 else ''} ({remedy})"
-    ]
+
+class _Shortfall(NamedTuple):
+    """A missed threshold. `counts` has each count below `minimum`, by the phrase that states it."""
+
+    key: str
+    minimum: int
+    counts: Mapping[str, int]
+
+    def __str__(self) -> str:
+        return (
+            f"{join_with_conjunction([*self.counts], 'and')}, but `thresholds.{self.key}` "
+            f"requires {self.minimum:,}{' each' if len(self.counts) > 1 else ''}"
+        )
 
 
 def _mostly_lacks_quorum(span: Interval, no_quorum: Sequence[QuorumLoss]) -> bool:
@@ -92,53 +101,54 @@ class ThresholdChecker(StagedChecker):
         """Run the wrapped checker; valid becomes unknown if too few operations succeeded."""
         stages = iter_check_stages(self.checker, history, budget)
         first = next(stages)
-        shortfalls = self.find_shortfalls(history) if first.verdict == Verdict.VALID else []
+        shortfalls = self._find_missed(history) if first.verdict == Verdict.VALID else []
         if not shortfalls:
             yield first
             yield from stages
             return
-        shortfalls += _describe_timeouts(history)
-        message = f"too little observed: {'; '.join(shortfalls)}"
+        reasons = [*map(str, shortfalls), *_describe_timeouts(history)]
+        message = f"too little observed: {'; '.join(reasons)}"
+        remedy = suggest_lower_thresholds({it.key: min(it.counts.values()) for it in shortfalls})
         succeeded = Counter(call.invoke.f for call in history.calls if call.is_ok)
-        finding = FindingCode.TOO_FEW_OPERATIONS.finding(message, succeeded=dict(succeeded))
+        finding = FindingCode.TOO_FEW_OPERATIONS.finding(
+            message, remedy=remedy, succeeded=dict(succeeded)
+        )
         for result in chain([first], stages):
             yield replace(result, verdict=Verdict.UNKNOWN, message=message, findings=(finding,))
 
     def find_shortfalls(self, history: History) -> list[str]:
         """Describe each minimum number of successful operations that the history does not reach."""
+        return [*map(str, self._find_missed(history))]
+
+    def _find_missed(self, history: History) -> list[_Shortfall]:
         ok_ops = [call.last_op for call in history.calls if call.is_ok]
         by_f = Counter(op.f for op in ok_ops)
         by_node = Counter(op.node for op in ok_ops if op.f in READ_OPS)
-        shortfalls = _describe_shortfall(
-            [
-                f"{pluralize(by_f[f], f'`{f}` operation')} succeeded"
-                for f in sorted(self._required_ops)
-                if by_f[f] < self._min_ok_ops
-            ],
-            "min_ok_ops",
-            self._min_ok_ops,
-            "increase --time-limit or lower the threshold",
+        operations = {
+            f"{pluralize(by_f[f], f'`{f}` operation')} succeeded": by_f[f]
+            for f in sorted(self._required_ops)
+            if by_f[f] < self._min_ok_ops
+        }
+        has_reads = any(f in READ_OPS for f in self._required_ops)
+        reads = {
+            f"{node} served {pluralize(by_node[node], 'read')}": by_node[node]
+            for node in self._nodes
+            if has_reads and by_node[node] < self._reads_per_node
+        }
+        shortfalls = (
+            _Shortfall("min_ok_ops", self._min_ok_ops, operations),
+            _Shortfall("reads_per_node", self._reads_per_node, reads),
+            self._find_fault_shortfall(history),
         )
-        if any(f in READ_OPS for f in self._required_ops):
-            shortfalls += _describe_shortfall(
-                [
-                    f"{node} served {pluralize(by_node[node], 'read')}"
-                    for node in self._nodes
-                    if by_node[node] < self._reads_per_node
-                ],
-                "reads_per_node",
-                self._reads_per_node,
-                "increase --time-limit, or set the threshold to 0 if some nodes serve no reads",
-            )
-        return shortfalls + self._find_fault_shortfalls(history)
+        return [shortfall for shortfall in shortfalls if shortfall.counts]
 
-    def _find_fault_shortfalls(self, history: History) -> list[str]:
-        """Describe the kinds of fault during which too few operations succeeded."""
+    def _find_fault_shortfall(self, history: History) -> _Shortfall:
+        """Find the kinds of fault during which too few operations succeeded."""
         faults = find_fault_intervals(history)
         no_quorum = find_quorum_losses(faults, self._nodes)
         min_ok = self._min_ok_ops_during_faults
         ok_times = sorted(call.end_time for call in history.calls if call.is_ok)
-        counts = []
+        counts = {}
         for kind in dict.fromkeys(fault.kind for fault in faults):
             spans = [(fault.start, fault.effect_end) for fault in faults if fault.kind == kind]
             count = sum(
@@ -146,7 +156,5 @@ class ThresholdChecker(StagedChecker):
                 for start, end in merge_intervals(spans)
             )
             if count < min_ok and not all(_mostly_lacks_quorum(span, no_quorum) for span in spans):
-                counts.append(f"{pluralize(count, 'operation')} succeeded during `{kind}` faults")
-        return _describe_shortfall(
-            counts, "min_ok_ops_during_faults", min_ok, "lengthen the faults or lower the threshold"
-        )
+                counts[f"{pluralize(count, 'operation')} succeeded during `{kind}` faults"] = count
+        return _Shortfall("min_ok_ops_during_faults", min_ok, counts)

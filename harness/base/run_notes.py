@@ -19,7 +19,6 @@ class NoteCode(StrEnum):
     READS_NOT_CHECKED = "reads-not-checked"
     DUPLICATE_DELIVERIES = "duplicate-deliveries"
     NO_MAJORITY = "no-majority"
-    CONVERGENCE_NOT_CHECKED = "convergence-not-checked"
     MESSAGES_PER_OPERATION = "messages-per-operation"
     CONNECTIONS_REFUSED = "connections-refused"
     CONTROLLER_STALLED = "controller-stalled"
@@ -28,9 +27,6 @@ class NoteCode(StrEnum):
     NO_NETWORK_ISOLATION = "no-network-isolation"
     SERVICE_UNREACHABLE = "service-unreachable"
     VARIABLE_IGNORED = "variable-ignored"
-    STUB_ROUTE_MISSING = "stub-route-missing"
-    STUB_REQUEST_INVALID = "stub-request-invalid"
-    STUB_NOT_CALLED = "stub-not-called"
     LINKS_UNUSED = "links-unused"
     HASH_SEED_NOT_FIXED = "hash-seed-not-fixed"
     NONDETERMINISTIC_RUN = "nondeterministic-run"
@@ -52,6 +48,12 @@ class NoteCode(StrEnum):
     TRACE_FAILED = "trace-failed"
     REPORT_FAILED = "report-failed"
     TRACEBACK_SAVED = "traceback-saved"
+
+    # Only in runs that an earlier version saved
+    CONVERGENCE_NOT_CHECKED = "convergence-not-checked"
+    STUB_ROUTE_MISSING = "stub-route-missing"
+    STUB_REQUEST_INVALID = "stub-request-invalid"
+    STUB_NOT_CALLED = "stub-not-called"
 
 
 # The notes that name a reason why the seed may not reproduce a simulated run.

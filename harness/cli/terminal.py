@@ -161,7 +161,7 @@ def _configure_readline(completions: Sequence[str]) -> ModuleType | None:
     readline.set_completer(complete)
     readline.set_completer_delims(" ")
     readline.set_history_length(HISTORY_LENGTH)
-    with contextlib.suppress(Exception):
+    with contextlib.suppress(Exception):  # The shell works without completion.
         readline.parse_and_bind("tab: complete")
     return readline
 

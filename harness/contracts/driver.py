@@ -18,6 +18,7 @@ from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.application import ApplicationPort
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem, GatewayClient
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.nemesis import ClusterView, Nemesis, has_request_faults
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.state_machine import ClientStateMachine
@@ -238,6 +239,7 @@ class DriverResult(Struct, frozen=True):
         node_failures: Crashes and start-up failures that are attributed to the nodes.
         infrastructure_errors: Failures that are not attributed to the nodes.
         notes: Remarks that help the user to interpret the run.
+        gaps: What the driver should have observed, but could not.
     """
 
     node_states: Mapping[NodeId, NodeState]
@@ -246,6 +248,7 @@ class DriverResult(Struct, frozen=True):
     node_failures: Sequence[ErrorInfo] = ()
     infrastructure_errors: Sequence[ErrorInfo] = ()
     notes: Sequence[RunNote] = ()
+    gaps: Sequence[Gap] = ()
 
 
 class DriverStatus(Struct, frozen=True):

@@ -84,13 +84,17 @@ class FindingCode(StrEnum):
     def finding(self, message: str, /, *, remedy: str = "", **fields: Any) -> Finding:
         """Create a finding with this code, omitting fields that are None.
 
+        Without a `remedy`, the finding gets its code's entry in `DEFAULT_REMEDIES`, if any.
+
         >>> finding = FindingCode.FAULT_NOT_APPLIED.finding("no kill", fault="kill", requested=3)
         >>> finding.code, finding.identity, finding.details
         ('fault-not-applied', {'fault': 'kill'}, {'requested': 3})
         """
         details = {name: value for name, value in fields.items() if value is not None}
         identity = {name: details.pop(name) for name in self.identifying_fields if name in details}
-        return Finding(self.value, message, identity, details, remedy)
+        return Finding(
+            self.value, message, identity, details, remedy or DEFAULT_REMEDIES.get(self, "")
+        )
 
     # Any checker: no verdict
     TIME_LIMIT = "time-limit"
@@ -261,3 +265,77 @@ class FindingCode(StrEnum):
     CONFIG_NOT_READY = "config-not-ready"
     HERD_EFFECT = "herd-effect"
     WRONG_MESSAGE_COUNT = "wrong-message-count"
+
+
+_LONGER_RUN = "Run for longer, with --time-limit or the plan's `time_limit`."
+
+# How to resolve the findings that never show a violation, unless the checker knows more.
+DEFAULT_REMEDIES = {
+    FindingCode.TIME_LIMIT: "Check the history again with a longer time limit.",
+    FindingCode.MEMORY_LIMIT: "Check the history again with a larger memory limit.",
+    FindingCode.OUT_OF_MEMORY: "Free some memory, and check the history again with --jobs 1.",
+    FindingCode.SEARCH_LIMIT: (
+        "Check a shorter history, or use fewer clients, as with `concurrency: 3`."
+    ),
+    FindingCode.CHECKER_CRASHED: (
+        "If the checker is your own, correct it. Otherwise report this as a bug in Weaklink, "
+        "with the history."
+    ),
+    FindingCode.MODEL_CRASHED: "Correct the model, so that it handles this operation.",
+    FindingCode.WORKER_CRASHED: "Check the history again with --jobs 1.",
+    FindingCode.CHECK_NOT_RUN: "Enable the check, or remove it from the plan's `expect`.",
+    FindingCode.MALFORMED_HISTORY: (
+        "Correct the client that recorded the operation, or choose a model that matches it."
+    ),
+    FindingCode.AMBIGUOUS_HISTORY: (
+        "Record a history in which each value is written once, and the final reads succeed."
+    ),
+    FindingCode.INCOMPLETE_HISTORY: (
+        "Start from an empty system, and record the requests of all clients and the complete "
+        "logs of the nodes."
+    ),
+    FindingCode.MISSING_FIELD: (
+        "Have the client record this field, or choose a check that does not need it."
+    ),
+    FindingCode.TOO_FEW_OPERATIONS: _LONGER_RUN,
+    FindingCode.NO_SUCCESSFUL_OPERATIONS: (
+        "Look up the operations' errors in the history. If faults caused them, run for longer "
+        "with --time-limit."
+    ),
+    FindingCode.OPERATION_NEVER_INVOKED: _LONGER_RUN,
+    FindingCode.NOTHING_CHECKED: (
+        "Add `properties` to the plan. To test only for crashes and recovery, add "
+        "`checkers: [availability]`."
+    ),
+    FindingCode.NO_FINAL_READ: (
+        "End the history with a successful read. If the system was still recovering, give it "
+        "more time in the plan, as with `recovery_time: 30s`."
+    ),
+    FindingCode.FAULT_NOT_SCHEDULED: (
+        "Increase --time-limit, or schedule the fault earlier, as with `at: 1s`."
+    ),
+    FindingCode.FAULT_NOT_APPLIED: (
+        "Correct the fault's `targets`, or see what this machine lacks with `weaklink doctor`.\n"
+        "To pass without the fault, add `thresholds: {all_faults_applied: false}` to the plan."
+    ),
+    FindingCode.FAULT_NOT_HEALED: "Let the run finish, or give the fault a shorter `duration`.",
+    FindingCode.FAULT_WITHOUT_EFFECT: (
+        "Aim the fault at nodes and links that the workload uses, or increase its `duration`.\n"
+        "To pass without the fault, add `thresholds: {all_faults_applied: false}` to the plan."
+    ),
+    FindingCode.NO_OPERATION_DURING_FAULTS: (
+        "Increase the faults' `duration` or the plan's `rate`, or schedule a fault earlier, as "
+        "with `at: 1s`."
+    ),
+    FindingCode.REPLICA_BEHIND: (
+        "Give the replicas more time to catch up, as with `recovery_time: 30s` in the plan."
+    ),
+    FindingCode.REPLICA_STATE_MISSING: (
+        "Make sure that the system has a `dump` that works on every node. If a node was still "
+        "starting, give it more time, as with `recovery_time: 30s` in the plan."
+    ),
+    FindingCode.NODE_REPORT_UNREADABLE: (
+        "Have the node append complete lines to a file that Weaklink may read. If a log pattern "
+        "took too long, simplify it."
+    ),
+}

@@ -19,7 +19,18 @@ class GapCode(StrEnum):
     """Identifies a kind of gap. docs/reference/codes.md describes each of them."""
 
     # Runs
+    CHECK_SKIPPED = "check-skipped"
+    RUN_NOT_FINISHED = "run-not-finished"
+    READS_NOT_CHECKED = "reads-not-checked"
+    STUB_ROUTE_MISSING = "stub-route-missing"
+    STUB_REQUEST_INVALID = "stub-request-invalid"
+    STUB_NOT_CALLED = "stub-not-called"
     RECOVERY_NOT_CHECKED = "recovery-not-checked"
+
+    # Campaigns
+    PLANS_NOT_RUN = "plans-not-run"
+    RUNS_WITHOUT_VERDICT = "runs-without-verdict"
+    STEPS_NOT_RECORDED = "steps-not-recorded"
 
     # Sweeps
     CASES_NOT_RUN = "cases-not-run"

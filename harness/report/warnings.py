@@ -13,7 +13,7 @@ from weaklink.harness.base.errors import WeaklinkError, truncate_middle
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SeededVariant, SystemInfo
-from weaklink.harness.history.history import History
+from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op
 from weaklink.harness.plan.schema import Plan
@@ -142,27 +142,35 @@ def warn_uniform_failures(history: History) -> list[RunNote]:
     return notes
 
 
-def warn_unchecked_reads(history: History) -> list[RunNote]:
-    """Return a note if some reads got a malformed response, which no checker could examine.
+def find_unparsed_reads(history: History) -> list[Call]:
+    """Return the reads that got a malformed response, which no checker could examine.
 
     Such a response may hide data loss, such as a file that lost its contents. If no read succeeded,
-    `warn_uniform_failures` reports that instead.
+    the list is empty, because `warn_uniform_failures` and the thresholds report that.
     """
-    malformed = [op for op in history.ops if op.type == FAIL and op.code == "malformed-response"]
-    succeeded_fs = {op.f for op in history.ops if op.type == OK}
-    malformed = [op for op in malformed if op.f in succeeded_fs]
-    if not malformed:
-        return []
-    subject = "1 read was" if len(malformed) == 1 else f"{len(malformed)} reads were"
-    error = malformed[0].error
+    failed = (call for call in history.calls if call.last_op.type == FAIL)
+    malformed = [call for call in failed if call.last_op.code == "malformed-response"]
+    succeeded_fs = {op.f for op in history.ops if op.type == OK} if malformed else set()
+    return [call for call in malformed if call.invoke.f in succeeded_fs]
+
+
+def describe_unparsed_reads(reads: Sequence[Call]) -> str:
+    """Count the reads that got a malformed response, and quote the first error."""
+    subject = "1 read was" if len(reads) == 1 else f"{len(reads)} reads were"
+    error = reads[0].last_op.error
     first_error = truncate_middle(
         _format_error(error[1:] if isinstance(error, (list, tuple)) else error)
     )
-    message = (
-        f"{subject} NOT CHECKED, because the client could not parse a value from the response: "
+    return (
+        f"{subject} not checked, because the client could not parse a value from the response: "
         f"{first_error}"
     )
-    return [RunNote(NoteCode.READS_NOT_CHECKED, message)]
+
+
+def warn_unchecked_reads(history: History) -> list[RunNote]:
+    """Return a note if some reads got a malformed response."""
+    reads = find_unparsed_reads(history)
+    return [RunNote(NoteCode.READS_NOT_CHECKED, describe_unparsed_reads(reads))] if reads else []
 
 
 def warn_duplicate_deliveries(results: Mapping[str, CheckResult]) -> list[RunNote]:

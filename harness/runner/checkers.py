@@ -48,6 +48,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
             list_declared_operations(built, required_ops),
             plan.thresholds,
             nodes,
+            is_python=plan.has_user_class,
             has_checks=bool(built.properties)
             or _names_any_check(plan)
             or any(it.checks_inputs for it in built.python.operations),

@@ -185,7 +185,7 @@ def _write_failure_report(run_dir: Path, plan: Plan, outcome: RunResult) -> None
     """
     from weaklink.harness.report import failure_report
 
-    with suppress(Exception):
+    with suppress(Exception):  # The run's own error is reported either way.
         history = load_history(run_dir, {})
         failure_report.write_failure_report(
             run_dir,

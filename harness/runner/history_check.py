@@ -20,7 +20,6 @@ from msgspec.structs import replace
 from weaklink.checker.base.budget import (
     LimitExceeded,
     default_budget,
-    format_limit_hint,
     run_within_limits,
     with_limit_hint,
 )
@@ -155,8 +154,8 @@ def report_limit(name: str, model: str, limit: Finding, start: float) -> History
 
     `start` is the `time.perf_counter()` at which work on the input began.
     """
-    message = limit.message + format_limit_hint(limit, *LIMIT_HINTS)
-    return replace(_report_unchecked(name, model, message, start), findings=(limit,))
+    findings = with_limit_hint(CheckResult.unknown(limit), *LIMIT_HINTS).findings
+    return replace(_report_unchecked(name, model, limit.message, start), findings=findings)
 
 
 def _report_unchecked(name: str, model: str, message: str, start: float) -> HistoryReport:

@@ -214,7 +214,7 @@ def _run_child(
     except BaseException as error:
         try:
             copy = pickle.loads(pickle.dumps(error))
-        except Exception:
+        except Exception:  # The error cannot be pickled, so send its text.
             copy = RuntimeError(f"{type(error).__name__}: {error}")
         if isinstance(copy, Exception):  # The notes of an interrupt are shown to the user.
             copy.add_note(traceback.format_exc())

@@ -190,7 +190,7 @@ class _AssertionReader:
 
     Attributes:
         assertions: Each distinct result of each assertion, with the time when it was first seen.
-        read_error: The first parse error, which may hide a failed assertion, or "".
+        read_error: The first read or parse error, which may hide a failed assertion, or "".
     """
 
     def __init__(self, node: NodeId, node_dir: Path) -> None:
@@ -207,10 +207,15 @@ class _AssertionReader:
         Small files are read again in full, because another process of the node may have truncated
         and rewritten them.
         """
-        with suppress(OSError):  # A remote node has no local directory yet.
+        try:
             for name in sorted(os.listdir(self._node_dir)):
                 if name.endswith(".jsonl") and fnmatch(name, ASSERTION_FILE_GLOB):
                     self._read_file(name, now)
+        except FileNotFoundError:  # A remote node has no local directory yet.
+            pass
+        except OSError as error:
+            problem = f"the assertions of {self.node} cannot be read: {error.strerror}"
+            self.read_error = self.read_error or problem
 
     def _read_file(self, name: str, now: Nanos) -> None:
         """Parse the new lines of one of the node's assertion files, if the file has changed."""

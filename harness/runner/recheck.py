@@ -25,7 +25,7 @@ from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.html.anomaly_index import ANOMALIES_DIR, OUTPUT_SUFFIXES
-from weaklink.harness.runner import build
+from weaklink.harness.runner import build, run_gaps
 from weaklink.harness.runner.check_suite import LIMIT_HINTS, CheckSuite, note_omissions
 from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind
 from weaklink.harness.runner.repro_command import format_replay_command
@@ -119,8 +119,9 @@ def recheck_run(
         or verdicts.get("node-crashes") == Verdict.UNKNOWN
     ):
         checkers = checkers_for_partial_run(checkers)
-    if saved_results and EVIDENCE_CHECK not in saved_results:  # The run ended early.
-        checkers.pop(EVIDENCE_CHECK, None)
+    for name in (EVIDENCE_CHECK, "convergence"):
+        if saved_results and name not in saved_results:  # It did not apply to this run.
+            checkers.pop(name, None)
     checkers = node_reports.add_node_report_checkers(checkers, run.history)
     suite = CheckSuite(checkers, run.history, budget)
     copied = {
@@ -128,13 +129,15 @@ def recheck_run(
         for name, saved in saved_results.items()
         if name not in checkers
     }
+    if not saved_results:
+        reason = "the run has no saved verdicts, so crashes and its end were not checked"
+        unchecked_reads = run_gaps.find_unchecked_reads(run.plan, run.history)
+        copied = run_gaps.report_gaps([run_gaps.make_unfinished_gap(reason), *unchecked_reads])
     if on_verdict:
         results = suite.results | copied
         on_verdict(RecheckedRun(run, results, compare_all_with_expected(results, run.plan)))
     results = suite.explain() | copied
     notes += tuple(map(str, note_omissions(results)))
-    if "convergence" not in results and not run.history.node_states:
-        notes += ("convergence was not checked, because the nodes' final states were not saved",)
     return RecheckedRun(run, results, compare_all_with_expected(results, run.plan), notes, budget)
 
 

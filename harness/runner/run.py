@@ -60,7 +60,7 @@ from weaklink.harness.report.warnings import (
     warn_unchecked_reads,
     warn_uniform_failures,
 )
-from weaklink.harness.runner import build, plan_info, seeded_bugs
+from weaklink.harness.runner import build, plan_info, run_gaps, seeded_bugs
 from weaklink.harness.runner.check_suite import CheckSuite, note_omissions
 from weaklink.harness.runner.health_check import OperationHealthCheck
 from weaklink.harness.runner.log_monitor import LogMonitor, find_forbidden_lines
@@ -90,7 +90,6 @@ from weaklink.harness.store.run_result import (
     get_main_remedy,
     primary_failures,
 )
-from weaklink.systems import get_system_traits
 
 _DEFAULT_OPTIONS = RunOptions()
 # A replay is abandoned at this fraction of the worker's time limit, to leave time for the report.
@@ -378,8 +377,8 @@ def _start_checks(run: _FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]
 
     Returns:
         The suite of checkers, and the results that need no checker, by name. Those are the driver's
-            own checks, and an unknown result for each check that the plan expects to fail but that
-            did not run.
+            own checks, the run's gaps, and an unknown result for each check that the plan expects
+            to fail but that did not run.
     """
     from weaklink.checker.run import node_reports
     from weaklink.checker.run.convergence import ConvergenceChecker
@@ -402,7 +401,14 @@ def _start_checks(run: _FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]
                 name, f"the {run.test.driver.kind} driver does not perform this check"
             )
             check_results[name] = CheckResult.unknown(FindingCode.CHECK_NOT_RUN.finding(reason))
-    return CheckSuite(checkers, run.history), check_results
+    suite = CheckSuite(checkers, run.history)
+    gaps = [*run_gaps.find_unchecked_reads(run.plan, run.history)]
+    if run.is_complete:
+        gaps += run.driver_result.gaps
+        gaps += run_gaps.find_skipped_checks(run.plan, {*checkers, *check_results})
+    elif run.alarm and all(it.verdict != Verdict.INVALID for it in suite.results.values()):
+        gaps.append(run_gaps.make_unfinished_gap("`stop_on` ended the run without a violation"))
+    return suite, check_results | run_gaps.report_gaps(gaps)
 
 
 def checkers_for_partial_run(checkers: Mapping[str, Checker]) -> dict[str, Checker]:
@@ -528,20 +534,15 @@ def _collect_notes(
             for note in warn_uniform_failures(history)
             if note.code != NoteCode.OPERATION_ALWAYS_FAILED or EVIDENCE_CHECK not in check_results
         ),
-        *warn_unchecked_reads(history),
         *note_omissions(check_results),
     )
+    if not plan.has_custom_operations and not any(run_gaps.find_unchecked_reads(plan, history)):
+        yield from warn_unchecked_reads(history)  # Faults excuse all of them.
     if not system.services:  # Each service may be available without a majority.
         yield from warn_lost_majority(history, system.nodes)
     yield from warn_duplicate_deliveries(check_results)
     if not hash_seed.is_hash_seed_fixed() and plan_info.simulates_user_code(plan, system):
         yield RunNote(NoteCode.HASH_SEED_NOT_FIXED, hash_seed.RANDOM_HASH_SEED_WARNING)
-    traits = get_system_traits(plan.system.name)
-    lacks_states = run.lacks_node_states or not system.reports_state
-    if lacks_states and traits.can_report_state and not run.test.driver_config.properties:
-        hint = "; set the system's `dump` to enable the check" if traits.plan_defines_client else ""
-        message = f"convergence was not checked, because the nodes do not report their state{hint}"
-        yield RunNote(NoteCode.CONVERGENCE_NOT_CHECKED, message)
     if sent := metrics.get("messages_between_nodes"):
         message = f"{sent / max(len(history.calls), 1):.3g} messages between nodes per operation"
         yield RunNote(NoteCode.MESSAGES_PER_OPERATION, message)

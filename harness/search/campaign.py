@@ -458,7 +458,7 @@ def _execute_task(
         )
     try:
         return shrink_saved_run(task.run_dir, task.time_limit, results_dir)
-    except WeaklinkError:
+    except WeaklinkError:  # The failure is still reported, with its original plan.
         return None
     except OSError as error:  # The disk is full, or the directory was deleted.
         log_warning(f"{task.run_dir}: cannot shrink the plan: {error}")

@@ -122,11 +122,13 @@ def _has_elections(system: System) -> bool:
     return any(system.service_of(nodes[0]).roles for nodes in replicated)
 
 
-def _record_steps(plan: Plan) -> tuple[StepEvent, ...]:
+def _record_steps(plan: Plan) -> tuple[StepEvent, ...] | WeaklinkError:
     try:
         return run_plan(plan, RunOptions(retention=Retention.NONE)).steps
-    except WeaklinkError:
+    except UserError:  # The plan's system or hosts do not support steps.
         return ()
+    except WeaklinkError as error:
+        return error
 
 
 def _load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import (
+    EXIT_ERROR,
     EXIT_FAILED,
     EXIT_OK,
     EXIT_UNKNOWN,
@@ -265,6 +266,8 @@ class _MutationTester:
         """
         mutated = [outcome.run for outcome in outcomes if outcome.effect]
         exit_codes = Counter(run.exit_code for run in mutated)
+        if not mutated and outcomes and all(it.run.exit_code == EXIT_ERROR for it in outcomes):
+            return _MutationSummary(EXIT_UNKNOWN, f"unknown: {_unknown_reason(outcomes[0].run)}")
         if not mutated:
             status = "not triggered" if outcomes else "not applicable"
             return _MutationSummary(EXIT_OK, f"{status}: {MUTATIONS[mutation].inapplicable_reason}")

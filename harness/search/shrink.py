@@ -474,7 +474,7 @@ class _TrialRunner:
                         on_checked=lambda history, results: captured.append((history, results)),
                     ),
                 )
-        except (Exception, SystemExit, _TrialTimeout):
+        except (Exception, SystemExit, _TrialTimeout):  # The candidate is discarded.
             return None  # The candidate is invalid, or the system cannot run it.
         if not self.reproduces_failure(outcome):
             return None

@@ -45,8 +45,11 @@ ALWAYS_EXPECTED_VALID = frozenset({"faults-applied"})
 END_OF_RUN_CHECKS = frozenset({"convergence", "availability"})
 # The check that a run of custom operations did enough for its other verdicts to mean something.
 EVIDENCE_CHECK = "evidence"
+# Has the gaps that belong to no other check. A run without such gaps does not have this check.
+COMPLETENESS_CHECK = "completeness"
 
 _ERROR_CODES = frozenset(ErrorCode)  # The findings whose details are `ErrorFields`.
+_ERROR_REMEDY = "Repeat the run with -v. If the error recurs, run `weaklink doctor`."
 _MAX_HEADLINE_LENGTH = 160  # In characters.
 
 
@@ -214,9 +217,14 @@ def compare_with_expected(
 
 def _get_findings(result: CheckResult) -> tuple[Finding, ...]:
     """Return a result's findings, or derive one if a user-defined checker gave only a message."""
-    if result.findings or result.verdict == Verdict.VALID:
+    if not result.findings and result.verdict != Verdict.VALID:
+        return (make_custom_finding(str(result.message or result.summary)),)
+    if result.verdict != Verdict.UNKNOWN:
         return result.findings
-    return (make_custom_finding(str(result.message or result.summary)),)
+    return tuple(
+        replace(it, remedy=it.remedy or _ERROR_REMEDY) if it.code in _ERROR_CODES else it
+        for it in result.findings
+    )
 
 
 def make_custom_finding(message: str) -> Finding:

@@ -222,7 +222,7 @@ class KazooSession:
         """Drop the connection as a crashed client would, and let the session expire."""
         self._on_observation = lambda op: None
         self._kazoo._stopped.set()
-        with contextlib.suppress(Exception):
+        with contextlib.suppress(Exception):  # The socket may be closed already.
             self._kazoo._connection._socket.shutdown(socket.SHUT_RDWR)
         self._close_in_background()
 
@@ -318,6 +318,6 @@ def _resolve_future(future: asyncio.Future[KazooReply], reply: KazooReply) -> No
 
 
 def _close_kazoo_client(kazoo: Any) -> None:
-    with contextlib.suppress(Exception):
+    with contextlib.suppress(Exception):  # All outcomes are recorded by now.
         kazoo._safe_close()
         kazoo.close()

@@ -324,7 +324,7 @@ class RabbitMQClient:
         """Close the connection. The next operation opens a new one."""
         connection, self._connection, self._queues = self._connection, None, {}
         if connection is not None:
-            with contextlib.suppress(Exception):
+            with contextlib.suppress(Exception):  # The connection is discarded either way.
                 async with asyncio.timeout(CLOSE_TIMEOUT_S):
                     await connection.close()
 

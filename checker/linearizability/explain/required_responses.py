@@ -195,10 +195,10 @@ class ResponseMinimizer:
             if len({(op.f, op.value) for op in ops}) <= MAX_PRUNED_CLASSES:
                 ops = drop_irrelevant_ops(model, ops, start_states)
             return bool(self._checker.is_nonlinearizable(model, Counterexample(ops, start_states)))
-        except Exception:
+        except Exception:  # A custom model need not handle UNKNOWN if all operations completed.
             if is_bundled(model):
                 raise
-            return False  # A custom model need not handle UNKNOWN if all operations completed.
+            return False
 
     def _ops_with_responses(self, model: Model, kept_ids: set[int]) -> Iterator[Operation]:
         """Yield the key's operations as if only those in `kept_ids` had a response.

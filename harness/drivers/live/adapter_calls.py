@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from typing import TypeVar
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.history.node_state import NodeId
 
 T = TypeVar("T")
@@ -53,6 +54,13 @@ class AdapterFailures:
         else:
             self._succeeded.add((method, node))
             self._errors.get(method, {}).pop(node, None)
+
+    def find_gaps(self, voters: Collection[NodeId]) -> Iterator[Gap]:
+        """Yield a gap if every call of `role` failed for `voters`, the nodes that have terms."""
+        has_failed = any(node in self._errors.get("role", ()) for node in voters)
+        if has_failed and not any(("role", node) in self._succeeded for node in voters):
+            message = "`single-leader` did not run, because no node could be asked for its role"
+            yield Gap(GapCode.CHECK_SKIPPED, message, "Correct the system's `role`, or remove it.")
 
     def notes(self) -> list[RunNote]:
         """Return a note for each adapter method that failed in every call for some node."""

@@ -482,7 +482,7 @@ async def _close_session(session: _GatewaySession) -> None:
     session.open_task.cancel()
     if session.op_tasks:  # A library may ignore the cancellation and reconnect.
         await asyncio.wait(session.op_tasks, timeout=CLOSE_TIMEOUT_S / 4)
-    with contextlib.suppress(Exception, asyncio.CancelledError):
+    with contextlib.suppress(Exception, asyncio.CancelledError):  # Closing changes no outcome.
         async with asyncio.timeout(CLOSE_TIMEOUT_S):
             client = await session.open_task
             await client.close()

@@ -20,6 +20,7 @@ from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.nemesis import (
     DISK_CORRUPTED,
     DISK_FULL,
@@ -230,6 +231,10 @@ class LiveCluster(ABC):
 
     async def collect_notes(self) -> Sequence[RunNote]:
         """Return remarks that help the user to interpret the run."""
+        return ()
+
+    def find_gaps(self) -> Sequence[Gap]:
+        """Return what the cluster should have observed, but could not."""
         return ()
 
     async def sync_remote_logs(self) -> None:

@@ -139,7 +139,12 @@ class _LiveRun:
             self._report_status()
             errors = tuple(cluster.node_failures), tuple(cluster.infrastructure_errors)
             return DriverResult(
-                node_states, None, metrics, *errors, notes=await cluster.collect_notes()
+                node_states,
+                None,
+                metrics,
+                *errors,
+                notes=await cluster.collect_notes(),
+                gaps=cluster.find_gaps(),
             )
         finally:
             self._record_trace()  # The requests that led to an error.

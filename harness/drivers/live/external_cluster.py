@@ -29,6 +29,7 @@ from weaklink.harness.contracts.external_system import (
     ExternalSystem,
     fetch_state,
 )
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     Action,
@@ -532,13 +533,18 @@ class ExternalCluster(LiveCluster):
         backend = {"disk": self._disks.backend} if self._disks.backend else {}
         return {**await super().collect_metrics(), **backend}
 
+    def find_gaps(self) -> Sequence[Gap]:
+        """Return the gaps of the stubs, and one if the leaders of terms could not be observed."""
+        voters = [it for it in self._nodes if self.system.service_of(it).capabilities.has_terms]
+        return (*self.stubs.find_gaps(), *self._adapter_failures.find_gaps(voters))
+
     async def collect_notes(self) -> Sequence[RunNote]:
         """Return notes for the user about problems that did not end the run.
 
         These are adapter methods that always failed, missing network isolation, automatic restarts,
-        stubs that lack a route, and outside services that the nodes could not reach.
+        and outside services that the nodes could not reach.
         """
-        failures = [*self._adapter_failures.notes(), *self.stubs.notes()]
+        failures = [*self._adapter_failures.notes()]
         failures += self._working_directories.notes
         if isinstance(self.hosts, LocalHosts) and self.hosts.fallback_reason:
             message = (

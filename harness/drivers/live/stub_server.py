@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.stub_calls import (
     StubCall,
     StubRequest,
@@ -101,8 +101,8 @@ class StubServers:
         for server in self._servers:
             await server.reap()
 
-    def notes(self) -> Iterator[RunNote]:
-        """Yield a note for each stub that received no call, or calls that it could not match."""
+    def find_gaps(self) -> Iterator[Gap]:
+        """Yield a gap for each stub that received no call, or calls that it could not match."""
         for node, stub in self._stubs.items():
             unmatched = [f"{call.method} {call.path}" for call in stub.calls if call.route is None]
             if unmatched:
@@ -111,20 +111,23 @@ class StubServers:
                     f"the stub {stub.name} responded with 404 to "
                     f"{pluralize(len(unmatched), 'request')} without a route: {listed}"
                 )
-                yield RunNote(NoteCode.STUB_ROUTE_MISSING, message)
+                remedy = f'Add a route to the stub {stub.name}, such as `"{unmatched[0]}": {{}}`.'
+                yield Gap(GapCode.STUB_ROUTE_MISSING, message, remedy)
             if count := self._malformed_requests[node]:
                 message = (
                     f"the stub {stub.name} received {pluralize(count, 'request')} that it could "
-                    "not parse; it serves HTTP/1.1 without TLS"
+                    "not parse"
                 )
-                yield RunNote(NoteCode.STUB_REQUEST_INVALID, message)
+                remedy = "Have the application call the stub with HTTP/1.1, and without TLS."
+                yield Gap(GapCode.STUB_REQUEST_INVALID, message, remedy)
             elif not stub.calls:
                 placeholder = stub.name.replace("-", "_")
-                message = (
-                    f"the stub {stub.name} received no calls; check that the application gets "
-                    f"its URL from {{{placeholder}}}"
+                yield Gap(
+                    GapCode.STUB_NOT_CALLED,
+                    f"the stub {stub.name} received no calls",
+                    f"Pass `{{{placeholder}}}` to the application as the URL of this service, "
+                    "and add an operation that causes a call.",
                 )
-                yield RunNote(NoteCode.STUB_NOT_CALLED, message)
 
     def _log(self, member: ClusterMember, line: str) -> None:
         """Append a line to a stub's log, and fire the triggers that match it."""

@@ -43,6 +43,7 @@ from weaklink.harness.report.warnings import (
 from weaklink.harness.store.message_log import MESSAGES_FILE as MESSAGES
 from weaklink.harness.store.run_directory import FAILURE_REPORT_FILE, write_atomic
 from weaklink.harness.store.run_result import (
+    COMPLETENESS_CHECK,
     EVIDENCE_CHECK,
     CheckOutcome,
     describe_check,
@@ -61,6 +62,7 @@ MAX_OUTAGES_PER_FAULT = 4  # Operation types listed in a fault's row.
 AUXILIARY_CHECKS = (
     "stats",
     EVIDENCE_CHECK,
+    COMPLETENESS_CHECK,
     "availability",
     "faults-applied",
     "invariants",

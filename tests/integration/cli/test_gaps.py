@@ -89,6 +89,19 @@ def test_campaign_passes_only_if_gap_is_accepted(command: str, capsys: Output) -
     assert GAP.code in capsys.readouterr().out
 
 
+def test_skipped_check_is_a_gap_of_the_run_and_of_its_recheck() -> None:
+    assert main(["run", "plan.yaml", "--set", "expect.assertions=valid", *ACCEPT]) == 2
+    assert main(["check", "results/latest"]) == 2
+    assert main(["check", "results/latest", "--accept-gap", "check-skipped"]) == 0
+
+
+def test_unfinished_run_does_not_pass() -> None:
+    assert main(["run", "plan.yaml", *ACCEPT]) == 0
+    Path("results/latest/results.json").unlink()
+    assert main(["check", "results/latest"]) == 2
+    assert main(["check", "results/latest", "--accept-gap", "run-not-finished"]) == 0
+
+
 def test_pytest_failure_has_remedy(tmp_path: Path) -> None:
     with pytest.raises(pytest.fail.Exception, match=GAP.remedy):
         WeaklinkFixture(tmp_path)("plan.yaml")

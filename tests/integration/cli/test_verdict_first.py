@@ -73,7 +73,8 @@ def test_work_before_the_verdict_is_interrupted(
     monkeypatch.setattr(slow_function, hang)
     assert main(["check", "stale.jsonl", "--model", model, "--json"]) == 2
     report = read_json(capsys)
-    assert report["findings"][0]["code"] == "time-limit" and "--timeout" in report["message"]
+    assert report["findings"][0]["code"] == "time-limit"
+    assert "--timeout" in report["findings"][0]["remedy"]
 
 
 def test_etcd_report_is_interrupted(

@@ -174,7 +174,7 @@ def test_convergence_check_is_skipped_without_state_dump(
     plan = replace_fields(tiny_plan, nemesis=(), time_limit=SECOND)
     result = run(plan, tmp_path)
     assert "convergence" not in result.results
-    assert any(note.code == NoteCode.CONVERGENCE_NOT_CHECKED for note in result.notes)
+    assert not result.gaps
 
 
 @pytest.mark.live
@@ -422,4 +422,12 @@ def test_optional_method_that_succeeded_once_is_not_reported() -> None:
     for divisor in (0, 1, 0):
         with failures.catch("role", "n1"):
             divmod(1, divisor)
-    assert failures.notes() == []
+    assert failures.notes() == [*failures.find_gaps(["n1"])] == []
+
+
+def test_role_that_always_fails_is_a_gap_if_the_nodes_have_terms() -> None:
+    failures = AdapterFailures()
+    with failures.catch("role", "n1"):
+        raise KeyError
+    assert [gap.code for gap in failures.find_gaps(["n1"])] == ["check-skipped"]
+    assert [*failures.find_gaps([])] == []

@@ -89,7 +89,6 @@ def test_fault_scheduled_after_the_end_makes_the_run_unknown(
     late = ComponentSpec("kill", {"targets": "tail", **schedule})
     outcome = run_plan(replace(plan, nemesis=(late,)), RunOptions(started=STARTED))
     assert outcome.results["faults-applied"].message == (
-        "the run ended before the first `kill` fault "
-        "(increase --time-limit or schedule the fault earlier)"
+        "the run ended before the first `kill` fault"
     )
     assert outcome.exit_code == 2

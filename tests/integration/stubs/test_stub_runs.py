@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 import pytest
 import yaml
 
+import weaklink
 from weaklink.harness.contracts.stub_calls import StubCall, decode_stub_call
 from weaklink.harness.history.history import History
 from weaklink.harness.runner import build
@@ -135,14 +136,27 @@ def test_double_charge_is_found_and_reproduced(tmp_path: Path) -> None:
         assert "sequence.png" in page
 
 
-def test_request_without_a_route_is_recorded_and_noted(tmp_path: Path) -> None:
+def test_request_without_a_route_is_recorded_and_is_a_gap(tmp_path: Path) -> None:
     run = run_shop(tmp_path, route="POST /v1/charges", time_limit="1s", properties=[])
 
     assert {(call.route, call.status, call.is_applied) for call in run.calls} == {
         (None, 404, False)
     }
-    (note,) = [note for note in run.result.notes if note.code == "stub-route-missing"]
-    assert "POST /charges" in note.message
+    (gap,) = run.result.gaps
+    assert gap.code == "stub-route-missing" and "POST /charges" in gap.remedy
+
+
+def test_stub_that_is_never_called_is_a_gap(tmp_path: Path) -> None:
+    server = {"command": [sys.executable, "-m", "http.server", "{client}"]}
+    plan = {
+        "system": {"services": {"mail": {"stub": {"POST /send": {}}}, "api": server}},
+        "workload": {"operations": {"browse": {"get": "/"}}},
+        "properties": [{"name": "no mail", "always": {"applied": "POST /send", "expect": "empty"}}],
+        "time_limit": "1s",
+        "rate": 5,
+    }
+    result = weaklink.run(plan, "driver=sim", results_dir=tmp_path)
+    assert (result.exit_code, [gap.code for gap in result.gaps]) == (2, ["stub-not-called"])
 
 
 @pytest.mark.parametrize("driver", DRIVERS[:2])

@@ -335,7 +335,7 @@ class SshChannelTransport:
     def close(self) -> None:
         """Close the channel, and wait up to a second for each I/O thread to finish."""
         self._outbox.put(None)
-        with suppress(Exception):
+        with suppress(Exception):  # The channel may be closed already.
             self._channel.close()
         for thread in self._threads:
             thread.join(1)
@@ -359,7 +359,7 @@ class SshChannelTransport:
 
     def _read_stderr(self) -> None:
         """Collect the last megabyte of the remote program's standard error. Runs in a thread."""
-        with suppress(Exception):
+        with suppress(Exception):  # Standard error only adds detail to an error message.
             while data := self._channel.recv_stderr(READ_CHUNK_BYTES):
                 self._stderr = (self._stderr + data)[-MAX_STDERR_BYTES:]
 

@@ -229,7 +229,7 @@ def main() -> None:
     os.dup2(log_fd, 2)
     try:
         uvloop.new_event_loop().run_until_complete(_main(sys.argv[1], directory, output_fd))
-    except BaseException:
+    except BaseException:  # The controller reports the traceback.
         os.write(stderr_fd, traceback.format_exc().encode())
         shutil.rmtree(directory, ignore_errors=True)
         os._exit(1)

@@ -59,21 +59,16 @@ def test_wall_clock_is_a_second_limit() -> None:
 
 def test_an_unknown_verdict_says_how_to_raise_the_limit(capsys: pytest.CaptureFixture[str]) -> None:
     file = DATA / "histories/slow-stack.jsonl"
-    cause = api.check(file, "stack", time_limit=1e-9).message or ""
-    assert cause.startswith("processor time limit of 1 ns: ")
-    assert cause.endswith(". To allow more time, raise time_limit")
-    cause = (
-        api.check(
-            repeated_values.generate_history(Random(0), "stack", 2000), "stack", memory_limit=1000
-        ).message
-        or ""
-    )
-    assert cause.endswith(". To allow more memory, raise memory_limit")
+    [finding] = api.check(file, "stack", time_limit=1e-9).findings
+    assert finding.message.startswith("processor time limit of 1 ns: ")
+    assert "raise time_limit" in finding.remedy
+    history = repeated_values.generate_history(Random(0), "stack", 2000)
+    assert "raise memory_limit" in api.check(history, "stack", memory_limit=1000).findings[0].remedy
     assert main.main(["check", str(file), "--model", "stack", "--timeout", "1ns"]) == 2
     assert "To allow more time, raise --timeout" in " ".join(capsys.readouterr().out.split())
     checkers = {"it": LinearizabilityChecker(StackModel())}
     (result,) = CheckSuite(checkers, load(file), default_budget(1)).explain().values()
-    assert (result.message or "").endswith("`weaklink check RUN` with a longer --timeout")
+    assert "`weaklink check RUN` with a longer --timeout" in result.findings[0].remedy
 
 
 def test_exceeding_memory_limit_expires_budget() -> None:

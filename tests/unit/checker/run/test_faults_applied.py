@@ -73,8 +73,7 @@ def test_applied_faults_are_valid_with_metrics() -> None:
                 *partition_events(0, 10, dropped=3),
                 *fault_op(20, "start", fault="kill", state="skipped", reason="nothing to heal"),
             ],
-            "the run ended before the first `kill` fault "
-            "(increase --time-limit or schedule the fault earlier)",
+            "the run ended before the first `kill` fault",
         ),
         (
             [*partition_events(0, 10, "a", dropped=3), *partition_events(20, 30, "b")],
@@ -104,8 +103,7 @@ def test_expected_fault_that_was_never_scheduled_is_unknown() -> None:
     )
     assert (result.verdict, result.message) == (
         Verdict.UNKNOWN,
-        "the run ended before the first `kill` fault "
-        "(increase --time-limit or schedule the fault earlier)",
+        "the run ended before the first `kill` fault",
     )
 
 
@@ -126,8 +124,5 @@ def test_fault_intervals_overlap_by_package_and_run_to_the_end() -> None:
 
 def test_faults_that_never_started_share_one_sentence_but_keep_their_findings() -> None:
     result = run_checker(FaultsAppliedChecker(["kill", "pause"]), build_history())
-    assert result.message == (
-        "the run ended before the first `kill` or `pause` fault "
-        "(increase --time-limit or schedule the faults earlier)"
-    )
+    assert result.message == ("the run ended before the first `kill` or `pause` fault")
     assert [finding.identity["fault"] for finding in result.findings] == ["kill", "pause"]

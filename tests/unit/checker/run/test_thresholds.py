@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+import yaml
 
 from tests.support.builders.histories import build_history, fault_op, ok_op
 from tests.unit.checker.run.test_faults_applied import partition_events
@@ -18,11 +19,8 @@ from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Thresholds
 
-MIN_OK_OPS = "`thresholds.min_ok_ops` requires {} (increase --time-limit or lower the threshold)"
-READS_PER_NODE = (
-    "`thresholds.reads_per_node` requires {} "
-    "(increase --time-limit, or set the threshold to 0 if some nodes serve no reads)"
-)
+MIN_OK_OPS = "`thresholds.min_ok_ops` requires {}"
+READS_PER_NODE = "`thresholds.reads_per_node` requires {}"
 
 
 def run_checker(checker: Checker, history: History) -> CheckResult:
@@ -69,8 +67,7 @@ def test_enough_evidence_is_valid() -> None:
         (
             [*ok_ops(10, {"n1": 9, "n2": 1}), partition_events(50, 60, dropped=1)],
             "0 operations succeeded during `partition` faults, but "
-            "`thresholds.min_ok_ops_during_faults` requires 1 "
-            "(lengthen the faults or lower the threshold)",
+            "`thresholds.min_ok_ops_during_faults` requires 1",
         ),
         ([], "0 `read` operations succeeded and 0 `write` operations succeeded, but "
              f"{MIN_OK_OPS.format('10 each')}; n1 served 0 reads and n2 served 0 reads, but "
@@ -83,6 +80,8 @@ def test_too_little_evidence_is_unknown(parts: list[Any], shortfall: str) -> Non
         Verdict.UNKNOWN,
         f"too little observed: {shortfall}",
     )
+    suggested = yaml.safe_load(result.findings[0].remedy.split("`")[-2])["thresholds"]
+    assert check_thresholds(build_history(*parts), **suggested).verdict == Verdict.VALID
 
 
 def test_fault_that_left_no_majority_needs_no_operation_during_it() -> None:

@@ -348,7 +348,7 @@ def start_new_thread(
             function(*args, **(kwargs or {}))
         except SystemExit:
             pass
-        except BaseException:
+        except BaseException:  # As in Python, the exception is printed and ends the thread.
             sys.excepthook(*sys.exc_info())
         finally:
             for sentinel in _sentinels.pop(get_ident(), ()):

@@ -1,0 +1,58 @@
+"""Find the gaps of a run that belong to no single checker."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from weaklink.harness.analysis.fault_windows import FaultWindows
+from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.history.history import History
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.report.warnings import describe_unparsed_reads, find_unparsed_reads
+from weaklink.harness.store.run_result import COMPLETENESS_CHECK
+from weaklink.systems import get_system_traits
+
+
+def report_gaps(gaps: Iterable[Gap]) -> dict[str, CheckResult]:
+    """Return the result of the completeness check by its name, or {} if there are no `gaps`."""
+    found = tuple(gaps)
+    return {COMPLETENESS_CHECK: CheckResult(Verdict.VALID, gaps=found)} if found else {}
+
+
+def make_unfinished_gap(reason: str) -> Gap:
+    """Return the gap of a run that ended before the checks that need its end."""
+    return Gap(GapCode.RUN_NOT_FINISHED, reason, "Run the plan again, and let it finish.")
+
+
+def find_skipped_checks(plan: Plan, performed: Collection[str]) -> Iterator[Gap]:
+    """Yield a gap for each check that the plan names, but that had nothing to examine."""
+    from weaklink.checker.run.node_reports import NO_DATA_REASONS
+
+    for name, reason in (NO_DATA_REASONS | {"convergence": "no node reported its state"}).items():
+        if name not in performed and (name in plan.expect or name in plan.checkers):
+            key = "expect" if name in plan.expect else "checkers"
+            yield Gap(
+                GapCode.CHECK_SKIPPED,
+                f"`{name}` did not run, because {reason}",
+                f"Supply what the check needs, or remove `{name}` from the plan's `{key}`.",
+            )
+
+
+def find_unchecked_reads(plan: Plan, history: History) -> Iterator[Gap]:
+    """Yield a gap if a built-in workload could not parse a read, and no fault explains that.
+
+    An adapter's library may raise any exception until it has reconnected. A client that the plan
+    defines did get a response, which only a fault in progress can have cut short.
+    """
+    if plan.has_custom_operations or not (reads := find_unparsed_reads(history)):
+        return
+    has_response = get_system_traits(plan.system.name).plan_defines_client
+    windows = FaultWindows(history, 0 if has_response else plan.recovery_time)
+    if reads := [it for it in reads if not windows.overlaps(it.invoke.time, it.end_time)]:
+        yield Gap(
+            GapCode.READS_NOT_CHECKED,
+            describe_unparsed_reads(reads),
+            "The system may have returned damaged data. If the response is correct, have the "
+            "client classify it as a value or as an error.",
+        )
