@@ -12,6 +12,7 @@ from weaklink.harness.analysis.fault_intervals import FaultInterval, NemesisEven
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.formatting import format_unquoted, sanitize_line
 from weaklink.harness.history.history import History
+from weaklink.harness.history.op import PROPERTY_F
 from weaklink.harness.report.plots.canvas import (
     add_point_axes,
     create_figure,
@@ -42,7 +43,9 @@ STRIP_HEIGHT = 14.0  # In points.
 
 
 def find_activity_end(history: History) -> Nanos:
-    """Return where a time axis ends, which is before a long wait without operations or faults."""
+    """Return where a time axis ends, which is before a long wait for properties."""
+    if not any(history.observations(PROPERTY_F)):
+        return history.end_time
     times = [call.end_time for call in history.calls]
     times += [history.ops[position].time for position in history.fault_positions]
     last = max(times, default=0)
