@@ -59,6 +59,7 @@ IO_BOUNDARY = (
     "weaklink.systems.databases",
     "weaklink.systems.services",
     "weaklink.workloads.application.login",
+    "weaklink.workloads.application.operations",
     "weaklink.workloads.application.poller",
     "weaklink.workloads.application.users",
 )

@@ -20,7 +20,9 @@ from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import ASSERTION_F
+from weaklink.harness.history.operation_report import get_operation_report
 from weaklink.harness.plan.schema import Thresholds
+from weaklink.harness.properties.python_declarations import ASSERTION_FAILED
 
 MAX_ERRORS_SHOWN, MAX_ERROR_DETAIL_CHARS = 3, 60
 
@@ -88,7 +90,7 @@ class EvidenceChecker:
             *self._check_reads(history),
             *self._check_faults(history),
         )
-        if not self._has_checks and not history.observations(ASSERTION_F):
+        if not self._has_checks and not _has_assertions(history):
             message = "nothing checks the results of the operations"
             findings += (FindingCode.NOTHING_CHECKED.finding(message),)
         if not findings:
@@ -164,6 +166,14 @@ class EvidenceChecker:
                     fault=kind,
                     threshold="min_ok_ops_during_faults",
                 )
+
+
+def _has_assertions(history: History) -> bool:
+    """Return whether a node or an operation evaluated an assertion about a result."""
+    return bool(history.observations(ASSERTION_F)) or any(
+        call.last_op.code == ASSERTION_FAILED or get_operation_report(call.last_op).checks
+        for call in history.calls
+    )
 
 
 def _explain_failures(name: str, calls: Sequence[Call], make_optional: str) -> Finding:

@@ -1,46 +1,240 @@
-"""Report the `assert` statements that failed inside the operations of a Python workload."""
+"""Judge the errors of custom operations: each is expected, excused, a question or a violation.
+
+The rules are under "Outcomes of operations" in docs/reference/services.md.
+"""
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from enum import StrEnum
+from typing import Any
+
+from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.run.evidence import DeclaredOperation
+from weaklink.checker.run.operation_remedies import suggest_remedy
+from weaklink.harness.analysis.fault_windows import FaultWindows, find_node_outages, was_served
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.client.response import CAPTURE_FAILED
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.history.history import History
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.op import INFO, OK, Op
+from weaklink.harness.history.operation_report import (
+    ERROR_REPLY,
+    NO_ROWS,
+    SUSPECTED_ERROR,
+    get_operation_report,
+)
 from weaklink.harness.properties.python_declarations import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
+
+LIVE_TIMEOUT_SHARE = 0.01  # Of all operations, in addition to the timeouts of one stall.
+_SUMMARIES = {
+    FindingCode.OPERATION_NOT_SERVED: "had a request that was not served, without a fault",
+    FindingCode.OPERATION_EXCEPTION_UNEXPLAINED: "raised an exception that no fault explains",
+    FindingCode.OPERATION_RESPONSE_UNCLASSIFIED: "got a response that the plan does not classify",
+    FindingCode.OPERATION_FOUND_NOTHING: "did not find what it asked for",
+}
+
+
+class ErrorExcuse(StrEnum):
+    """Why an error does not count against the run."""
+
+    FAULT = "faults"
+    STARTUP = "start-up"
+    LOGIN = "logins"
+    STALL = "stalls"
 
 
 class OperationAssertionChecker:
-    """Finds a violation if an assertion failed in an operation, and no outage explains that.
+    """Reports a false assertion as a violation, and any other unexpected error as unknown.
 
-    Another exception after successful requests makes the verdict unknown. It shows either a
-    wrong response or a bug in the workload.
+    Args:
+        operations: What the plan says about each operation, by name.
+        recovery_time: The plan's `recovery_time` in nanoseconds, or None if it sets none.
+        live_clients: The number of clients of a live run, or 0 in a simulation, which never stalls.
+        is_python: Whether the operations are written in Python. This selects the remedies.
     """
 
     name = "operation-assertions"
 
+    def __init__(
+        self,
+        operations: Mapping[str, DeclaredOperation],
+        recovery_time: Nanos | None = None,
+        *,
+        live_clients: int = 0,
+        is_python: bool = False,
+    ) -> None:
+        self._operations, self._recovery_time = operations, recovery_time
+        self._live_clients, self._is_python = live_clients, is_python
+
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Report the first operation whose assertion failed, and the number of such operations."""
-        failed = [call for call in history.calls if call.last_op.code == ASSERTION_FAILED]
-        if not failed:
-            return _check_exceptions(history)
-        first = failed[0]
-        name, detail = first.invoke.f, str(first.last_op.error[-1])
-        headline = f"an assertion in `{name}` failed: {detail}"
-        rule = ConsistencyRule(FindingCode.OPERATION_ASSERTION_FAILED, "assertion failed", headline)
-        message = f"{detail} (assertions failed in {pluralize(len(failed), 'operation')})"
-        violation = Violation(rule, message, first, fields={"operation": name})
-        return result_from_violations(history, [violation], {"failed": len(failed)})
+        """Judge each completed operation. `data["excused"]` counts the errors by their excuse."""
+        calls = [call for call in history.calls if call.completion]
+        checks = Counter[str]()
+        for call in calls:
+            checks[call.invoke.f] += get_operation_report(call.last_op).checks
+        codes = {
+            call.invoke.index: code
+            for call in calls
+            if (code := self._find_problem(call.last_op, has_checks=checks[call.invoke.f] > 0))
+        }
+        errors = [call for call in calls if call.invoke.index in codes]
+        windows = FaultWindows(history, self._recovery_time)
+        excuses = self._find_excuses(errors, calls, windows)
+        errors = [call for call in errors if call.invoke.index not in excuses]
+        data = _summarize(checks.total(), excuses.values())
+        if failed := [call for call in errors if call.last_op.code == ASSERTION_FAILED]:
+            data["failed"] = len(failed)
+            return result_from_violations(history, [_explain_assertions(failed)], data)
+        groups = group_by(errors, lambda it: (codes[it.invoke.index], it.invoke.f, it.last_op.code))
+        findings = tuple(self._ask(code, group, windows) for (code, *_), group in groups.items())
+        if findings:
+            message = "; ".join(finding.message for finding in findings)
+            return CheckResult(Verdict.UNKNOWN, message, data, findings=findings)
+        return CheckResult(Verdict.VALID, None, data)
+
+    def _find_problem(self, op: Op, *, has_checks: bool) -> FindingCode | None:
+        """Return what to report about a completion unless it is excused, or None if it is expected.
+
+        `has_checks` says whether any operation of this name reached an assertion.
+        """
+        if op.code == ASSERTION_FAILED:
+            return FindingCode.OPERATION_ASSERTION_FAILED
+        if op.declared or (op.type == OK and not op.code):
+            return None
+        report = get_operation_report(op)
+        if op.code == UNEXPLAINED_EXCEPTION:
+            return FindingCode.OPERATION_EXCEPTION_UNEXPLAINED
+        if _has_unserved_request(op) or report.session_expired:
+            return FindingCode.OPERATION_NOT_SERVED
+        if op.type == INFO or op.code in (SUSPECTED_ERROR, ERROR_REPLY):
+            return FindingCode.OPERATION_RESPONSE_UNCLASSIFIED
+        operation = self._operations.get(op.f, DeclaredOperation())
+        if op.code in ("busy", "constraint-violated"):
+            return None
+        if report.is_read or operation.is_read or (op.type == OK and op.code != CAPTURE_FAILED):
+            is_missed = has_checks or bool(operation.dependencies)
+        else:
+            is_missed = has_checks and (report.status in (404, 410) or op.code == NO_ROWS)
+        return FindingCode.OPERATION_FOUND_NOTHING if is_missed else None
+
+    def _find_excuses(
+        self, errors: Sequence[Call], calls: Sequence[Call], windows: FaultWindows
+    ) -> dict[int, ErrorExcuse]:
+        """Return the excuse of each of `errors` that has one, by the index of its invocation."""
+        outages = find_node_outages(calls) if errors else ()
+        startup = {call.invoke.index for it in outages if it.is_startup for call in it.calls}
+        excuses, timeouts, forbidden = dict[int, ErrorExcuse](), list[Call](), list[Call]()
+        for call in errors:
+            op, index = call.last_op, call.invoke.index
+            report = get_operation_report(op)
+            if not (_has_unserved_request(op) or report.session_expired):
+                continue
+            if windows.overlaps(call.invoke.time, call.end_time):
+                excuses[index] = ErrorExcuse.FAULT
+            elif index in startup:
+                excuses[index] = ErrorExcuse.STARTUP
+            elif report.session_expired and report.status == 403:  # It may concern the record.
+                forbidden.append(call)
+            elif report.session_expired or op.code == "not-sent":
+                excuses[index] = ErrorExcuse.LOGIN
+            elif op.code == "timeout" and self._live_clients:
+                timeouts.append(call)
+        if not _persists_for_a_value(forbidden, calls):
+            excuses |= {call.invoke.index: ErrorExcuse.LOGIN for call in forbidden}
+        if self._may_be_stalls(timeouts, calls):
+            excuses |= {call.invoke.index: ErrorExcuse.STALL for call in timeouts}
+        return excuses
+
+    def _may_be_stalls(self, timeouts: Sequence[Call], calls: Sequence[Call]) -> bool:
+        excess = len(timeouts) - int(LIVE_TIMEOUT_SHARE * len(calls))
+        return (
+            excess <= self._live_clients
+            and excess <= sum(_is_stall(call, calls) for call in timeouts)
+            and not _persists_for_a_value(timeouts, calls)
+        )
+
+    def _ask(self, code: FindingCode, calls: Sequence[Call], windows: FaultWindows) -> Finding:
+        """Return the finding for operations that have the same name and error code."""
+        op = calls[0].last_op
+        parts = op.error if isinstance(op.error, list | tuple) else [op.code or op.type]
+        error = ": ".join(map(str, parts[op.code == UNEXPLAINED_EXCEPTION :]))
+        times = "once" if len(calls) == 1 else f"{len(calls):,} times, first"
+        message = f"`{op.f}` {_SUMMARIES[code]} ({times} at {op.time / SECOND:.1f} s): {error}"
+        remedy = suggest_remedy(code, op, is_python=self._is_python)
+        delays = [windows.measure_time_since_fault(call.invoke.time) for call in calls]
+        if code is FindingCode.OPERATION_NOT_SERVED and all(delays):
+            remedy += (
+                " If the system needs longer to recover from a fault, add "
+                f"`recovery_time: {max(delays) // SECOND + 2}s` to the plan."
+            )
+        return code.finding(message, remedy=remedy, operation=op.f, error=op.code, count=len(calls))
 
 
-def _check_exceptions(history: History) -> CheckResult:
-    raised = [call for call in history.calls if call.last_op.code == UNEXPLAINED_EXCEPTION]
-    if not raised:
-        return CheckResult(Verdict.VALID)
-    message = (
-        f"{pluralize(len(raised), 'operation')} raised an exception although no request "
-        f"failed, first `{raised[0].invoke.f}`: {raised[0].last_op.error[-1]} (use `assert` if "
-        "the response was wrong; if it is expected, raise TimeoutError or weaklink.Rejected)"
+def find_unclassified_dependency(history: History, violation: FindingCode | None) -> Finding | None:
+    """Return a question to report instead of a property's violation that may depend on a guess.
+
+    A suspected error is indeterminate. Weaklink's comparisons allow for both outcomes, but the
+    user's own `assert` may not.
+    """
+    name = next((op.f for op in history.ops if op.code == SUSPECTED_ERROR), None)
+    if name is None or violation is not FindingCode.PROPERTY_FUNCTION_FAILED:
+        return None
+    return FindingCode.OPERATION_RESPONSE_UNCLASSIFIED.finding(
+        f"an assertion failed, but the plan does not classify some responses to `{name}`",
+        remedy="Classify them, as the check `operation-assertions` describes.",
+        operation=name,
     )
-    finding = FindingCode.OPERATION_EXCEPTION_UNEXPLAINED.finding(message)
-    return CheckResult(Verdict.UNKNOWN, message, findings=(finding,))
+
+
+def _has_unserved_request(op: Op) -> bool:
+    if op.type == OK or op.code in (ASSERTION_FAILED, UNEXPLAINED_EXCEPTION):
+        return op.served is False
+    return not op.served  # The driver's own timeouts have no flag.
+
+
+def _is_stall(timeout: Call, calls: Sequence[Call]) -> bool:
+    """Return whether no operation was served during the middle half of one that timed out."""
+    margin = (timeout.end_time - timeout.invoke.time) // 4
+    start, end = timeout.invoke.time + margin, timeout.end_time - margin
+    return not any(
+        start <= it.invoke.time and it.end_time <= end and was_served(it) for it in calls
+    )
+
+
+def _persists_for_a_value(errors: Sequence[Call], calls: Sequence[Call]) -> bool:
+    """Return whether an operation failed again for some value, and never worked for it since."""
+    if len(errors) < 2:
+        return False
+    indexes = {call.invoke.index for call in errors}
+    streaks: dict[tuple[str, str, str], list[Call]] = {}
+    for call in calls:
+        fields = call.result if isinstance(call.result, dict) else {}
+        for key in ((call.invoke.f, name, repr(value)) for name, value in fields.items()):
+            if call.invoke.index in indexes:
+                streaks.setdefault(key, []).append(call)
+            elif was_served(call):
+                streaks.pop(key, None)
+    return any(
+        streak[0].end_time <= streak[-1].invoke.time for streak in streaks.values() if streak[1:]
+    )
+
+
+def _summarize(checks: int, excuses: Collection[ErrorExcuse]) -> dict[str, Any]:
+    counts = dict(Counter(excuse.value for excuse in excuses))
+    parts = [f"{pluralize(checks, 'assertion')} held"] if checks else []
+    parts += [f"{pluralize(count, 'error')} excused by {name}" for name, count in counts.items()]
+    return {"checks": checks, "excused": counts, "evidence": "; ".join(parts)}
+
+
+def _explain_assertions(failed: Sequence[Call]) -> Violation:
+    first = failed[0]
+    name, detail = first.invoke.f, str(first.last_op.error[-1])
+    headline = f"an assertion in `{name}` failed: {detail}"
+    rule = ConsistencyRule(FindingCode.OPERATION_ASSERTION_FAILED, "assertion failed", headline)
+    message = f"{detail} (assertions failed in {pluralize(len(failed), 'operation')})"
+    return Violation(rule, message, first, fields={"operation": name})

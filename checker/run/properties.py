@@ -10,6 +10,7 @@ from typing import Any
 
 from weaklink.checker.base.op_queries import filter_calls
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.run.operation_assertions import find_unclassified_dependency
 from weaklink.harness.analysis.fault_intervals import (
     find_fault_and_epoch_intervals,
     find_fault_intervals,
@@ -79,6 +80,8 @@ class PropertyChecker:
         assessment, last = conclusion.assessment, conclusion.evaluation
         data: dict[str, Any] = {"evaluated": monitor.evaluated, "failed_queries": monitor.failed}
         if last and assessment.status is AssessmentStatus.WRONG:
+            if question := find_unclassified_dependency(history, assessment.code):
+                return CheckResult.unknown(question, data)
             return self._explain_violation(history, last, assessment, data)
         gap = find_missing_evidence(prop, last, log, monitor.compared) if last else None
         is_shape_gap = (

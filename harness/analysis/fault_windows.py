@@ -2,15 +2,61 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
 from weaklink.harness.analysis.fault_intervals import find_disturbed_periods
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.history.history import History
+from weaklink.harness.history.history import Call, History
 
 DEFAULT_RECOVERY_TIME = 5 * SECOND
 
 
+class NodeOutage(NamedTuple):
+    """Consecutive operations that one node did not serve, before one that it served.
+
+    Attributes:
+        calls: The operations that were not served, in the order of their invocations.
+        end: When the node served the next operation, in nanoseconds.
+        is_startup: Whether the node had served nothing before.
+    """
+
+    calls: Sequence[Call]
+    end: Nanos
+    is_startup: bool
+
+
+def was_served(call: Call) -> bool:
+    """Return whether an operation succeeded, or its client reports that it was served."""
+    return call.is_ok or call.last_op.served is True
+
+
+def find_node_outages(calls: Sequence[Call]) -> Iterator[NodeOutage]:
+    """Yield the outages that ended.
+
+    An operation without a node, such as one that timed out, counts for each node that answered
+    operations of the same name.
+    """
+    nodes_by_name = defaultdict[str, set[str]](set)
+    for call in filter(was_served, calls):
+        nodes_by_name[call.invoke.f].add(call.served_by)
+    unserved, started = defaultdict[str, list[Call]](list), set[str]()
+    for call in calls:
+        if was_served(call):
+            if streak := unserved.pop(call.served_by, None):
+                yield NodeOutage(streak, call.end_time, call.served_by not in started)
+            started.add(call.served_by)
+        else:
+            for node in [call.served_by] if call.served_by else nodes_by_name[call.invoke.f]:
+                unserved[node].append(call)
+
+
 class FaultWindows:
     """The periods from the start of each fault until the recovery time has passed after its end.
+
+    Without a `recovery_time`, a window lasts 5 s after its fault, or until the end of an outage
+    that began in it. An outage that never ends extends nothing.
 
     Args:
         history: The history with the faults.
@@ -19,8 +65,24 @@ class FaultWindows:
 
     def __init__(self, history: History, recovery_time: Nanos | None) -> None:
         grace = DEFAULT_RECOVERY_TIME if recovery_time is None else recovery_time
-        self._windows = [(start, end + grace) for start, end in find_disturbed_periods(history)]
+        self._faults = [*find_disturbed_periods(history)]
+        self._windows = [(start, end + grace) for start, end in self._faults]
+        if recovery_time is None and self._faults:
+            outages = [*find_node_outages(history.calls)]
+            self._windows = [(start, _extend(start, end, outages)) for start, end in self._windows]
 
     def overlaps(self, start: Nanos, end: Nanos) -> bool:
         """Return whether the period from `start` to `end`, in nanoseconds, overlaps a window."""
         return any(start <= closed and opened <= end for opened, closed in self._windows)
+
+    def measure_time_since_fault(self, time: Nanos) -> Nanos:
+        """Return how long before `time` the last fault ended, or 0 if none has, in nanoseconds."""
+        return min((time - end for _, end in self._faults if end <= time), default=0)
+
+
+def _extend(start: Nanos, end: Nanos, outages: Sequence[NodeOutage]) -> Nanos:
+    """Return the end of a window, or of the last outage that began in it if that is later."""
+    began_inside = (
+        it for it in outages if start <= it.calls[0].end_time and it.calls[0].invoke.time <= end
+    )
+    return max([end, *(it.end for it in began_inside)])

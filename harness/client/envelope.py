@@ -36,14 +36,26 @@ _CONTENT_RANGE = re.compile(r"(?!bytes)\D*\d+-\d+/(\d+)")
 
 
 def find_error_envelope(request: HttpRequest, response: ServiceResponse, *paths: str) -> str:
-    """Return a description of the error that a 2xx response reports in its body, or "".
+    """Return a description of the error that the 2xx response to a query seems to report, or ""."""
+    if not find_error_condition(request, response, *paths, is_read=True):
+        return ""
+    return f"the response has status {response.status}, but reports an error: {response.excerpt()}"
 
-    The result is also "" if `request` classifies responses itself, if one of `paths` selects the
-    error, or if the body is a record that merely has a field such as `error`.
+
+def find_error_condition(
+    request: HttpRequest, response: ServiceResponse, *paths: str, is_read: bool
+) -> str:
+    """Guess whether a 2xx response reports an error, and return a `fail_if` for it, or "".
+
+    There is nothing to ask if `request` classifies such responses, if one of `paths` or a capture
+    selects the error, or if a read returns a record that merely has a field such as `error`.
     """
-    body = response.body
-    is_classified = request.ok_if or request.fail_if or request.unknown_if
-    if is_classified or request.handles_status(response.status) or not isinstance(body, dict):
+    body, status = response.body, response.status
+    conditions = (*request.ok_if, *request.fail_if, *request.unknown_if)
+    is_classified = request.handles_status(status) or any(
+        it.applies_to(status) for it in conditions
+    )
+    if is_classified or not isinstance(body, dict):
         return ""
     signs = [
         key
@@ -52,17 +64,17 @@ def find_error_envelope(request: HttpRequest, response: ServiceResponse, *paths:
         or (key in ("ok", "success") and value is False)
         or (key == "status" and value == "error")
     ]
-    if not signs:
+    selected = set(re.findall(r"(?<![\w.?])\w+", " ".join((*paths, *request.capture.values()))))
+    if not signs or selected & body.keys() & {"error", "errors", "ok", "success", "status"}:
         return ""
-    selected = {key for path in paths for key in re.findall(r"(?<![\w.?])\w+", path)}
-    if selected & body.keys() & {"error", "errors", "ok", "success", "status"}:
-        return ""
-    is_record = any(
+    is_record = is_read and any(
         value and not _ERROR_ENVELOPE_KEY.fullmatch(_normalize(key)) for key, value in body.items()
     )
     if is_record and "jsonrpc" not in body and not ("ok" in signs and signs[1:]):
         return ""
-    return f"the response has status {response.status}, but reports an error: {response.excerpt()}"
+    if (key := signs[0]) in ("error", "errors"):
+        return f"{{path: {key}}}"
+    return f"{{path: {key}, equals: {format_text(body[key])}}}"
 
 
 class ListPage(Struct, frozen=True):

@@ -229,14 +229,6 @@ class HttpTemplateClient:
                 raise DefiniteFailureError("unavailable", f"a fault responded with status {status}")
             is_success = response.is_success or (status == SEE_OTHER and not template.get)
             outcome = classify_response(template, parsed, is_success=is_success)
-            # An expired session has the same status as a form that was accepted. So has a request
-            # that succeeds and then leads to the login, such as a change of password.
-            if session.is_login_redirect(response) and not parsed.matches_any(template.ok_if):
-                raise IndeterminateError(
-                    f"status-{status}",
-                    f"redirected to the login at {response.headers['location']}; classify this "
-                    "redirect with `fail_if` or `ok_if`",
-                )
             if outcome:
                 return HttpReply(node, response, parsed, outcome is DeclaredOutcome.NOT_FOUND)
             leader = self._redirect_target(response)

@@ -33,32 +33,40 @@ def _on_localhost(request: httpx.Request) -> httpx.Request:
     return httpx.Request("GET", request.url.copy_with(host="localhost"))
 
 
+def find_redirect_path(response: httpx.Response) -> str:
+    """Return the path to which a response redirects, or "" if it is not a redirect."""
+    if not response.has_redirect_location:
+        return ""
+    return urlsplit(urljoin(response.url.path, response.headers["location"])).path or "/"
+
+
 class HttpSession:
     """A cookie jar, and the values that a login captured.
 
     Attributes:
         placeholders: The values that the login generated or captured, by placeholder name.
         is_rejected: Whether a response has shown that the server no longer accepts the session.
+        has_login: Whether a login opened the session.
+        is_used: Whether an operation has used the session since its login.
+        login_paths: The paths to which the login was posted.
     """
 
     def __init__(self) -> None:
         self.placeholders: Mapping[str, Any] = {}
-        self.is_rejected = False
-        self._login_paths = set[str]()
+        self.is_rejected = self.has_login = self.is_used = False
+        self.login_paths = set[str]()
+        self._login_pages = set[str]()
         self._jar = CookieJar(AnyOriginPolicy())
         self._cookie_values: Mapping[str, str] = {}
 
-    def complete_login(self, placeholders: Mapping[str, Any], login_paths: Collection[str]) -> None:
-        """Record a login's values, and the paths to which the server redirects without a login."""
-        self.placeholders, self.is_rejected = placeholders, False
-        self._login_paths = {urlsplit(path).path.rstrip("/") for path in login_paths}
-
-    def is_login_redirect(self, response: httpx.Response) -> bool:
-        """Return whether a response redirects to the form at which this session logged in."""
-        if not (self._login_paths and response.has_redirect_location):
-            return False
-        target = urljoin(response.url.path, response.headers["location"])
-        return urlsplit(target).path.rstrip("/") in self._login_paths
+    def complete_login(
+        self, placeholders: Mapping[str, Any], requests: Collection[HttpRequest]
+    ) -> None:
+        """Record the values and the paths of a login that consisted of `requests`."""
+        self.placeholders, self.has_login = placeholders, True
+        self.is_rejected = self.is_used = False
+        self.login_paths = {urlsplit(it.post).path.rstrip("/") for it in requests if it.post}
+        self._login_pages = {urlsplit(it.get).path.rstrip("/") for it in requests if it.get}
 
     async def send(
         self, http: NodeHttpConnection, template: HttpRequest, arguments: Mapping[str, Any]
@@ -87,12 +95,11 @@ class HttpSession:
             self._cookie_values = {
                 cookie.name: unquote((cookie.value or "").strip('"')) for cookie in self._jar
             }
-        self.is_rejected |= self._shows_rejection(template, response)
         body, is_text = parse_body(response.text, response.headers.get("content-type", ""))
         status, headers = response.status_code, response.headers
-        return response, ServiceResponse(
-            body, is_text, status, headers, cookies=self._cookie_values
-        )
+        parsed = ServiceResponse(body, is_text, status, headers, cookies=self._cookie_values)
+        self.is_rejected |= self._shows_rejection(template, parsed, find_redirect_path(response))
+        return response, parsed
 
     def _add_cookies(self, request: httpx.Request) -> None:
         """Add the jar's cookies, except those that the request's own Cookie header overrides."""
@@ -107,7 +114,14 @@ class HttpSession:
         if others := [pair for pair in stored if pair.partition("=")[0] not in names]:
             request.headers["Cookie"] = "; ".join([explicit, *others] if explicit else others)
 
-    def _shows_rejection(self, template: HttpRequest, response: httpx.Response) -> bool:
-        if response.status_code == FORBIDDEN:
-            return not template.handles_status(FORBIDDEN)
-        return response.status_code == UNAUTHORIZED or self.is_login_redirect(response)
+    def _shows_rejection(
+        self, template: HttpRequest, response: ServiceResponse, redirect: str
+    ) -> bool:
+        is_refused = response.status in template.fail_on or response.matches_any(template.fail_if)
+        if response.status == FORBIDDEN:
+            return not (is_refused or template.handles_status(FORBIDDEN))
+        if not redirect:
+            return response.status == UNAUTHORIZED
+        # The login may only fetch a CSRF token from a page to which successful writes redirect.
+        pages = self._login_pages if is_refused or template.get else ()
+        return redirect.rstrip("/") in {*self.login_paths, *pages}

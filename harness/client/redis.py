@@ -127,6 +127,9 @@ class RedisTemplateClient:
                 error.
         """
         connection = self._connections.pop(node.name, None)
+        if connection and connection.is_stale:
+            connection.close()
+            connection = None
         if connection is None:
             try:
                 streams = await asyncio.open_connection(node.address, node.ports["client"])
@@ -159,6 +162,11 @@ class _RespConnection:
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the server has closed the connection."""
+        return self._reader.at_eof() or self._writer.is_closing()
 
     async def execute(self, args: list[bytes]) -> Any:
         """Send a command, and return its reply.

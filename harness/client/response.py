@@ -23,7 +23,6 @@ from weaklink.harness.client.request_rendering import (
     render_text,
 )
 from weaklink.harness.client.requests import CONDITION_KEYS, HttpRequest, ResponseCondition
-from weaklink.harness.history.op import Op, ok
 
 CAPTURE_FAILED = "capture-failed"  # The error code of an `ok` completion that lacks a field.
 NOT_FOUND_CODE = "absent"  # The error code of a custom operation that found nothing to act on.
@@ -142,27 +141,33 @@ def classify_response(
     return DeclaredOutcome.OK if is_success else None
 
 
-def complete_with_captures(
-    op: Op, request: HttpRequest, response: ServiceResponse, placeholders: Mapping[str, Any]
-) -> Op:
-    """Return the `ok` completion of a custom operation, with its generated and captured fields.
+class CaptureProblem(Struct, frozen=True):
+    """A path in `capture` that selects nothing or null, and the message that says so."""
 
-    The operation took effect even if a capture selects nothing or null. The completion then lacks
-    that field, and its `error` gives the reason.
-    """
-    fields, problems = dict(op.value), []
+    path: str
+    message: str
+
+
+def capture_fields(
+    request: HttpRequest, response: ServiceResponse, placeholders: Mapping[str, Any]
+) -> tuple[dict[str, Any], CaptureProblem | None]:
+    """Return the fields that a request captures from its response, and the first that it lacks."""
+    fields, problem = dict[str, Any](), None
     for name, template in request.capture.items():
         path = render_text(template, placeholders)
         try:
-            fields[name] = response.select(path)
+            value = response.select(path)
         except PathNotFoundError:
-            fields[name] = None
-        register_if_credential(name, path, fields[name])
-        if fields[name] is None:
-            del fields[name]
+            value = None
+        register_if_credential(name, path, value)
+        if value is not None:
+            fields[name] = value
+        elif problem is None:
             body = response.excerpt() or "an empty response"
-            problems.append(f"cannot capture {name}: {path!r} selects nothing from {body}")
-    return ok(op, fields, error=[CAPTURE_FAILED, "; ".join(problems)] if problems else UNSET)
+            problem = CaptureProblem(
+                path, f"cannot capture {name}: {path!r} selects nothing from {body}"
+            )
+    return fields, problem
 
 
 def register_if_credential(name: str, path: str, value: Any) -> None:

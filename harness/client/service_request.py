@@ -2,29 +2,24 @@
 
 from __future__ import annotations
 
-import shlex
+import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar
-from urllib.parse import parse_qs, unquote, urlsplit
+from urllib.parse import parse_qs, urlsplit
 
 from msgspec.structs import replace
 
 from weaklink.harness.base.captured_secrets import register_captured_secret
 from weaklink.harness.base.json_path import (
     find_path_error,
-    parse_body,
 )
 from weaklink.harness.base.options import (
     OptionError,
     collect_errors,
     raise_errors,
 )
-from weaklink.harness.base.request_trace import trace_request, trace_response
-from weaklink.harness.client.envelope import find_error_envelope
 from weaklink.harness.client.http import (
-    HttpClientFactory,
-    HttpTemplateClient,
     check_http_requests,
 )
 from weaklink.harness.client.http_session import HttpSession
@@ -40,39 +35,38 @@ from weaklink.harness.client.outcome import (
     DefiniteFailureError,
     IndeterminateError,
 )
-from weaklink.harness.client.redis import (
-    RedisClientFactory,
-    RedisTemplateClient,
-    had_no_effect,
+from weaklink.harness.client.request_outcome import (
+    RequestOutcome,
+    combine_outcomes,
+    complete_operation,
+    may_be_truncated,
 )
-from weaklink.harness.client.request_list import send_in_order
 from weaklink.harness.client.request_rendering import (
     check_placeholders,
-    render_value,
 )
 from weaklink.harness.client.requests import (
     RequestKind,
     ServiceRequest,
 )
 from weaklink.harness.client.response import (
+    CAPTURE_FAILED,
     NOT_FOUND_CODE,
-    DeclaredOutcome,
+    CaptureProblem,
     ServiceResponse,
+    capture_fields,
     check_paths,
-    classify_response,
-    complete_with_captures,
 )
-from weaklink.harness.client.services import CommandResult, MultiServiceSystem, RequestTarget
+from weaklink.harness.client.service_connection import ServiceConnection
+from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
 from weaklink.harness.client.sql import (
-    SqlRequestExecutor,
     check_statements,
 )
-from weaklink.harness.client.sql_session import SqlClient
 from weaklink.harness.contracts.external_system import (
     NodeAddresses,
 )
 from weaklink.harness.contracts.system import check_node
-from weaklink.harness.history.op import FAIL, OK, Op, invoke
+from weaklink.harness.history.op import FAIL, INFO, OK, Op, invoke
+from weaklink.harness.history.operation_report import SUSPECTED_ERROR, get_operation_report
 
 RequestT = TypeVar("RequestT", bound=ServiceRequest)
 TargetResolver = Callable[[ServiceRequest], RequestTarget]
@@ -145,26 +139,6 @@ def resolve_request(
     return request
 
 
-def make_redis_client(target: RequestTarget) -> RedisTemplateClient:
-    """Return a Redis client that connects to `target` on its first command."""
-    password = unquote(urlsplit(target.url).password or "")
-    return RedisTemplateClient(RedisClientFactory({}, password=password), target.node)
-
-
-async def run_on_target(target: RequestTarget, command: Sequence[Any]) -> CommandResult:
-    """Run a command in the directory and environment of `target`, or in its container."""
-    arguments = [str(arg) for arg in command]
-    trace_request(shlex.join(arguments))
-    result = await target.capture_command([*target.node.exec_prefix, *arguments])
-    trace_response(f"exit status {result.exit_status}", result.stdout, result.stderr)
-    return result
-
-
-def parse_output(result: CommandResult) -> ServiceResponse:
-    """Convert a command's standard output and exit status to a ServiceResponse."""
-    return ServiceResponse(*parse_body(result.stdout), status=result.exit_status)
-
-
 class RequestSender:
     """Sends lists of requests to services, and keeps its connections open until it is closed.
 
@@ -176,10 +150,7 @@ class RequestSender:
     def __init__(self, resolve_target: TargetResolver, placeholders: Mapping[str, Any]) -> None:
         self._resolve_target, self._placeholders = resolve_target, placeholders
         # The connections, by operation name and position of the request.
-        self._targets: dict[tuple[str, int], RequestTarget] = {}
-        self._http: dict[tuple[str, int], HttpTemplateClient] = {}
-        self._sql: dict[tuple[str, int], SqlClient] = {}
-        self._redis: dict[tuple[str, int], RedisTemplateClient] = {}
+        self._connections: dict[tuple[str, int], ServiceConnection] = {}
 
     async def perform(
         self,
@@ -189,73 +160,74 @@ class RequestSender:
         *,
         captures_secrets: bool = False,
     ) -> Op:
-        """Send the requests of `op` in order, once each, and return its `ok` completion.
+        """Send the requests of `op` in order until one fails, and return its completion.
 
-        The value of the completion is a mapping of the generated and the captured fields. With
+        The value of an `ok` completion is a mapping of the generated and the captured fields. With
         `captures_secrets`, each captured value is redacted, even if a later request fails.
-
-        Raises:
-            DefiniteFailureError: If the operation had no effect.
-            Exception: Any other exception means that the outcome is unknown.
         """
+        connections = [self._get_connection(op.f, *item) for item in enumerate(requests)]
+        fields, outcomes = dict(op.value), list[RequestOutcome]()
+        reuses_login, session.is_used = session.has_login and session.is_used, True
+        for connection in connections:
+            request, is_last = connection.request, connection is connections[-1]
+            placeholders = {**self._placeholders, **session.placeholders, **fields}
+            outcome, response = await connection.send(placeholders, session)
+            if response and _may_continue(outcome):
+                captured, problem = capture_fields(request, response, placeholders)
+                fields |= captured
+                for value in captured.values() if captures_secrets else ():
+                    register_captured_secret(value)
+                if problem:
+                    outcomes.append(_fail_capture(request, response, outcome, problem, is_last))
+                    break
+            if outcome.is_read and not (is_last or outcome.is_served or outcome.is_declared):
+                outcome = replace(outcome, type=FAIL)  # It only prepared the other requests.
+            outcomes.append(outcome)
+            if not _may_continue(outcome):
+                break
+        outcome = combine_outcomes(outcomes)
+        nodes = [it.target.node.name for it in connections if not it.request.run]
+        value = fields if _may_continue(outcome) else op.value
+        op = replace(op, value=value, node=nodes[-1] if nodes else op.node)
+        return complete_operation(op, outcome, reuses_login=reuses_login)
 
-        async def send(index: int) -> Op:
-            nonlocal op
-            op = await self._send(op, index, requests[index], session)
-            for name in requests[index].capture if captures_secrets else ():
-                register_captured_secret(op.value.get(name))
-            if op.error and index < len(requests) - 1:  # A later request may need the value.
-                raise IndeterminateError(*op.error)
-            return op
-
-        return await send_in_order(requests, send)
-
-    async def _send(self, op: Op, index: int, request: ServiceRequest, session: HttpSession) -> Op:
-        """Send one request of `op`, and return `op` as `ok`, with the fields that it captured."""
-        key = op.f, index
-        if key not in self._targets:
-            self._targets[key] = self._resolve_target(request)
-        target = self._targets[key]
-        placeholders = {**self._placeholders, **session.placeholders, **op.value}
-        if request.kind is RequestKind.RUN:
-            response = await _run_command(request, target, placeholders)
-        elif request.kind is RequestKind.HTTP:
-            if key not in self._http:
-                self._http[key] = HttpTemplateClient(HttpClientFactory({}), target.node)
-            reply = await self._http[key].send(request, placeholders, session)
-            if reply.not_found and (request.capture or not request.get):
-                raise DefiniteFailureError(NOT_FOUND_CODE)
-            response = reply.parsed
-            error = find_error_envelope(request, response, *request.capture.values())
-            if error and not reply.not_found:
-                remedy = "classify it with `fail_if` or `ok_if`"
-                raise IndeterminateError("unconfirmed", f"{error}; {remedy}")
-        elif request.kind is RequestKind.SQL:
-            if key not in self._sql:
-                executor = SqlRequestExecutor(request, target.url, target.node, {})
-                self._sql[key] = SqlClient(target.node.name, executor, executor.connect)
-            response = _unwrap_completion(await self._sql[key].invoke(invoke(op.f, placeholders)))
-            _confirm_success(request, response, is_success=True)
-        else:
-            if key not in self._redis:
-                self._redis[key] = make_redis_client(target)
-            command = render_value(request.redis, placeholders)
-            _, body = await self._redis[key].execute(command)
-            response = ServiceResponse(body, is_text=True)
-            if not _confirm_success(request, response, is_success=not had_no_effect(command, body)):
-                raise DefiniteFailureError("refused")
-        completion = complete_with_captures(op, request, response, placeholders)
-        if completion.error and response.status in request.not_found_on:
-            raise DefiniteFailureError(NOT_FOUND_CODE)
-        if request.kind is RequestKind.RUN:
-            return completion
-        return replace(completion, node=target.node.name)
+    def _get_connection(self, name: str, index: int, request: ServiceRequest) -> ServiceConnection:
+        if (name, index) not in self._connections:
+            target = self._resolve_target(request)
+            self._connections[name, index] = ServiceConnection(request, target)
+        return self._connections[name, index]
 
     async def close(self) -> None:
         """Close all connections."""
-        for clients in (self._http, self._sql, self._redis):
-            for client in clients.values():
-                await client.close()
+        for connection in self._connections.values():
+            await connection.close()
+
+
+def _may_continue(outcome: RequestOutcome) -> bool:
+    """Return whether the next request is sent. A guess must not leave an operation half done."""
+    return outcome.type == OK or outcome.code == SUSPECTED_ERROR
+
+
+def _fail_capture(
+    request: ServiceRequest,
+    response: ServiceResponse,
+    outcome: RequestOutcome,
+    problem: CaptureProblem,
+    is_last: bool,
+) -> RequestOutcome:
+    """Return the outcome of a request that succeeded, but lacks a value to capture."""
+    if response.status in request.not_found_on:
+        return RequestOutcome(FAIL, NOT_FOUND_CODE, is_declared=True)
+    if outcome.code == SUSPECTED_ERROR:
+        return outcome
+    return RequestOutcome(
+        OK if is_last else FAIL if outcome.is_read else INFO,
+        CAPTURE_FAILED,
+        problem.message,
+        is_served=not may_be_truncated(response),
+        is_read=outcome.is_read,
+        condition=f"{{path: {json.dumps(problem.path)}, equals: null}}",
+    )
 
 
 def make_sender(
@@ -264,21 +236,6 @@ def make_sender(
     """Return a sender of routed requests. `node_index` selects among the replicas of a program."""
     resolve = partial(system.resolve_target, addresses=addresses, node_index=node_index)
     return RequestSender(resolve, system.url_placeholders(addresses))
-
-
-def _unwrap_completion(completion: Op) -> ServiceResponse:
-    """Return the response in an SQL client's completion, or raise its failure."""
-    if completion.type == OK:
-        response: ServiceResponse = completion.value
-        return response
-    args = completion.error if isinstance(completion.error, list) else [completion.error]
-    error: DefiniteFailureError | IndeterminateError
-    if completion.type != FAIL:
-        error = IndeterminateError(*args)
-    else:  # Only `fail_if` gives this error without a message.
-        error = (DeclaredFailureError if args == ["refused"] else DefiniteFailureError)(*args)
-    error.node = completion.node or ""
-    raise error
 
 
 async def capture_values(
@@ -296,45 +253,16 @@ async def capture_values(
         )
     finally:
         await sender.close()
-    if completion.error:
-        raise IndeterminateError(*completion.error)
-    return dict(completion.value)
-
-
-def _confirm_success(
-    request: ServiceRequest, response: ServiceResponse, *, is_success: bool
-) -> bool:
-    """Return whether `response` counts as a success under the plan's rules.
-
-    `request` may declare conditions, such as `fail_if`, that override the protocol's own result.
-    `is_success` is that result, such as whether a command exited with 0.
-
-    Raises:
-        DefiniteFailureError: If the conditions classify the response as a rejection or "not found".
-    """
-    outcome = classify_response(request, response, is_success=is_success)
-    if outcome is DeclaredOutcome.NOT_FOUND:
-        raise DefiniteFailureError(NOT_FOUND_CODE)
-    return outcome is DeclaredOutcome.OK
-
-
-async def _run_command(
-    request: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any]
-) -> ServiceResponse:
-    """Run the command of `request` on `target`, and return its output as a response.
-
-    `placeholders` has the values to substitute into the command.
-
-    Raises:
-        DefiniteFailureError: If the program is missing, or the plan declares the result a failure.
-        IndeterminateError: If the command fails otherwise, such as with a nonzero exit status. The
-            command may have done part of its work.
-    """
-    try:
-        result = await run_on_target(target, render_value(request.run, placeholders))
-    except FileNotFoundError as error:
-        raise DefiniteFailureError("unavailable", f"cannot find {error.filename}") from error
-    response = parse_output(result)
-    if not _confirm_success(request, response, is_success=not result.exit_status):
-        raise IndeterminateError("failed", str(result.to_error()))
-    return response
+    is_complete = all(name in completion.value for it in requests for name in it.capture)
+    # A registration may lead to the login page, and the later requests then show if it worked.
+    is_redirect = (
+        completion.code == SUSPECTED_ERROR and get_operation_report(completion).status >= 300
+    )
+    if is_complete and (completion.type == OK or is_redirect):
+        return dict(completion.value)
+    args = completion.error if isinstance(completion.error, list) else [completion.error]
+    if completion.code == SUSPECTED_ERROR:
+        args = [args[0], f"{args[1]}; classify this response with `fail_if` or `ok_if`"]
+    if completion.type != FAIL:
+        raise IndeterminateError(*args)
+    raise (DeclaredFailureError if completion.declared else DefiniteFailureError)(*args)

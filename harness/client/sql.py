@@ -404,11 +404,10 @@ class SqlRequestExecutor:
     # The methods that `SqlClient` calls.
 
     def is_read_only(self, op: Op) -> bool:
-        return op.f in READ_OPERATIONS
+        return False  # Even a SELECT may call a function that writes.
 
     def is_single_read(self, op: Op) -> bool:
-        """Return whether `op` is a single read-only statement, which needs no transaction."""
-        return op.f in READ_OPERATIONS and len(self._statements) == 1
+        return False
 
     async def execute_op(self, session: SqlSession, op: Op) -> ServiceResponse:
         """Run the statements of a custom operation, and return their response.

@@ -161,11 +161,19 @@ class SqlClient:
         node: The node to record in completions until the first connection is made.
         executor: Executes the statements of each operation.
         connect: Opens a session, possibly with another node. It may raise SqlStatementError.
+        replaces_stale_session: Whether to reconnect if BEGIN fails on an idle session. Otherwise
+            the first operation after a restart of the server fails, however late it is.
     """
 
     def __init__(
-        self, node: NodeId, executor: SqlOpExecutor, connect: Callable[[], Awaitable[SqlSession]]
+        self,
+        node: NodeId,
+        executor: SqlOpExecutor,
+        connect: Callable[[], Awaitable[SqlSession]],
+        *,
+        replaces_stale_session: bool = False,
     ) -> None:
+        self._replaces_stale_session = replaces_stale_session
         self._node, self._executor, self._connect = node, executor, connect
         self._session: SqlSession | None = None
         self._is_committing = False
@@ -184,10 +192,7 @@ class SqlClient:
         """Run `op` as a transaction, and return its ok, fail or info completion."""
         self._is_committing = False
         try:
-            if self._session is None:
-                self._session = await self._connect()
-                self._node = self._session.node
-            result = await self._transact(self._session, op)
+            result = await self._transact(await self._begin(op), op)
         except SqlPreconditionError as rejection:
             return fail(op, rejection.error, **rejection.op_fields)
         except SqlStatementError as error:
@@ -200,11 +205,26 @@ class SqlClient:
             raise
         return ok(op, result)
 
+    async def _begin(self, op: Op) -> SqlSession:
+        """Connect if necessary, and begin a transaction unless `op` is a single read."""
+        if self._session and self._replaces_stale_session:
+            try:
+                await self._session.execute("begin")
+                return self._session
+            except SqlStatementError:
+                await self.close()
+        if self._session is None:
+            self._session = await self._connect()
+            self._node = self._session.node
+        session = self._session
+        if not self._executor.is_single_read(op):
+            await session.execute("begin")
+        return session
+
     async def _transact(self, session: SqlSession, op: Op) -> Any:
         """Execute `op` atomically, and return its result. Roll back on SqlPreconditionError."""
         if self._executor.is_single_read(op):
             return await self._executor.execute_op(session, op)
-        await session.execute("begin")
         try:
             result = await self._executor.execute_op(session, op)
         except SqlPreconditionError:

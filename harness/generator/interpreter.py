@@ -206,4 +206,6 @@ def _with_index_and_time(op: Op, index: int, time: Nanos) -> Op:
         op.position,
         op.observed,
         op.served,
+        op.declared,
+        op.report,
     )

@@ -161,7 +161,8 @@ def _describe_request(f: str, argument: Any) -> PhraseTemplate:
     path, *rest = argument if _is_list(argument) else [argument]
     if f in ZNODE_OPS and isinstance(path, str) and path.startswith("/"):
         return _describe_znode_op(f, path, rest)
-    if f in READ_OPS or (argument in (None, {}) and f not in WRITE_OPS):
+    has_fields = isinstance(argument, dict) and argument  # As a custom operation of any name has.
+    if (f in READ_OPS and not has_fields) or (argument in (None, {}) and f not in WRITE_OPS):
         return _describe_generic_op(f)
     return _describe_transaction(f, argument) or _describe_generic_op(
         f, UnquotedText("null") if argument is None else argument

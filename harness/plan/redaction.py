@@ -199,8 +199,8 @@ class SecretRedactor:
             value = {k: v if k == "kind" else self._redact_value(v) for k, v in value.items()}
         elif op.is_client or op.f != "role":
             value = self._redact_value(value)
-        error, observed = self._redact_value((op.error, op.observed))
-        return replace(op, value=value, error=error, observed=observed)
+        error, observed, report = self._redact_value((op.error, op.observed, op.report))
+        return replace(op, value=value, error=error, observed=observed, report=report)
 
     def _redact_value(self, value: Any) -> Any:
         """Return a copy of `value` with each secret replaced by its `${NAME}`, recursively."""

@@ -26,7 +26,6 @@ class PythonOperation(Struct, frozen=True):
     """An operation of a `User` class. See `weaklink.operation` for the attributes.
 
     `inputs` names the operations of which it receives an earlier successful one.
-    `has_assertion` says whether its method contains an `assert` statement.
     """
 
     name: str
@@ -35,12 +34,6 @@ class PythonOperation(Struct, frozen=True):
     min_ok_ops: int | None = None
     timeout: Nanos | None = None
     inputs: tuple[str, ...] = ()
-    has_assertion: bool = False
-
-    @property
-    def checks_inputs(self) -> bool:
-        """Whether it asserts something about the effect of an earlier operation."""
-        return self.has_assertion and bool(self.inputs)
 
     @property
     def dependencies(self) -> frozenset[str]:

@@ -49,14 +49,17 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
             plan.thresholds,
             nodes,
             is_python=plan.has_user_class,
-            has_checks=bool(built.properties)
-            or _names_any_check(plan)
-            or any(it.checks_inputs for it in built.python.operations),
+            has_checks=bool(built.properties) or _names_any_check(plan),
         )
     if reports_state:
         checkers["convergence"] = ConvergenceChecker(nodes)
-    if plan.has_user_class:
-        checkers[OperationAssertionChecker.name] = OperationAssertionChecker()
+    if plan.has_custom_operations:
+        checkers[OperationAssertionChecker.name] = OperationAssertionChecker(
+            list_declared_operations(built, required_ops),
+            plan.recovery_time,
+            live_clients=0 if plan.driver.deterministic else plan.concurrency,
+            is_python=plan.has_user_class,
+        )
     is_live = not built.plan.driver.deterministic
     checkers |= {prop.name: PropertyChecker(prop, is_live=is_live) for prop in built.properties}
     kinds = [fault_kind(fault.name) for fault in plan.nemesis]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from itertools import chain, count
 from typing import Any
 
@@ -14,7 +13,7 @@ from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.checker import OnlineChecker
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops, is_read
+from weaklink.harness.mutation.op_semantics import find_custom_read_ops, is_read
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.plan_builder import BuiltPlan
 from weaklink.nemesis.package import NemesisPackage
@@ -68,12 +67,9 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
     if plan.pinned_clients:
         first_writer = plan.concurrency - plan.pinned_clients.writers
         first_reader = first_writer - plan.pinned_clients.readers
-        is_read_op = partial(
-            is_read,
-            read_ops=READ_OPS
-            | find_custom_read_ops(plan.workload.options.get("operations", {}))
-            | {it.name for it in built.python.operations if it.read_only},
-        )
+        reads = find_custom_read_ops(plan.workload.options.get("operations", {}))
+        reads |= {it.name for it in built.python.operations if it.read_only}
+        is_read_op = (lambda op: op.f in reads) if plan.has_custom_operations else is_read
         threads = range(first_reader, first_writer), range(first_writer, plan.concurrency)
         main[0] = gen.with_pinned_clients(main[0], *threads, built.nodes, is_read_op)
     return gen.phases(*main, *map(stoppable, final))

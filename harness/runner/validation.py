@@ -543,7 +543,7 @@ def check_checkers(
     }
     running |= {short_name(name) for name in plan.checkers}
     running |= {*plan.property_names, *properties}
-    running |= {"operation-assertions"} if plan.has_user_class else set()
+    running |= {"operation-assertions"} if plan.has_custom_operations else set()
     running |= {"convergence"} if system is None or system.reports_state else set()
     for name, verdict in plan.expect.items():
         path = ("expect", name)

@@ -90,7 +90,8 @@ def _format_operations(entry: ServiceSummary) -> Iterator[str]:
         yield f"    health: {format_flow({'get': entry.health_path, 'service': entry.name})}"
     else:
         yield "    # There is no HTTP health check, so even an error page counts as a success."
-        yield f"    root: {format_flow({'get': '/', 'service': entry.name, 'ok_on': _ANY_ANSWER})}"
+        request = {"get": "/", "service": entry.name, "ok_if": {"status": _ANY_ANSWER}}
+        yield f"    root: {format_flow(request)}"
     yield f"    # {BLANK}: add a request that writes. {{unique}} differs in each request."
     yield f"    # order: {{{_WRITES.get(entry.server, _HTTP_WRITE)}, service: {entry.name}}}"
 

@@ -534,7 +534,8 @@ def _estimate_op_priors(run: FailingRun) -> list[float]:
     """
     ops, counterexample = run.plan.ops or (), _find_counterexample_ops(run)
     keys = [ops[i].key for i in counterexample]
-    weights = [(5 if op.key in keys else 1) * (1 if op.f in READ_OPS else 3) for op in ops]
+    reads = () if run.plan.has_custom_operations else READ_OPS
+    weights = [(5 if op.key in keys else 1) * (1 if op.f in reads else 3) for op in ops]
     return [
         0.9 if i in counterexample else prior
         for i, prior in enumerate(_normalize_weights(weights, expected_count=3))

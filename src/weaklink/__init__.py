@@ -167,6 +167,7 @@ if TYPE_CHECKING:
     )
     from weaklink.harness.store.history_loader import load as load
     from weaklink.workloads.application.users.api import (
+        Indeterminate as Indeterminate,
         Rejected as Rejected,
         User as User,
         always as always,
@@ -226,7 +227,7 @@ _HOMES = {
     "harness.search.failures": "FailedRuns",
     "harness.search.sweep": "CaseFinished StepsRecorded SweepResult",
     "harness.store.history_loader": "load",
-    "workloads.application.users.api": "Rejected User always eventually operation",
+    "workloads.application.users.api": "Indeterminate Rejected User always eventually operation",
     "workloads.application.users.json_values": "OperationRecord",
     "workloads.application.users.property_run": "PropertyRun",
 }

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from msgspec.structs import replace
 
 from weaklink.harness.client.http_session import HttpSession
-from weaklink.harness.client.outcome import ClassifyingClient
 from weaklink.harness.client.requests import (
     RequestKind,
     ServiceRequest,
@@ -17,32 +14,20 @@ from weaklink.harness.client.service_request import (
     RequestSender,
 )
 from weaklink.harness.client.sql_session import PERMANENT_ERRORS, make_setup_error
-from weaklink.harness.history.op import FAIL, OK, Op, invoke
+from weaklink.harness.history.op import FAIL, OK, invoke
 
 _TRANSIENT_HTTP_ERRORS = frozenset(f"status-{status}" for status in (408, 412, 423, 424, 425, 429))
 _PERMANENT_REDIS_ERRORS = ("ERR", "WRONG", "NOAUTH", "NOPERM", "NOSCRIPT", "NOGROUP", "BUSYGROUP")
-
-
-class _SetupClient(NamedTuple):
-    request: ServiceRequest
-    sender: RequestSender
-
-    async def invoke(self, op: Op) -> Op:
-        return await self.sender.perform(op, [self.request], HttpSession())
-
-    async def close(self) -> None:
-        await self.sender.close()
 
 
 async def send_setup_request(name: str, request: ServiceRequest, sender: RequestSender) -> None:
     """Send a request once, and close `sender`. Raise InfrastructureError unless it succeeds."""
     if request.kind is RequestKind.SQL:
         request = replace(request, on_no_rows=request.on_no_rows or "ok")
-    client = ClassifyingClient(_SetupClient(request, sender), frozenset())
     try:
-        completion = await client.invoke(invoke(name, {}))
+        completion = await sender.perform(invoke(name, {}), [request], HttpSession())
     finally:
-        await client.close()
+        await sender.close()
     if completion.type != OK and completion.code != NOT_FOUND_CODE:
         error = completion.error
         parts = [str(part) for part in error] if isinstance(error, list) else [str(error)]
@@ -59,5 +44,5 @@ def _is_permanent(kind: RequestKind, code: str, detail: str = "") -> bool:
     if kind is RequestKind.HTTP:
         return code.startswith("status-4") and code not in _TRANSIENT_HTTP_ERRORS
     if kind is RequestKind.REDIS:
-        return code == "refused" and detail.startswith(_PERMANENT_REDIS_ERRORS)
+        return detail.startswith(_PERMANENT_REDIS_ERRORS)
     return kind is RequestKind.SQL and code in PERMANENT_ERRORS

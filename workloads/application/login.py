@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from random import Random
 from typing import Any
@@ -35,7 +34,6 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.workloads.application.sampler import OperationSampler
 
-_LOGIN_PAGE = re.compile(r"(log|sign)[-_]?in", re.IGNORECASE)
 LOGIN_TIMEOUT_S = 10.0  # Of one attempt, unless operations have a longer timeout.
 
 
@@ -122,9 +120,7 @@ async def log_in(
     trace_step("login")
     fields = await capture_values(sender, requests, values, session, are_secret=True)
     trace_step("logged in")
-    # Another GET may only fetch a CSRF token from a page to which successful writes redirect.
-    paths = [it.post or it.get for it in requests if it.post or _LOGIN_PAGE.search(it.get)]
-    session.complete_login({LOGIN_PREFIX + name: it for name, it in fields.items()}, paths)
+    session.complete_login({LOGIN_PREFIX + name: it for name, it in fields.items()}, requests)
     return session
 
 

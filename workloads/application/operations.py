@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -20,8 +21,7 @@ from weaklink.harness.client.op_templates import (
     parse_custom_operations,
     parse_login,
 )
-from weaklink.harness.client.outcome import ClassifyingClient
-from weaklink.harness.client.request_rendering import READ_OPERATIONS
+from weaklink.harness.client.outcome import DefiniteFailureError
 from weaklink.harness.client.requests import (
     ServiceRequest,
 )
@@ -38,7 +38,7 @@ from weaklink.harness.contracts.external_system import (
     ObservationCallback,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.op import Op, fail
 from weaklink.workloads.application.headers import (
     add_default_headers,
     omit_login_headers,
@@ -106,7 +106,7 @@ class OperationClients:
     ) -> None:
         self._system, self._requests, self._login = system, requests, login
         self.client_settings = ClientSettings(
-            read_operations=frozenset(requests) & READ_OPERATIONS,
+            read_operations=frozenset(),  # Even a GET may write.
             timeout=system.client_settings.timeout,
         )
 
@@ -121,28 +121,12 @@ class OperationClients:
     ) -> ExternalClient:
         """Create a client. The position of `node` selects its replica of every program."""
         node_index, settings = self._system.nodes.index(node), self.client_settings
-        client = ServiceClient(
+        return ServiceClient(
             self._requests,
             make_sender(self._system, addresses, node_index),
             self._login.make_session_keeper(addresses, node_index),
             login_wait_s=settings.timeout / SECOND / 2,  # Leave time for the operation itself.
         )
-        return _ReportingClient(client, settings.read_operations)
-
-
-class _ReportingClient(ClassifyingClient):
-    async def invoke(self, op: Op) -> Op:
-        completion = await super().invoke(op)
-        if completion.type == "ok":
-            return completion
-        code = str(completion.code)
-        if completion.error == "refused" or code in ("absent", "on-no-rows"):
-            return replace(completion, served=True, declared=True)
-        if code.startswith("status-"):
-            status = int(code.removeprefix("status-"))
-            return replace(completion, served=status < 500 and status not in (401, 403, 408, 429))
-        served = ("no-rows", "constraint-violated", "busy", "unconfirmed", "assertion-failed")
-        return replace(completion, served=code in served)
 
 
 class ServiceClient:
@@ -164,12 +148,17 @@ class ServiceClient:
     ) -> None:
         self._requests, self._sender = requests, sender
         self._sessions, self._login_wait_s = sessions, login_wait_s
+        self._lock = asyncio.Lock()
 
     async def invoke(self, op: Op) -> Op:
         """Log in if necessary, and then perform `op` as `RequestSender.perform` does."""
         requests = self._requests[op.f]
-        session = await self._sessions.get_session(requests, self._login_wait_s)
-        return await self._sender.perform(op, requests, session)
+        async with self._lock:  # An operation that timed out may still be using a connection.
+            try:
+                session = await self._sessions.get_session(requests, self._login_wait_s)
+            except DefiniteFailureError as error:
+                return fail(op, [*error.args], served=False)
+            return await self._sender.perform(op, requests, session)
 
     async def close(self) -> None:
         """Close all connections."""

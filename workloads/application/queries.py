@@ -51,15 +51,17 @@ from weaklink.harness.client.response import (
     ServiceResponse,
     classify_response,
 )
+from weaklink.harness.client.service_connection import (
+    make_redis_client,
+    parse_output,
+    run_on_target,
+)
 from weaklink.harness.client.service_request import (
     RequestSender,
     TargetResolver,
     capture_values,
     check_request,
-    make_redis_client,
-    parse_output,
     resolve_request,
-    run_on_target,
 )
 from weaklink.harness.client.services import MultiServiceSystem, QueryableStub, RequestTarget
 from weaklink.harness.client.sql import IdleSqlSessions, SqlRequestExecutor

@@ -157,7 +157,8 @@ def fill_to_limits(
 
 def is_unanswered_read(call: Call) -> bool:
     """Return whether a call is a read that failed or has an indeterminate outcome."""
-    return call.invoke.f in (*READ_OPS, "elements") and call.outcome != OK
+    is_custom = isinstance(call.invoke.value, dict)
+    return not is_custom and call.invoke.f in (*READ_OPS, "elements") and call.outcome != OK
 
 
 def overlaps_window(call: Call, window: tuple[Nanos, Nanos]) -> bool:

@@ -28,6 +28,14 @@ class Rejected(Exception):
     """
 
 
+class Indeterminate(Exception):
+    """Raised by an operation to declare an expected error, after which it may have had an effect.
+
+    Args:
+        *args: The reason, which is recorded in the history.
+    """
+
+
 class ApiMisuseError(Exception):
     """The user's code called Weaklink with invalid arguments, or at the wrong time."""
 

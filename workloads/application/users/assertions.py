@@ -10,7 +10,7 @@ pytest's own rewriter is not used, because it is not a public API and needs a py
 from __future__ import annotations
 
 import ast
-import inspect
+import re
 import reprlib
 import sys
 import threading
@@ -26,6 +26,12 @@ from weaklink.workloads.application.users.json_values import to_json_data
 
 _HOOKS_NAME = "__weaklink_assertions__"
 _SUPERSET_OPERATORS, _SUBSET_OPERATORS = ("GtE", "Gt"), ("LtE", "Lt")
+# The members of `httpx.Response`.
+_STATUS_ATTRIBUTES = frozenset(
+    ("status_code", "is_success", "is_redirect", "is_error", "is_client_error", "is_server_error",
+     "raise_for_status")
+)  # fmt: skip
+_CONTENT_ATTRIBUTES = frozenset(("json", "text", "content", "headers"))
 _repr = reprlib.Repr()
 _repr.maxstring = _repr.maxother = 80
 
@@ -51,6 +57,13 @@ class AssertionTrace:
             shown = [(name, _repr.repr(value)) for name, value in self.operands]
             parts = [f"{name} is {text}" for name, text in shown if name != text]
         return f"assert {self.source}" + (f" ({'; '.join(parts)})" if parts else "")
+
+    def is_about_status(self, status: int) -> bool:
+        """Return whether the condition only tests an HTTP status, whose value is `status`."""
+        if any(isinstance(value, int) and value == status for _, value in self.operands):
+            return True
+        attributes = set(re.findall(r"\.(\w+)", self.source))
+        return bool(attributes & _STATUS_ATTRIBUTES) and not attributes & _CONTENT_ATTRIBUTES
 
     def find_offending_values(self) -> list[Any]:
         """Return the elements that made a condition on collections false, as JSON data."""
@@ -113,8 +126,9 @@ class AssertionHooks(threading.local):
     def __init__(self) -> None:
         self.reset()
 
-    def reset(self) -> None:
-        """Forget all earlier statements."""
+    def reset(self, on_pass: Callable[[AssertionTrace], None] = lambda trace: None) -> None:
+        """Forget all earlier statements, and call `on_pass` for each later one that holds."""
+        self._on_pass = on_pass
         self.passed = 0
         self.failed: AssertionTrace | None = None
         self._running: list[AssertionTrace] = []  # A condition may call a function that asserts.
@@ -135,6 +149,8 @@ class AssertionHooks(threading.local):
         holds = bool(condition)
         self.passed += holds
         self.failed = None if holds else trace
+        if holds:
+            self._on_pass(trace)
         return holds
 
 
@@ -169,11 +185,6 @@ def _call_hook(name: str, *arguments: ast.expr) -> ast.expr:
 def is_instrumented(frame: FrameType) -> bool:
     """Return whether a stack frame belongs to one of the user's modules."""
     return _HOOKS_NAME in frame.f_globals
-
-
-def has_assertion(function: Callable[..., Any]) -> bool:
-    """Return whether a function of an instrumented module contains an `assert` statement."""
-    return _HOOKS_NAME in inspect.unwrap(function).__code__.co_names
 
 
 def convert_pytest_failure(error: BaseException) -> BaseException:

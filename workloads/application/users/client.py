@@ -18,15 +18,18 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.request_trace import trace_step
 from weaklink.harness.client.op_templates import RESULT_FIELD
+from weaklink.harness.client.request_outcome import (
+    RequestOutcome,
+    combine_outcomes,
+    complete_operation,
+)
 from weaklink.harness.contracts.external_system import ClientSettings
 from weaklink.harness.history.op import OK, Op, fail
-from weaklink.harness.properties.python_declarations import PythonOperation
+from weaklink.harness.properties.python_declarations import UNEXPLAINED_EXCEPTION, PythonOperation
 from weaklink.workloads.application.sampler import extract_input
 from weaklink.workloads.application.users.api import User
 from weaklink.workloads.application.users.json_values import OperationRecord
 from weaklink.workloads.application.users.outcomes import (
-    LIBRARY_ERRORS,
-    OperationOutcome,
     classify_operation,
     describe_user_exception,
     is_certainly_bug,
@@ -108,7 +111,7 @@ class UserClientFactory:
         return client
 
     def check_for_bug(
-        self, name: str, error: BaseException | None, outcome: OperationOutcome
+        self, name: str, error: BaseException | None, outcome: RequestOutcome
     ) -> None:
         """Note the outcome of an operation. Raise WorkloadCodeError if it shows a bug."""
         if outcome.type == OK:
@@ -116,7 +119,10 @@ class UserClientFactory:
         if error is None:
             return
         key = name, locate_exception(error)
-        self._exception_counts[key] += outcome.may_be_bug and name not in self._succeeded
+        is_unexplained = outcome.code == UNEXPLAINED_EXCEPTION and not outcome.status
+        self._exception_counts[key] += (
+            is_unexplained and may_be_bug(error) and name not in self._succeeded
+        )
         if is_certainly_bug(error) or self._exception_counts[key] >= MAX_UNEXPLAINED_EXCEPTIONS:
             raise make_code_error(error, f"the operation {name}")
 
@@ -139,7 +145,8 @@ class UserClient:
             result, failure = await self._start(activity)
             if not failure:
                 return
-            if result.error and may_be_bug(result.error) and not activity.requests.find_problem():
+            outcome = combine_outcomes(activity.requests.list_outcomes())
+            if result.error and may_be_bug(result.error) and outcome.type == OK:
                 raise make_code_error(result.error, "on_start")
             if _is_rejected(activity) or time.monotonic() > deadline:
                 raise InfrastructureError(
@@ -170,10 +177,12 @@ class UserClient:
             WorkloadCodeError: If the user's code has a bug.
         """
         factory, timeout_s = self._factory, self._factory.get_timeout_s(op.f)
+        has_login = factory.population.user_class.on_start is not User.on_start
+        reuses_login = has_login and self._session is not None
         if self._session is None:
             _, failure = await self._start(Activity(max(timeout_s, RESTART_TIMEOUT_S)))
             if failure:
-                return fail(op, ["unavailable", failure], node=self._urls.home)
+                return fail(op, ["unavailable", failure], node=self._urls.home, served=False)
         session, operation = self._session, factory.operations[op.f]
         assert session is not None
         if op.index != self._last_index:
@@ -204,22 +213,20 @@ class UserClient:
             assertion=result.describe_assertion(),
         )
         factory.check_for_bug(op.f, result.error, outcome)
-        problem = activity.requests.find_problem()
-        is_library_error = not problem and outcome.error and outcome.error[0] in LIBRARY_ERRORS
-        self._exception_streak = self._exception_streak + 1 if is_library_error else 0
-        if (problem and problem.needs_login) or (
-            self._exception_streak >= MAX_CONSECUTIVE_EXCEPTIONS
-        ):
-            self._discard_session()
-        completion = replace(
-            op, type=outcome.type, value={**op.value, **activity.fields}, node=self._urls.home
+        self._replace_broken_user(outcome, activity)
+        checks = activity.result_checks
+        if operation.inputs:  # The status then shows whether the earlier operation took effect.
+            checks += activity.status_checks
+        op = replace(op, value={**op.value, **activity.fields}, node=self._urls.home)
+        return complete_operation(op, outcome, checks=checks, reuses_login=reuses_login)
+
+    def _replace_broken_user(self, outcome: RequestOutcome, activity: Activity) -> None:
+        is_library_error = not outcome.is_served and not any(
+            exchange.find_problem() for exchange in activity.requests.exchanges[:]
         )
-        if not outcome.error:
-            return completion
-        if outcome.error[0] == "refused":
-            completion = replace(completion, declared=True)
-        is_served = not (is_library_error or (problem and problem.is_outage))
-        return replace(completion, error=[*outcome.error], served=is_served)
+        self._exception_streak = self._exception_streak + 1 if is_library_error else 0
+        if outcome.needs_login or self._exception_streak >= MAX_CONSECUTIVE_EXCEPTIONS:
+            self._discard_session()
 
     async def close(self) -> None:
         """Call `on_stop`, and end the user's thread."""

@@ -1,83 +1,51 @@
-"""Record the requests of a user's HTTP client, and decide what their responses prove."""
+"""Record the requests of a user's HTTP client, and the assertions that follow them."""
 
 from __future__ import annotations
 
-import re
 import threading
-from collections.abc import Iterator
-from typing import NamedTuple
-from urllib.parse import urlsplit
+from collections.abc import Collection
 
 import httpx
+from msgspec.structs import replace
 
-from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.json_path import parse_body
-from weaklink.harness.client.envelope import find_error_envelope
-from weaklink.harness.client.requests import HttpRequest
-from weaklink.harness.client.response import ServiceResponse
-from weaklink.harness.contracts.external_system import format_client_error
-from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
-
-_SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
-_NOT_SENT_ERRORS = (
-    httpx.ConnectError,
-    httpx.ConnectTimeout,
-    httpx.PoolTimeout,
-    httpx.UnsupportedProtocol,
+from weaklink.harness.client.request_outcome import (
+    SAFE_METHODS,
+    RequestOutcome,
+    classify_http_response,
+    classify_transport_error,
+    describe_request,
 )
-_LOGIN_PATH = re.compile(r"(?<![a-z])(log|sign)[-_]?in(?![a-z])|/sessions?/new", re.IGNORECASE)
-_MAX_BODY_CHARS = 200
-_PLAIN_REQUEST = HttpRequest(get="/")  # It has no conditions that classify a response.
+from weaklink.harness.client.requests import HttpRequest, ResponseCondition
+from weaklink.harness.client.response import ServiceResponse
+from weaklink.harness.history.op import FAIL, OK
+from weaklink.harness.history.operation_report import SUSPECTED_ERROR
 
-
-class RequestProblem(NamedTuple):
-    """Why a request did not succeed.
-
-    Attributes:
-        code: The error code for the history.
-        detail: The request and what happened to it.
-        is_outage: Whether a fault can explain it, so that it says nothing about the data.
-        needs_login: Whether the server no longer accepts the user's session.
-    """
-
-    code: str
-    detail: str
-    is_outage: bool = False
-    needs_login: bool = False
+# The redirects that are not errors. After 301, a client repeats a write as a GET.
+_READ = HttpRequest(get="/", ok_on=(301, 302, 303, 304, 307, 308))
+_WRITE = HttpRequest(post="/", ok_on=(302,))
+_METHOD_PRESERVING_REDIRECTS = (307, 308)
 
 
 class HttpExchange:
-    """One request, and its response or error. While it is in progress, it has neither."""
+    """One request, and its response or error. While it is in progress, it has neither.
 
-    def __init__(self, request: httpx.Request) -> None:
-        self.request = request
+    Attributes:
+        is_accepted: Whether the user has declared that the response is a success.
+        is_asserted: Whether an `assert` held after the response, and before the next request.
+    """
+
+    def __init__(self, request: httpx.Request, login_paths: Collection[str] = ()) -> None:
+        self.request, self._login_paths = request, login_paths
         self._thread = threading.current_thread()
         self.response: httpx.Response | None = None
         self.error: Exception | None = None
-        self.is_accepted = False  # The user has declared that the response is expected.
+        self.is_accepted = self.is_asserted = False
 
     @property
     def is_write(self) -> bool:
         """Whether the method is one that may change something."""
-        return self.request.method not in _SAFE_METHODS
-
-    @property
-    def is_injected(self) -> bool:
-        """Whether an `http` fault responded in place of the server."""
-        return self.response is not None and INJECTED_RESPONSE_HEADER in self.response.headers
-
-    @property
-    def is_rejected(self) -> bool:
-        """Whether the server certainly did not act on the request."""
-        if self.is_injected or isinstance(self.error, _NOT_SENT_ERRORS):
-            return True
-        status = self.response.status_code if self.response else 0
-        return status in (307, 308) or (400 <= status < 500 and status != 408)
-
-    @property
-    def is_successful_read(self) -> bool:
-        """Whether the request is a read, and was answered without an error."""
-        return not self.is_write and self.response is not None and not self.response.is_error
+        return self.request.method not in SAFE_METHODS
 
     @property
     def identity(self) -> tuple[object, ...]:
@@ -88,51 +56,37 @@ class HttpExchange:
             return (self,)
 
     def describe(self) -> str:
-        """Return the method and the path. The query is omitted, because it may have a token."""
-        return f"{self.request.method} {self.request.url.path}"
+        """Return the method and the path."""
+        return describe_request(self.request)
 
-    def find_problem(self) -> RequestProblem | None:
-        """Return why the request did not succeed, or None if it did or its response is accepted."""
-        request, response = self.describe(), self.response
-        if response is None:
-            error = self.error or TimeoutError()
-            is_timeout = isinstance(error, httpx.TimeoutException | TimeoutError)
-            code = "timeout" if is_timeout else "connection-lost"
-            code = "unavailable" if isinstance(error, _NOT_SENT_ERRORS) else code
-            return RequestProblem(code, f"{request}: {format_client_error(error)}", is_outage=True)
-        status, body = response.status_code, _read_text(response)
-        if self.is_injected:
-            detail = f"{request}: a fault responded with status {status}"
-            return RequestProblem("unavailable", detail, is_outage=True)
+    def parse_response(self) -> ServiceResponse:
+        """Return the response as conditions see it. A body that the user streamed is empty."""
+        if self.response is None:
+            return ServiceResponse(None)
+        try:
+            text = self.response.text
+        except httpx.ResponseNotRead:
+            text = ""
+        body, is_text = parse_body(text, self.response.headers.get("content-type", ""))
+        return ServiceResponse(body, is_text, self.response.status_code, self.response.headers)
+
+    def classify(self) -> RequestOutcome:
+        """Return the outcome of this request alone."""
+        if self.response is None:
+            return classify_transport_error(self.request, self.error or TimeoutError())
+        parsed, template = self.parse_response(), _WRITE if self.is_write else _READ
         if self.is_accepted:
-            return None
-        if response.is_error:
-            return RequestProblem(
-                f"status-{status}",
-                f"{request}: {truncate_middle(' '.join(body.split()), _MAX_BODY_CHARS)}",
-                is_outage=status >= 500 or status in (401, 403, 408, 429),
-                needs_login=status in (401, 403),
-            )
-        if response.has_redirect_location:
-            target = urlsplit(response.headers["location"]).path
-            detail = f"{request} was redirected to {target}"
-            if _LOGIN_PATH.search(target) and not _LOGIN_PATH.search(self.request.url.path):
-                return RequestProblem("unavailable", f"{detail}, a login page", True, True)
-            if self.is_write and status == httpx.codes.MOVED_PERMANENTLY:
-                return RequestProblem(f"status-{status}", f"{detail}; request that path")
-        elif body.startswith("{"):
-            data, is_text = parse_body(body, response.headers.get("content-type", ""))
-            parsed = ServiceResponse(data, is_text, status, response.headers)
-            if error_text := find_error_envelope(_PLAIN_REQUEST, parsed):
-                return RequestProblem("unconfirmed", f"{request}: {error_text}")
-        return None
+            template = replace(template, ok_if=(ResponseCondition(status=(parsed.status,)),))
+        return classify_http_response(self.response, parsed, template, self._login_paths)
+
+    def find_problem(self) -> RequestOutcome | None:
+        """Return the outcome of this request, unless it succeeded or only leads to another URL."""
+        outcome = self.classify()
+        return None if outcome.type == OK or _is_forwarded(outcome) else outcome
 
 
-def _read_text(response: httpx.Response) -> str:
-    try:
-        return response.text
-    except httpx.ResponseNotRead:  # The user streamed it.
-        return ""
+def _is_forwarded(outcome: RequestOutcome) -> bool:
+    return outcome.status in _METHOD_PRESERVING_REDIRECTS and not outcome.needs_login
 
 
 class RequestLog:
@@ -141,49 +95,44 @@ class RequestLog:
     def __init__(self) -> None:
         self.exchanges: list[HttpExchange] = []
 
-    @property
-    def may_have_written(self) -> bool:
-        """Whether the call may have changed something. A GET may have, if it has no answer.
-
-        After a successful read, it may also have passed a URL from the response to another client,
-        unless its own write is known to be rejected.
-        """
-        if any(it.is_write for it in self.exchanges):
-            return not all(it.is_rejected or it.is_successful_read for it in self.exchanges)
-        return not all(it.is_rejected for it in self.exchanges)
-
-    @property
-    def has_only_successes(self) -> bool:
-        """Whether no request had a problem, not even one that was handled."""
-        return not any(it.find_problem() for it in self.exchanges[:])
-
     def accept(self, response: httpx.Response) -> None:
         """Treat a response, and the redirects that led to it, as successes."""
         for exchange in self.exchanges:
             if any(exchange.response is other for other in (response, *response.history)):
                 exchange.is_accepted = True
 
-    def find_problem(self) -> RequestProblem | None:
-        """Return the first problem that the user's code has not evidently handled, or None."""
-        problems = [*self._find_unhandled_problems()]
-        return next((it for it in problems if it.is_outage), problems[0] if problems else None)
+    def list_outcomes(self) -> list[RequestOutcome]:
+        """Return the outcome of each request, given what the user's code did next.
 
-    def _find_unhandled_problems(self) -> Iterator[RequestProblem]:
-        results = [(exchange, exchange.find_problem()) for exchange in self.exchanges[:]]
+        A request succeeded if a repetition of it did. A rejected read is a result if the code
+        asserted something about it. If the code only went on, the error is kept for the checker.
+        """
+        results = [(exchange, exchange.classify()) for exchange in self.exchanges[:]]
         last_success = {
             exchange.identity: index
-            for index, (exchange, problem) in enumerate(results)
-            if problem is None
+            for index, (exchange, outcome) in enumerate(results)
+            if outcome.type == OK
         }
-        for index, (exchange, problem) in enumerate(results):
-            if problem is None and exchange.is_write and exchange.is_rejected:
-                if not (exchange.is_accepted or any(it.is_write for it, _ in results[index + 1 :])):
-                    assert exchange.response is not None  # Its status is 307 or 308.
-                    detail = f"{exchange.describe()}: the redirect was not followed"
-                    yield RequestProblem(f"status-{exchange.response.status_code}", detail)
-            retry = last_success.get(exchange.identity, -1)
-            if problem is None or retry > index:
-                continue
-            # After a read such as "not found", the code has decided to send another request.
-            if problem.is_outage or exchange.is_write or index == len(results) - 1:
-                yield problem
+        outcomes = []
+        for index, (exchange, outcome) in enumerate(results):
+            later = [it for it, _ in results[index + 1 :]]
+            is_retried = outcome.type != OK and last_success.get(exchange.identity, -1) > index
+            is_rejected_read = outcome.is_read and outcome.type == FAIL and outcome.is_served
+            if is_retried and outcome.code != SUSPECTED_ERROR:
+                if not (outcome.is_served or outcome.needs_login):
+                    outcomes.append(replace(outcome, type=OK))
+            elif is_rejected_read and exchange.is_asserted:
+                outcomes.append(RequestOutcome(is_read=True))
+            elif is_rejected_read and later:
+                outcomes.append(replace(outcome, type=OK))
+            elif not (_is_forwarded(outcome) and later and later[0].is_write):
+                outcomes.append(outcome)
+        return outcomes
+
+    def find_login_paths(self) -> set[str]:
+        """Return the paths of the writes whose responses set a cookie."""
+        return {
+            it.request.url.path.rstrip("/")
+            for it in self.exchanges
+            if it.is_write and it.response and "set-cookie" in it.response.headers
+        }

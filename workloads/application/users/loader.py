@@ -23,7 +23,7 @@ from weaklink.workloads.application.users.api import (
     PropertyMark,
     User,
 )
-from weaklink.workloads.application.users.assertions import InstrumentingLoader, has_assertion
+from weaklink.workloads.application.users.assertions import InstrumentingLoader
 from weaklink.workloads.application.users.outcomes import describe_user_exception
 
 # By search path and name: the module, and its source when it was imported.
@@ -151,7 +151,7 @@ def describe_operations(user_class: type[User]) -> tuple[PythonOperation, ...]:
         assert isinstance(mark, OperationMark)
         inputs = tuple(_list_required_parameters(method)[1:])
         settings = mark.weight, mark.read_only, mark.min_ok_ops, mark.timeout
-        operations.append(PythonOperation(name, *settings, inputs, has_assertion(method)))
+        operations.append(PythonOperation(name, *settings, inputs))
     if all(operation.inputs for operation in operations):
         problem = "every operation takes another operation as a parameter, so none can run first"
         raise _definition_error(user_class, problem)

@@ -8,9 +8,9 @@ import re
 from json import JSONDecodeError
 from traceback import walk_tb
 from types import ModuleType
-from typing import NamedTuple
 
 import httpx
+from msgspec.structs import replace
 
 from weaklink.harness.base.errors import (
     WorkloadCodeError,
@@ -18,14 +18,18 @@ from weaklink.harness.base.errors import (
     stable_exception_name,
     truncate_middle,
 )
+from weaklink.harness.client.request_outcome import (
+    RequestOutcome,
+    combine_outcomes,
+    may_be_truncated,
+)
 from weaklink.harness.history.op import FAIL, INFO, OK
+from weaklink.harness.history.operation_report import SUSPECTED_ERROR
 from weaklink.harness.properties.python_declarations import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
-from weaklink.workloads.application.users.api import ApiMisuseError, Rejected, User
+from weaklink.workloads.application.users.api import ApiMisuseError, Indeterminate, Rejected, User
 from weaklink.workloads.application.users.assertions import is_instrumented
 from weaklink.workloads.application.users.http_tracking import RequestLog
 
-# The error codes that an exception from another client library can get.
-LIBRARY_ERRORS = ("timeout", "connection-lost", "malformed-response", "failed")
 # No response of the system can cause these.
 _BUG_TYPES = (NameError, ImportError, SyntaxError, ApiMisuseError, SystemExit)
 # These are bugs, unless the system returned something unexpected.
@@ -37,20 +41,6 @@ _POSSIBLE_BUG_TYPES = (
 _API_CALL = re.compile(r"(PropertyRun|User)\.\w+\(\) ")
 
 
-class OperationOutcome(NamedTuple):
-    """How an operation ended.
-
-    Attributes:
-        type: OK, FAIL or INFO.
-        error: The code and the detail for the history. Empty if the operation succeeded.
-        may_be_bug: Whether the exception is typical of a bug, and no response explains it.
-    """
-
-    type: str
-    error: tuple[str, ...] = ()
-    may_be_bug: bool = False
-
-
 def classify_operation(
     error: BaseException | None,
     requests: RequestLog,
@@ -58,8 +48,8 @@ def classify_operation(
     is_read_only: bool,
     uses_other_clients: bool,
     assertion: str = "",
-) -> OperationOutcome:
-    """Decide whether an operation took effect.
+) -> RequestOutcome:
+    """Decide whether an operation took effect, and whether the system served it.
 
     Args:
         error: The exception that it raised, or None if it returned.
@@ -68,29 +58,60 @@ def classify_operation(
         uses_other_clients: Whether it may have sent something that is not in `requests`.
         assertion: The description of `error`, if that is a failed assertion.
     """
-    if isinstance(error, Rejected):
-        return OperationOutcome(FAIL, ("refused", truncate_middle(str(error))))
-    problem = requests.find_problem()
-    if error is None and problem is None:
-        return OperationOutcome(OK)
-    is_harmless = bool(requests.exchanges) and not (uses_other_clients or requests.may_have_written)
-    outcome = FAIL if is_read_only or (is_harmless and problem) else INFO
-    if assertion and not (problem and problem.is_outage):
-        return OperationOutcome(outcome, (ASSERTION_FAILED, assertion))
-    if problem:
-        return OperationOutcome(outcome, (problem.code, problem.detail))
-    assert error is not None
+    outcomes = requests.list_outcomes()
+    outcome = combine_outcomes(outcomes)
+    if isinstance(error, Rejected | Indeterminate):
+        return _apply_declaration(error, outcome)
+    if outcome.type == OK and error is None:
+        return outcome
+    if outcome.type == OK:
+        outcome = RequestOutcome(INFO)
+    # A response to a read can give the code a URL for another client.
+    has_only_read = all(it.is_read for it in outcomes) and any(it.type == OK for it in outcomes)
+    if is_read_only:
+        outcome = replace(outcome, type=FAIL)
+    elif uses_other_clients or (has_only_read and not outcome.is_served):
+        outcome = replace(outcome, type=INFO)
+    if error is None or (outcome.code == SUSPECTED_ERROR and outcome.needs_login):
+        return outcome
+    detail = assertion or describe_user_exception(error)
+    detail += f"; after {outcome.code}: {outcome.detail}" if outcome.code else ""
+    if assertion:
+        return replace(outcome, code=ASSERTION_FAILED, detail=detail)
+    is_rejected_read = (outcome.is_read or is_read_only) and outcome.code != SUSPECTED_ERROR
+    if outcome.code and not (outcome.is_served and is_rejected_read):
+        return outcome
+    if not outcome.code and (code := _find_outage_code(error, requests, uses_other_clients)):
+        return replace(outcome, code=code, detail=detail, is_served=False)
+    return replace(outcome, code=UNEXPLAINED_EXCEPTION, detail=detail)
+
+
+def _apply_declaration(error: Rejected | Indeterminate, outcome: RequestOutcome) -> RequestOutcome:
+    """Return the outcome that `error` declares for an operation whose requests had `outcome`."""
+    is_rejected = isinstance(error, Rejected)
+    is_answered = outcome.type == OK or (outcome.code != "unavailable" and 0 < outcome.status < 500)
+    return RequestOutcome(
+        FAIL if is_rejected else INFO,
+        "refused" if is_rejected else "unconfirmed",
+        truncate_middle(str(error)),
+        is_served=is_rejected
+        and is_answered
+        and not isinstance(error.__context__, ConnectionError | TimeoutError),
+        is_declared=True,
+        needs_login=outcome.needs_login,
+    )
+
+
+def _find_outage_code(error: BaseException, requests: RequestLog, uses_other_clients: bool) -> str:
+    """Return the error code if an exception stands for a request that was not served, or ""."""
     if isinstance(error, TimeoutError | httpx.TimeoutException):
-        code = "timeout"
-    elif isinstance(error, OSError | EOFError | httpx.TransportError) and not _names_file(error):
-        code = "connection-lost"
-    elif isinstance(error, JSONDecodeError):  # A crash can truncate a body that has no length.
-        code = "malformed-response"
-    elif requests.has_only_successes and (not uses_other_clients or _is_users_own(error)):
-        code = UNEXPLAINED_EXCEPTION
-    else:
-        code = "malformed-response" if may_be_bug(error) else "failed"
-    return OperationOutcome(outcome, (code, describe_user_exception(error)), may_be_bug(error))
+        return "timeout"
+    if isinstance(error, OSError | EOFError | httpx.TransportError) and not _names_file(error):
+        return "connection-lost"
+    responses = (exchange.parse_response() for exchange in requests.exchanges[-1:])
+    if isinstance(error, JSONDecodeError) and any(map(may_be_truncated, responses)):
+        return "malformed-response"
+    return "failed" if uses_other_clients and not _is_users_own(error) else ""
 
 
 def _names_file(error: BaseException) -> bool:
@@ -98,9 +119,10 @@ def _names_file(error: BaseException) -> bool:
 
 
 def _is_users_own(error: BaseException) -> bool:
-    """Return whether a typical bug was raised in the user's code, and not because of a library."""
+    """Return whether the user's code raised a built-in exception, and no library caused that."""
     frames = [frame for frame, _ in walk_tb(error.__traceback__)]
-    return may_be_bug(error) and not error.__context__ and is_instrumented(frames[-1])
+    is_builtin = type(error).__module__ == "builtins"
+    return is_builtin and not error.__context__ and is_instrumented(frames[-1])
 
 
 def is_certainly_bug(error: BaseException | None) -> bool:

@@ -10,7 +10,7 @@ import asyncio
 import sys
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import closing
 from datetime import timedelta
@@ -27,6 +27,7 @@ from weaklink.harness.base.captured_secrets import register_http_secrets
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.request_trace import trace_http_request, trace_http_response
 from weaklink.harness.client.http_session import AnyOriginPolicy
+from weaklink.harness.client.request_outcome import SAFE_METHODS
 from weaklink.harness.history.node_state import NodeId
 from weaklink.workloads.application.users.api import ApiMisuseError, User
 from weaklink.workloads.application.users.assertions import (
@@ -100,6 +101,10 @@ class Activity:
         timeout_s: The time limit, in seconds.
         unique_numbers: The numbers that `User.unique` returns first. New ones are appended.
         is_operation: Whether the call may record fields.
+
+    Attributes:
+        status_checks: How many assertions held that only test the status of the call's own write.
+        result_checks: How many other assertions held.
     """
 
     def __init__(
@@ -111,7 +116,7 @@ class Activity:
     ) -> None:
         self.timeout_s, self.deadline = timeout_s, time.monotonic() + timeout_s
         self.unique_numbers = [] if unique_numbers is None else unique_numbers
-        self.unique_count = 0
+        self.unique_count = self.status_checks = self.result_checks = 0
         self.requests = RequestLog()
         self.fields: Mapping[str, Any] = {}  # Replaced, never changed: other threads read it.
         self.is_abandoned = False
@@ -127,12 +132,27 @@ class Activity:
             self.require_active()
             self.fields = {**self.fields, **converted}
 
-    def begin_request(self, request: httpx.Request) -> HttpExchange:
+    def begin_request(self, request: httpx.Request, login_paths: Collection[str]) -> HttpExchange:
         """Add a request that is about to be sent, unless the call is abandoned."""
         with self._lock:
             self.require_active()
-            self.requests.exchanges.append(exchange := HttpExchange(request))
+            self.requests.exchanges.append(exchange := HttpExchange(request, login_paths))
         return exchange
+
+    def count_assertion(self, trace: AssertionTrace) -> None:
+        """Note an `assert` statement that held."""
+        exchanges = self.requests.exchanges[:]
+        if exchanges:
+            exchanges[-1].is_asserted = True
+        response = exchanges[-1].response if exchanges else None
+        if (
+            response
+            and any(it.request.method not in SAFE_METHODS for it in (response, *response.history))
+            and trace.is_about_status(response.status_code)
+        ):
+            self.status_checks += 1
+        else:
+            self.result_checks += 1
 
     def require_active(self) -> None:
         """Raise CallAbandoned if the call has timed out."""
@@ -179,7 +199,7 @@ class _TrackingTransport(httpx.HTTPTransport):
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
         activity = self._session.activity
-        exchange = activity.begin_request(request)
+        exchange = activity.begin_request(request, self._session.login_paths)
         remaining_s = max(0.001, activity.deadline - time.monotonic())
         timeouts = {
             phase: min(limit or self._request_timeout_s, remaining_s)
@@ -272,6 +292,7 @@ class UserSession:
         activity: The current or last call.
         user: The instance. It is not initialized until `start_user` is called.
         is_started: Whether `on_start` has succeeded.
+        login_paths: The paths at which `on_start` logged in.
     """
 
     def __init__(
@@ -283,6 +304,7 @@ class UserSession:
     ) -> None:
         self.urls, self._population = urls, population
         self.activity = Activity(0)
+        self.login_paths: Collection[str] = ()
         self.is_started = self._is_initialized = False
         self.user = user = object.__new__(population.user_class)
         user._weaklink_session, user.number, user.random = self, number, Random()
@@ -301,6 +323,7 @@ class UserSession:
         self._is_initialized = True
         type(self.user).__init__(self.user)
         self.user.on_start()
+        self.login_paths = self.activity.requests.find_login_paths()
 
     def next_unique(self) -> int:
         """Return the next unique number of the current activity."""
@@ -361,7 +384,7 @@ class UserSession:
 
         def run() -> None:
             self.activity = activity
-            HOOKS.reset()
+            HOOKS.reset(activity.count_assertion)
             try:
                 activity.require_active()
                 result = CallResult(function(), None, HOOKS.passed)

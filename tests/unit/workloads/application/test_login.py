@@ -17,7 +17,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.http_transport import NodeHttpConnection
 from weaklink.harness.client.op_templates import parse_custom_operations, parse_login
-from weaklink.harness.client.outcome import ClassifyingClient, DefiniteFailureError
+from weaklink.harness.client.outcome import DefiniteFailureError
 from weaklink.harness.client.requests import QueryResult, ServiceRequest
 from weaklink.harness.client.service_request import RequestSender
 from weaklink.harness.client.services import RequestTarget
@@ -92,8 +92,7 @@ def perform(operation: Any, times: int = 1, login: Any = None) -> list[Op]:
 
     async def main() -> list[Op]:
         async with keep_sessions(login) as sessions:
-            inner = ServiceClient({"order": requests}, make_sender(), sessions)
-            client = ClassifyingClient(inner, frozenset())
+            client = ServiceClient({"order": requests}, make_sender(), sessions)
             try:
                 return [await client.invoke(invoke(*sampler.sample())) for _ in range(times)]
             finally:

@@ -18,7 +18,6 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.base.options import convert_options, raise_errors
 from weaklink.harness.client.op_templates import parse_custom_operations
-from weaklink.harness.client.outcome import ClassifyingClient
 from weaklink.harness.client.requests import QueryResult, ServiceRequest
 from weaklink.harness.client.service_request import RequestSender, check_request
 from weaklink.harness.client.services import RequestTarget
@@ -70,10 +69,9 @@ def run_op(operation: Mapping[str, Any], responses: Responses = b"", name: str =
     templates = parse_custom_operations({"operations": {name: operation}})
 
     async def action(target: RequestTarget) -> Op:
-        inner = ServiceClient(
+        client = ServiceClient(
             {name: templates[name].requests}, RequestSender(lambda _: target, {}), SessionKeeper()
         )
-        client = ClassifyingClient(inner, frozenset())
         try:
             return await client.invoke(invoke(*OperationSampler(templates, Random(0)).sample()))
         finally:

@@ -23,6 +23,7 @@ from weaklink.harness.base.errors import InfrastructureError, WorkloadCodeError
 from weaklink.harness.base.options import OptionError
 from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.history.operation_report import get_operation_report
 from weaklink.workloads.application.users import client, loader, session
 from weaklink.workloads.application.users.session import ServiceUrls
 
@@ -109,7 +110,7 @@ def summarize(op: Op) -> str:
         (POST, [REFUSED], "fail unavailable"),
         (POST, [RESET], "info connection-lost"),
         (POST, [httpx.ReadTimeout("")], "info timeout"),
-        (POST, [ENVELOPE], "info unconfirmed"),
+        (POST, [ENVELOPE], "info suspected-error"),
         (GET, [RESET], "info connection-lost"),
         (f"{POST}.raise_for_status()", [400], "fail status-400"),
         (f"{POST}; raise weaklink.Rejected('sold out')", [200], "fail refused"),
@@ -119,14 +120,18 @@ def summarize(op: Op) -> str:
         (f"{POST}.json()['id']", [INJECTED], "fail unavailable"),
         (f"self.accept_response({POST})", [INJECTED], "fail unavailable"),
         (f"{POST}; self.http.post('/pay')", [201, INJECTED], "info unavailable"),
-        (f"{POST}; {POST}", [INJECTED, 201], "ok"),
+        (f"{POST}; {POST}", [INJECTED, 201], "ok unavailable"),
         # Several requests.
         (f"{GET}; {POST}", [200, 422], "fail status-422"),
         (f"{GET}; self.http.get('/upload')", [200, INJECTED], "info unavailable"),
         (f"{POST}; {GET}", [201, 404], "info status-404"),
-        (f"{GET}; {POST}", [404, 201], "ok"),
+        (f"{GET}; {POST}", [404, 201], "ok status-404"),
+        (f"assert {GET}.status_code == 404", [404], "ok"),
+        (f"{GET}.raise_for_status()", [404], "fail unexplained-exception"),
+        (f"{POST}; raise weaklink.Indeterminate", [500], "info unconfirmed"),
+        (f"{POST}; {POST}", [401, 201], "ok"),
         (f"{GET}; {POST}", [503, 201], "info status-503"),
-        (f"{POST}; {POST}", [500, 201], "ok"),
+        (f"{POST}; {POST}", [500, 201], "ok status-500"),
         (f"{POST}; {POST}", [500, 409], "info status-500"),
         (f"{POST}; self.http.post('/orders', json=1)", [500, 201], "info status-500"),
         (f"self.accept_response({POST})", [409], "ok"),
@@ -134,36 +139,33 @@ def summarize(op: Op) -> str:
         (f"self.http.base_url; {POST}", [409], "info status-409"),
         ("self.http.base_url = 'http://api/v1'; " + POST, [409], "fail status-409"),
         # The request of another thread is not a retry.
-        (f"{POST}; {IN_THREAD}; assert False", [INJECTED, 201], "info unavailable"),
+        (f"{POST}; {IN_THREAD}; assert False", [INJECTED, 201], "info assertion-failed"),
         # Exceptions that no response explains.
         (f"{POST}; raise RuntimeError('wrong')", [200], "info unexplained-exception"),
         ("next(iter(()))", [], "info unexplained-exception"),
         ("self.url(); next(iter(()))", [], "info unexplained-exception"),
-        ("self.url(); import json; json.dumps(self)", [], "info malformed-response"),
+        ("self.url(); import json; json.dumps(self)", [], "info failed"),
         ("open('/no/such/fixture')", [], "info unexplained-exception"),
         (f"{POST}; raise TimeoutError", [200], "info timeout"),
         (f"{POST}.json()", [200], "info malformed-response"),
-        (f"self.url(); {POST}; raise RuntimeError", [200], "info failed"),
-        (f"{POST}; {POST}; raise RuntimeError", [500, 200], "info failed"),
+        (f"self.url(); {POST}; raise RuntimeError", [200], "info unexplained-exception"),
+        (f"{POST}; {POST}; raise RuntimeError", [500, 200], "info unexplained-exception"),
         # Redirects.
         (POST, [redirect(303, "/orders/1"), 200], "ok"),
         (POST, [redirect(303, "/orders/1"), 404], "info status-404"),
         (POST, [redirect(307, "/orders/"), 201], "ok"),
         (POST, [redirect(307, "/orders/"), 400], "fail status-400"),
         (POST, [redirect(301, "/orders/"), 200], "info status-301"),
-        (POST, [redirect(302, "/accounts/login/?next=/"), 200], "info unavailable"),
-        (GET, [redirect(302, "/sign-in"), 200], "info unavailable"),
+        (POST, [redirect(302, "/accounts/login/?next=/"), 200], "info suspected-error"),
+        (GET, [redirect(302, "/sign-in"), 200], "info suspected-error"),
         (
             "self.http.post('/orders', follow_redirects=False)",
             [redirect(307, "/orders/")],
-            "fail status-307",
+            "info status-307",
         ),
         # Assertions.
         (f"assert {POST}.status_code == 201", [200], "info assertion-failed"),
         (f"assert {POST}.status_code == 201", [404], "fail assertion-failed"),
-        (f"assert {POST}.status_code == 201", [503], "info status-503"),
-        (f"assert {POST}.status_code == 201", [429], "fail status-429"),
-        (f"assert {POST}.status_code == 201", [INJECTED], "fail unavailable"),
         ("import unittest; unittest.TestCase().assertEqual(1, 2)", [], "info assertion-failed"),
         ("import pytest; pytest.fail('wrong')", [], "info assertion-failed"),
         ("import pytest\nwith pytest.raises(KeyError): pass", [], "info assertion-failed"),
@@ -173,6 +175,50 @@ def summarize(op: Op) -> str:
 )
 def test_outcome(perform: Perform, body: str, script: list[Any], expected: str) -> None:
     assert [*map(summarize, perform(body, script))] == [expected]
+
+
+@pytest.mark.parametrize(
+    ("script", "served"),
+    [
+        ([200], True),
+        ([404], True),
+        ([503], False),
+        ([429], False),
+        ([INJECTED], False),
+        ([503, 200], True),
+    ],
+)
+def test_false_assertion_records_whether_its_requests_were_served(
+    perform: Perform, script: list[Any], served: bool
+) -> None:
+    (op,) = perform(len(script) * f"{POST}; " + "assert False", script)
+    assert (op.code, op.served) == ("assertion-failed", served)
+
+
+@pytest.mark.parametrize(
+    ("body", "checks"),
+    [
+        (f"assert {POST}.is_success", 0),
+        (f"code = {POST}.status_code; assert code in (200, 201)", 0),
+        (f"if {GET}.is_error: assert 1", 0),
+        (f"assert {POST}.json()['stock'] >= 0", 1),
+        (f"assert {GET}.is_success", 1),
+    ],
+)
+def test_only_executed_assertions_about_results_are_counted(
+    perform: Perform, body: str, checks: int
+) -> None:
+    (op,) = perform(body, [{"status_code": 200, "json": {"stock": 1}}])
+    assert get_operation_report(op).checks == checks
+
+
+@pytest.mark.parametrize("refusal", [[401], [redirect(302, "/entrar"), 200]])
+def test_session_that_is_refused_right_after_its_login_has_not_expired(
+    perform: Perform, refusal: list[Any]
+) -> None:
+    login = {"status_code": 200, "headers": {"set-cookie": "sid=a"}}
+    ops = perform(POST, 2 * [login, *refusal], times=2, on_start="self.http.post('/entrar')")
+    assert [get_operation_report(op).session_expired for op in ops] == [True, False]
 
 
 @pytest.mark.parametrize("response", [RESET, 500, INJECTED])

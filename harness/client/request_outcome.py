@@ -1,0 +1,251 @@
+"""Classify the requests of a custom operation, and combine them into its completion.
+
+YAML and Python operations share this module. It implements the table under "Outcomes of
+operations" in docs/reference/services.md. Only the protocol and the plan decide an outcome. A guess
+from a name gives `SUSPECTED_ERROR`, which makes the run unknown.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Sequence
+
+import httpx
+from msgspec import UNSET, Struct, to_builtins
+from msgspec.structs import replace
+
+from weaklink.harness.base.json_path import PathNotFoundError
+from weaklink.harness.client.envelope import find_error_condition
+from weaklink.harness.client.http_session import find_redirect_path
+from weaklink.harness.client.outcome import DeclaredFailureError, IndeterminateError
+from weaklink.harness.client.requests import HttpRequest
+from weaklink.harness.client.response import (
+    NOT_FOUND_CODE,
+    DeclaredOutcome,
+    ServiceResponse,
+    classify_response,
+)
+from weaklink.harness.contracts.external_system import format_client_error
+from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
+from weaklink.harness.history.op import FAIL, INFO, OK, Op
+from weaklink.harness.history.operation_report import SUSPECTED_ERROR, OperationReport
+
+SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
+_UNSERVED_CLIENT_ERRORS = (401, 403, 407, 408, 429)
+_NOT_SENT_ERRORS = (
+    httpx.ConnectError,
+    httpx.ConnectTimeout,
+    httpx.PoolTimeout,
+    httpx.UnsupportedProtocol,
+)
+_LOGIN_LIKE_PATH = re.compile(r"(?<![a-z])(log|sign)[-_]?in(?![a-z])|/sessions?/new", re.IGNORECASE)
+
+
+class RequestOutcome(Struct, frozen=True):
+    """How a request ended, or the operation that consists of such requests.
+
+    Attributes:
+        type: OK, FAIL or INFO.
+        code: The error code for the history. With OK, an error that did not stop the operation.
+        detail: The request and what happened to it.
+        is_served: Whether the system gave an answer that a healthy system can give.
+        is_declared: Whether the plan or the workload's code declares this outcome.
+        needs_login: Whether the server does not seem to accept the client's session.
+        is_read: As in `OperationReport`.
+        status: As in `OperationReport`.
+        condition: As in `OperationReport`.
+    """
+
+    type: str = OK
+    code: str = ""
+    detail: str = ""
+    is_served: bool = True
+    is_declared: bool = False
+    needs_login: bool = False
+    is_read: bool = False
+    status: int = 0
+    condition: str = ""
+
+    @property
+    def is_outage(self) -> bool:
+        """Whether the response says nothing about the data."""
+        return self.needs_login or not self.is_served
+
+
+def apply_declarations(
+    template: HttpRequest, response: ServiceResponse, default: RequestOutcome
+) -> RequestOutcome:
+    """Return the outcome that keys such as `fail_if` give a response, or else `default`.
+
+    A declared 5xx response is still not served, so that a service which answers nothing else after
+    a fault has not recovered.
+    """
+    declared = RequestOutcome(is_declared=True, is_served=response.status < 500)
+    try:
+        outcome = classify_response(template, response, is_success=default.type == OK)
+    except DeclaredFailureError:
+        return replace(declared, type=FAIL, code="refused")
+    except IndeterminateError as error:
+        if response.matches_any(template.unknown_if):
+            return RequestOutcome(INFO, *error.args, is_served=False, is_declared=True)
+        return RequestOutcome(INFO, *error.args, condition=_suggest_condition(template, response))
+    if outcome is DeclaredOutcome.NOT_FOUND and (template.capture or not template.get):
+        return replace(declared, type=FAIL, code=NOT_FOUND_CODE)
+    if outcome is DeclaredOutcome.NOT_FOUND or response.matches_any(template.ok_if):
+        return RequestOutcome(is_declared=True)
+    return RequestOutcome() if outcome and default.type != OK else default
+
+
+def _suggest_condition(template: HttpRequest, response: ServiceResponse) -> str:
+    """Return a condition that matches a response which does not satisfy `ok_if`."""
+    path = template.ok_if[0].path
+    try:
+        value = json.dumps(response.select(path))
+    except PathNotFoundError:
+        value = "null"
+    return f"{{path: {json.dumps(path)}, equals: {value}}}" if path else f"{{equals: {value}}}"
+
+
+def classify_transport_error(request: httpx.Request, error: Exception) -> RequestOutcome:
+    """Return the outcome of an HTTP request that got no complete response."""
+    if isinstance(error, httpx.TimeoutException | TimeoutError):
+        code = "timeout"
+    else:
+        code = "unavailable" if isinstance(error, _NOT_SENT_ERRORS) else "connection-lost"
+    return RequestOutcome(
+        FAIL if isinstance(error, _NOT_SENT_ERRORS) else INFO,
+        code,
+        f"{describe_request(request)}: {format_client_error(error)}",
+        is_served=False,
+        is_read=request.method in SAFE_METHODS,
+    )
+
+
+def classify_http_response(
+    raw: httpx.Response,
+    parsed: ServiceResponse,
+    template: HttpRequest,
+    login_paths: Collection[str],
+) -> RequestOutcome:
+    """Return the outcome of an HTTP request that got a response.
+
+    Args:
+        raw: The response, with its request.
+        parsed: The same response, as conditions see it.
+        template: What the plan declares about the responses to this request.
+        login_paths: The paths to which the client sent its login.
+    """
+    status, is_read = raw.status_code, raw.request.method in SAFE_METHODS
+    if INJECTED_RESPONSE_HEADER in raw.headers:  # Declarations describe only the server.
+        detail = f"a fault responded with status {status}"
+        outcome = RequestOutcome(FAIL, "unavailable", detail, is_served=False)
+    else:
+        outcome = apply_declarations(template, parsed, _classify_status(raw, parsed))
+        if redirect := _classify_login_redirect(raw, login_paths):
+            outcome = replace(outcome, needs_login=True) if outcome.is_declared else redirect
+        elif outcome.type == OK and not outcome.is_declared:
+            if condition := find_error_condition(template, parsed, is_read=is_read):
+                detail = f"status {status} with {parsed.excerpt()}"
+                outcome = RequestOutcome(INFO, SUSPECTED_ERROR, detail, condition=condition)
+    detail = outcome.detail and f"{describe_request(raw.request)}: {outcome.detail}"
+    return replace(outcome, detail=detail, is_read=is_read, status=status)
+
+
+def _classify_status(raw: httpx.Response, parsed: ServiceResponse) -> RequestOutcome:
+    status = raw.status_code
+    if raw.is_success or (status == 303 and raw.request.method not in SAFE_METHODS):
+        return RequestOutcome()
+    target = find_redirect_path(raw)
+    return RequestOutcome(
+        FAIL if raw.is_client_error and status != 408 else INFO,
+        f"status-{status}",
+        f"redirected to {target}" if target else " ".join(parsed.excerpt().split()) or "no body",
+        is_served=status < 500 and status not in _UNSERVED_CLIENT_ERRORS,
+        needs_login=status in (401, 403),
+        condition=f"{{status: {status}}}",
+    )
+
+
+def _classify_login_redirect(
+    raw: httpx.Response, login_paths: Collection[str]
+) -> RequestOutcome | None:
+    """Return the outcome of a redirect to the login, or None for any other response.
+
+    It is indeterminate, because a request that succeeds may lead there too, such as a change of
+    password.
+    """
+    target, source = find_redirect_path(raw), raw.url.path
+    if not target or target.rstrip("/") == source.rstrip("/"):
+        return None
+    location = json.dumps(raw.headers["location"].partition("?")[0])
+    condition = f"{{path: headers.location, contains: {location}}}"
+    outcome = RequestOutcome(INFO, needs_login=True, condition=condition)
+    if target.rstrip("/") in login_paths:
+        detail = f"redirected to the login at {target}"
+        return replace(outcome, code=f"status-{raw.status_code}", detail=detail, is_served=False)
+    if _LOGIN_LIKE_PATH.search(target) and not _LOGIN_LIKE_PATH.search(source):
+        detail = f"redirected to {target}, which may be a login page"
+        return replace(outcome, code=SUSPECTED_ERROR, detail=detail)
+    return None
+
+
+def describe_request(request: httpx.Request) -> str:
+    """Return the method and the path. The query is omitted, because it may have a token."""
+    return f"{request.method} {request.url.path}"
+
+
+def may_be_truncated(response: ServiceResponse) -> bool:
+    """Return whether an HTTP response is not JSON, and only the end of its connection ended it."""
+    is_framed = "content-length" in response.headers or "transfer-encoding" in response.headers
+    is_json = not response.is_text and response.body is not None
+    return 200 <= response.status < 204 and not (is_framed or is_json)
+
+
+def combine_outcomes(requests: Sequence[RequestOutcome]) -> RequestOutcome:
+    """Return the outcome of an operation: its type, and the most serious error of its requests.
+
+    The operation had no effect if the plan declares that, or if each request was either rejected
+    or a successful read.
+    """
+    cause = max(
+        (it for it in requests if it.code),
+        key=lambda it: (
+            it.type != OK,
+            not it.is_declared,
+            it.code == SUSPECTED_ERROR,
+            not it.is_served,
+            not it.is_read,
+        ),
+        default=RequestOutcome(),
+    )
+    if cause.type == OK or cause.is_declared:
+        return cause
+    had_no_effect = all(it.type == FAIL or (it.type == OK and it.is_read) for it in requests)
+    return replace(cause, type=FAIL if had_no_effect else INFO)
+
+
+def complete_operation(
+    op: Op, outcome: RequestOutcome, *, checks: int = 0, reuses_login: bool = False
+) -> Op:
+    """Return the completion of a custom operation.
+
+    Args:
+        op: The invocation, with the fields and the node of the completion.
+        outcome: The outcome of the whole operation.
+        checks: As in `OperationReport`.
+        reuses_login: Whether the client logged in before this operation began. A session that is
+            refused right after its login has not expired.
+    """
+    has_expired = reuses_login and outcome.needs_login and not outcome.is_served
+    report = OperationReport(
+        checks, outcome.is_read, outcome.status, outcome.condition, has_expired
+    )
+    return replace(
+        op,
+        type=outcome.type,
+        error=[outcome.code, outcome.detail] if outcome.detail else outcome.code or UNSET,
+        served=(outcome.is_served or has_expired) if outcome.code else UNSET,
+        declared=outcome.is_declared or UNSET,
+        report=to_builtins(report) or UNSET,
+    )

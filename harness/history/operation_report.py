@@ -1,0 +1,39 @@
+"""What the client of a custom operation records for the checkers, besides its outcome."""
+
+from __future__ import annotations
+
+from msgspec import Struct, ValidationError, convert
+
+from weaklink.harness.history.op import Op
+
+# The error code of a success that looks like an error. Only the plan can say which it is.
+SUSPECTED_ERROR = "suspected-error"
+NO_ROWS = "no-rows"  # The error code of a statement that changed or found nothing.
+ERROR_REPLY = "error-reply"  # The error code of a Redis error that does not describe the server.
+
+
+class OperationReport(Struct, frozen=True, omit_defaults=True):
+    """The `report` of a completion. Except for `checks`, it describes the cause of the error.
+
+    Attributes:
+        checks: How many `assert` statements and `expect` keys held that examined a result.
+        is_read: Whether the request has a safe HTTP method, such as GET.
+        status: The HTTP status, or 0.
+        condition: A value of `fail_if` that matches the response, in YAML. Empty without one.
+        session_expired: Whether the server refused a session that an earlier login had opened. The
+            next operation logs in again.
+    """
+
+    checks: int = 0
+    is_read: bool = False
+    status: int = 0
+    condition: str = ""
+    session_expired: bool = False
+
+
+def get_operation_report(completion: Op) -> OperationReport:
+    """Return the report of a completion. It is empty if the history has none."""
+    try:
+        return convert(completion.report or {}, OperationReport)
+    except ValidationError:
+        return OperationReport()

@@ -1,0 +1,119 @@
+"""YAML and Python operations raise the same questions, and the suggested lines answer them."""
+
+from __future__ import annotations
+
+import re
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from weaklink.harness.runner import build
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.store.run_result import RunResult
+
+SERVER = [sys.executable, str(Path(__file__).with_name("item_server.py")), "{client}"]
+# The write is called `read`, because names have no meaning.
+WRITE = {"post": "/items", "json": {"id": "{unique}"}}
+STORED = {"get": "/items", "expect": {"contains_each": "{read.id}"}, "within": "1s", "settle": "0s"}
+WRITER = """import weaklink
+class Clerk(weaklink.User):
+    @weaklink.operation(weight=2)
+    def read(self):
+        self.record(id=(item := self.unique()))
+        response = self.http.post("/items", json={"id": item})
+"""
+PROPERTY = """
+@weaklink.eventually(within="1s", settle="0s")
+def stored(run):
+    """
+EXACTLY_ONCE = PROPERTY + "run.assert_exactly_once('read.id', run.http.get('/items').json())"
+
+
+def run(directory: Path, mode: str, workload: str | dict[str, Any], **keys: Any) -> RunResult:
+    plan = {"system": {"command": [*SERVER, mode]}, "nodes": 1, "driver": "sim", "seed": 1, **keys}
+    plan |= {"concurrency": 2, "time_limit": "2s"}
+    if isinstance(workload, str):
+        (directory / "clerk.py").write_text(workload)
+        plan["workload"] = "clerk:Clerk"
+    else:
+        plan["workload"] = {"operations": workload}
+        plan["properties"] = [{"name": "stored", "eventually": STORED}]
+    (directory / "plan.yaml").write_text(yaml.safe_dump(plan))
+    built = build.load_built_plan(directory / "plan.yaml")
+    return run_plan(built, RunOptions(results_dir=directory / "results"))
+
+
+def list_problems(result: RunResult) -> dict[str, str]:
+    return {name: it.verdict for name, it in result.results.items() if it.verdict != "valid"}
+
+
+def find_suggested_line(result: RunResult, keyword: str) -> str:
+    assert list_problems(result) == {"operation-assertions": "unknown"}
+    (finding,) = result.results["operation-assertions"].findings
+    return str(next(it for it in re.findall("`(.*?)`", finding.remedy) if keyword in it))
+
+
+@pytest.mark.parametrize(
+    ("mode", "key", "statement", "problems"),
+    [
+        ("drop+warn", "ok_on", "accept_response", {"stored": "invalid"}),
+        ("303", "ok_if", "accept_response", {}),
+        ("drop+500", "fail_if", "Rejected", {}),
+        ("500", "unknown_if", "Indeterminate", {}),
+    ],
+)
+def test_suggested_line_answers_the_question(
+    tmp_path: Path, mode: str, key: str, statement: str, problems: dict[str, str]
+) -> None:
+    line = find_suggested_line(run(tmp_path, mode, {"read": WRITE}), key)
+    assert list_problems(run(tmp_path, mode, {"read": WRITE | yaml.safe_load(line)})) == problems
+    line = find_suggested_line(run(tmp_path, mode, WRITER + EXACTLY_ONCE), statement)
+    assert list_problems(run(tmp_path, mode, f"{WRITER}        {line}{EXACTLY_ONCE}")) == problems
+
+
+def test_write_named_read_may_take_effect_without_a_response(tmp_path: Path) -> None:
+    fault = {"fault": "http", "effect": "lose-response", "at": "500ms", "duration": "500ms"}
+    result = run(tmp_path, "correct", {"read": WRITE}, nemesis=[fault])
+    assert list_problems(result) == {}
+    assert result.results["operation-assertions"].data["excused"]["faults"] > 0
+
+
+def test_write_that_cannot_be_read_back_is_unknown(tmp_path: Path) -> None:
+    result = run(tmp_path, "drop", {"read": [WRITE, {"get": "/items/{id}"}]})
+    assert list_problems(result) == {"operation-assertions": "unknown"}
+
+
+def test_assertion_that_a_404_skips_is_shown(tmp_path: Path) -> None:
+    show = """\
+    @weaklink.operation(read_only=True)
+    def show(self, read):
+        assert self.http.get(f"/items/{read.id}").json()["id"] == read.id
+"""
+    result = run(tmp_path, "drop", WRITER + show)
+    assert list_problems(result) == {"operation-assertions": "unknown"}
+    assert "clerk.py:9" in str(result.results["operation-assertions"].message)
+
+
+@pytest.mark.parametrize(
+    ("condition", "problems"),
+    [
+        ("item in self.http.get('/items').json()", {}),
+        ("response.is_success", {"evidence": "unknown"}),
+    ],
+)
+def test_assertion_about_a_result_needs_no_property(
+    tmp_path: Path, condition: str, problems: dict[str, str]
+) -> None:
+    assert (
+        list_problems(run(tmp_path, "correct", f"{WRITER}        assert {condition}")) == problems
+    )
+
+
+def test_guess_does_not_make_a_property_fail(tmp_path: Path) -> None:
+    check = "assert len(run.acknowledged('read')) == len(run.http.get('/items').json())"
+    result = run(tmp_path, "warn", WRITER + PROPERTY + check)
+    assert list_problems(result) == {"operation-assertions": "unknown", "stored": "unknown"}
