@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from statistics import median
 from typing import Any
 
@@ -17,10 +17,10 @@ from weaklink.checker.run.recovery import (
     ClientPlacement,
     Disruption,
     LastingRejection,
-    OldValueRejection,
     RecoveryAnalysis,
     RequestGroup,
 )
+from weaklink.harness.analysis.excused_errors import ExcusedErrorTracker
 from weaklink.harness.analysis.fault_intervals import (
     FaultInterval,
     find_fault_intervals,
@@ -29,9 +29,16 @@ from weaklink.harness.analysis.outages import FaultImpact, Outage, find_fault_im
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration, parse_duration
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.history.history import History
+from weaklink.harness.history.op import Op
 
 MIN_RECOVERY_TIME = 5 * SECOND  # Lower bound on the time that a system gets to recover.
+_MORE_REQUESTS_REMEDY = (
+    "Leave more time before the first fault and after the last, for example with `at: 5s` and "
+    "`duration: 1s` on the fault and `time_limit: 60s` in the plan. If an operation is rare, "
+    "increase its `weight` or the plan's `rate`."
+)
 
 
 class AvailabilityChecker:
@@ -45,6 +52,10 @@ class AvailabilityChecker:
             disables this check.
         placement: The node of each client, which is needed to check individual nodes.
         allow_late_recovery: Whether a recovery after `recovery_time` is only a warning.
+        may_end_early: Whether the run is meant to end without requests after the last fault.
+            Otherwise that is a gap.
+        suggest_declaration: For a workload of custom operations, says how to declare a completion
+            as a normal answer. None means that the workload is built in.
     """
 
     name = "availability"
@@ -56,6 +67,8 @@ class AvailabilityChecker:
         placement: ClientPlacement = UNKNOWN_PLACEMENT,
         *,
         allow_late_recovery: bool = True,
+        may_end_early: bool = False,
+        suggest_declaration: Callable[[Op], str] | None = None,
     ) -> None:
         self._max_outage = None if max_outage is None else parse_duration(max_outage)
         self._recovery_time = (
@@ -63,6 +76,8 @@ class AvailabilityChecker:
         )
         self._placement = placement
         self._allow_late_recovery = allow_late_recovery
+        self._may_end_early = may_end_early
+        self._suggest_declaration = suggest_declaration
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check that the system recovered from faults, and that no outage was too long.
@@ -81,7 +96,10 @@ class AvailabilityChecker:
         ok_times = sorted(call.end_time for call in history.calls if call.is_ok)
         if not ok_times:
             return CheckResult.unknown(
-                FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no operation succeeded"),
+                FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
+                    "no operation succeeded",
+                    remedy="Run the plan with `--smoke` to see each request and its response.",
+                ),
                 {"ok": 0},
             )
         faults = find_fault_intervals(history)
@@ -120,24 +138,29 @@ class AvailabilityChecker:
                 "limit_ns": self._max_outage,
             }
             return result_from_violations(history, [Violation(rule, message, fields=fields)], data)
+        if isinstance(outcome, Gap):
+            return replace(result_from_violations(history, [], data), gaps=(outcome,))
         return result_from_violations(history, [], data, outcome)
 
     def _check_recovery(
         self, history: History, faults: Sequence[FaultInterval], data: dict[str, Any]
-    ) -> Violation | Finding | None:
+    ) -> Violation | Finding | Gap | None:
         """Check that the system resumed serving requests after the last fault ended.
 
         The recovery time, or the reason why it was not measured, is added to `data`.
 
         Returns:
             A Violation if the system did not recover as required, a Finding if the history cannot
-                tell, or None if the check passed or does not apply.
+                tell, a Gap if the run ended too early, or None if the check passed or does not
+                apply.
         """
         limit = self._recovery_time
-        if limit is None or not all(fault.ended for fault in faults):
-            reason = "the faults may stop the system" if limit is None else "a fault never ended"
-            data["evidence"] = f"not checked, because {reason}"
+        if limit is None:
+            data["evidence"] = "not checked, because the faults may stop the system"
             return None
+        if unhealed := next((fault for fault in faults if not fault.ended), None):
+            remedy = "Give the fault a `duration`, such as `duration: 1s`, and let the run finish."
+            return self._report_gap(f"the fault `{unhealed.name}` never ended", remedy, data)
         analysis = RecoveryAnalysis(history, faults, self._placement, limit)
         ongoing = [found for found in analysis.disruptions if not found.is_over]
         if overdue := [found for found in ongoing if found.is_overdue]:
@@ -145,21 +168,22 @@ class AvailabilityChecker:
         if ongoing:
             return _explain_undecided_disruption(ongoing[0])
         recovery_ns = analysis.time_to_recover()
-        if not faults or recovery_ns is None:
-            data["evidence"] = (
-                "not measured, because no request followed the last fault"
-                if faults
-                else "no faults to recover from"
-            )
+        if not faults:
+            data["evidence"] = "no faults to recover from"
             return None
+        if recovery_ns is None:
+            reason = "no request was served after the last fault"
+            return self._report_gap(reason, _MORE_REQUESTS_REMEDY, data)
         duration = format_duration(round(recovery_ns, -8 if recovery_ns > SECOND else -6))
         is_late = any(found.is_overdue for found in analysis.disruptions)
-        rejections = list(analysis.find_lasting_rejections())
-        if self._allow_late_recovery or not is_late:
-            if rejections:
-                return _report_lasting_rejections(rejections, data)
-            if old := list(analysis.find_old_value_rejections()):
-                return _report_old_value_rejections(old, data)
+        if self._suggest_declaration and (self._allow_late_recovery or not is_late):
+            if rejection := next(analysis.find_lasting_rejections(), None):
+                return _explain_rejection(rejection, self._suggest_declaration(rejection.example))
+            if names := _find_unresolved_errors(history, limit):
+                reason = (
+                    f"too few requests followed the errors of `{names[0]}` that a fault excuses"
+                )
+                return self._report_gap(reason, _MORE_REQUESTS_REMEDY, data)
         data["recovery_ns"] = recovery_ns
         data["evidence"] = (
             f"recovered {'at most ' * analysis.is_upper_bound()}{duration} after the last fault"
@@ -176,6 +200,19 @@ class AvailabilityChecker:
             f"{message}. Increase `recovery_time` if that is acceptable",
             fields={"time_ns": analysis.faults_end, "duration_ns": recovery_ns, "limit_ns": limit},
         )
+
+    def _report_gap(self, reason: str, remedy: str, data: dict[str, Any]) -> Gap | None:
+        data["evidence"] = f"not checked, because {reason}"
+        if self._may_end_early:
+            return None
+        return Gap(GapCode.RECOVERY_NOT_CHECKED, f"recovery was {data['evidence']}", remedy)
+
+
+def _find_unresolved_errors(history: History, recovery_time: Nanos) -> list[str]:
+    tracker = ExcusedErrorTracker(recovery_time)
+    for event in history.ops:
+        tracker.record(event)
+    return tracker.list_unresolved()
 
 
 def _describe_disruption(found: Disruption) -> str:
@@ -256,7 +293,8 @@ def _explain_undecided_disruption(found: Disruption) -> Finding:
     """
     return FindingCode.RECOVERY_NOT_OBSERVED.finding(
         f"{_describe_disruption(found)}, but the run has too few requests to tell whether that is "
-        "permanent. Leave more time before the first fault and after the last, or increase `rate`",
+        "permanent",
+        remedy=_MORE_REQUESTS_REMEDY,
         operations=found.group.f or None,
         node=found.group.node or None,
         key=found.group.key or None,
@@ -264,52 +302,18 @@ def _explain_undecided_disruption(found: Disruption) -> Finding:
     )
 
 
-def _report_lasting_rejections(
-    rejections: Sequence[LastingRejection], data: dict[str, Any]
-) -> Finding | None:
-    """Report operations that were only rejected after the last fault.
-
-    Returns a finding if the rejections began with a fault. Otherwise, adds a warning to `data`.
-    """
-    if found := next((found for found in rejections if found.began_with_fault), None):
-        return FindingCode.RECOVERY_NOT_OBSERVED.finding(
-            f"{found.f} succeeded until {format_duration(found.last_success)}, and has only been "
-            f"rejected since a fault ({found.code}). If that is a normal answer, declare it with "
-            "`fail_on`, `fail_if` or `on_no_rows`, or start with enough data for the whole run",
-            operations=found.f,
-            time_ns=found.last_success,
-        )
-    names = " or ".join(found.f for found in rejections)
-    data["evidence"] = f"not shown, because no {names} succeeded after the last fault"
-    data["warning"] = (
-        f"no {names} succeeded after the last fault; the system only rejected them. To test "
-        "recovery, start with enough data for the whole run"
-    )
-    return None
-
-
-def _report_old_value_rejections(
-    rejections: Sequence[OldValueRejection], data: dict[str, Any]
-) -> Finding | None:
-    """Report an operation that was only rejected for the values from before a fault.
-
-    Returns a finding if the rejections began with the fault. Otherwise, adds a warning to `data`.
-    """
-    found = max(rejections, key=lambda found: found.began_with_fault)
+def _explain_rejection(found: LastingRejection, declaration: str) -> Finding:
+    """Return the finding that asks whether a lasting rejection is a normal answer."""
     group = found.group
-    message = (
-        f"after the last fault, {group.f} was rejected for {_describe_old_values(group)} "
-        f"({found.attempts:,} x {found.code}). To check whether these values were lost, add a "
-        "property that looks up each one. If that is a normal answer, declare it with "
-        "`not_found_on`, `fail_on`, `fail_if` or `on_no_rows`"
+    values = f" for {_describe_old_values(group)}" if group.key else ""
+    return FindingCode.RECOVERY_NOT_OBSERVED.finding(
+        f"since the last fault, `{group.f}` has only been rejected{values}, with an answer that it "
+        f"never got before the faults ({found.attempts:,} x {found.example.code})",
+        remedy=f"If that is a normal answer, {declaration}. Otherwise the fault did lasting damage.",
+        operations=group.f,
+        key=group.key or None,
+        time_ns=found.example.time,
     )
-    if found.began_with_fault:
-        return FindingCode.RECOVERY_NOT_OBSERVED.finding(
-            message, operations=group.f, key=group.key, time_ns=group.created_before
-        )
-    data["evidence"] = f"not shown, because {group.f} succeeded only for newer values"
-    data["warning"] = message
-    return None
 
 
 def _recovery_metrics(stall: FaultImpact, ok_times: Sequence[Nanos]) -> dict[str, Any]:

@@ -6,7 +6,6 @@ The rules are defined under "Recovery after faults" in docs/reference/checkers.m
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain, groupby
 
@@ -15,81 +14,29 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.run.value_references import (
-    FieldValue,
     ValueReference,
     find_value_references,
     scalar_fields,
 )
 from weaklink.harness.analysis.fault_intervals import FaultInterval, nemesis_events
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.client.served import (
+    is_access_denied,
+    is_outage_error,
+    is_served,
+    is_server_error,
+    may_block,
+    was_sent,
+)
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import FAIL, OK, Op
-from weaklink.harness.properties.python_declarations import UNEXPLAINED_EXCEPTION
+from weaklink.harness.history.op import OK, Op
 
 MIN_FAILED_ATTEMPTS = 5  # Failures needed to conclude that something stopped working.
 MIN_BASELINE_OPS = 3  # Operations needed to conclude that something worked before the faults.
 # A stall of the machine fails all pending requests at once. Such a burst is shorter than this.
 MIN_DISRUPTION = 2 * SECOND
 SIGNIFICANCE = 1e-4  # An observation that is more likely than this may be chance.
-
-READ_OPS = ("read", "get", "exists", "getData", "getChildren")
-# Operations that a healthy system never rejects indefinitely, unlike a compare-and-set, the
-# acquisition of a held lock, or a dequeue from an empty queue.
-UNCONDITIONAL_OPS = frozenset(
-    {*READ_OPS, "elements", "write", "put", "set", "add", "append", "insert", "increment",
-     "enqueue", "push", "send"}
-)  # fmt: skip
-# Errors that describe the data, and therefore count as being served.
-APPLICATION_ERRORS = frozenset(
-    {"precondition-failed", "bad-version", "empty", "present", "absent", "no-node", "node-exists",
-     "not-empty", "no-children-for-ephemerals", "too-large"}
-)  # fmt: skip
-# Operations that may time out in a healthy system, because the lock is held or the queue is empty.
-BLOCKING_OPS = frozenset(
-    {"acquire", "lock", "take", "dequeue", "pop", "poll", "receive", "reserve"}
-)
-# Errors with these prefixes mean that the request was not served.
-OUTAGE_ERROR_PREFIXES = (
-    "connection-lost", "unavailable", "not-leader", "malformed-response", "failed",
-    "invalid-statement", "status-401", "status-403", "status-407", "status-408", "status-429",
-    "status-5",
-)  # fmt: skip
-# Rejections that usually come from a business rule, such as that an item is sold out.
-BUSINESS_ERRORS = frozenset(
-    {"status-402", "status-409", "status-410", "status-412", "status-422", "constraint-violated",
-     "no-rows", "refused"}
-)  # fmt: skip
-# A restart may legitimately end the sessions that began before it.
-_AUTHENTICATION_ERRORS = frozenset({"status-401", "status-403"})
-# Messages with which Redis and SQL servers reject a request because of the server's state.
-_SERVER_STATE_MESSAGE = re.compile(
-    r"\b(READONLY|LOADING|OOM|MISCONF|NOAUTH|NOPERM|NOREPLICAS|MASTERDOWN|CLUSTERDOWN)\b"
-    r"|read.?only|permission denied"
-)
-# The client skipped the request, for example because it did not hold the lock.
-NOT_SENT_ERROR = "not-sent"
-
-
-def is_served(completion: Op) -> bool:
-    """Return whether an operation succeeded, or failed in a way that a healthy system allows."""
-    error_code = str(completion.code)
-    if completion.type == OK or error_code == UNEXPLAINED_EXCEPTION:  # No request failed.
-        return True
-    # The plan chooses the name of a custom operation, so the name implies nothing.
-    f = "" if isinstance(completion.value, dict) else completion.f
-    if error_code == "timeout":
-        return f in BLOCKING_OPS
-    if f in UNCONDITIONAL_OPS:
-        return error_code in APPLICATION_ERRORS
-    return completion.type == FAIL and not _is_outage_error(completion)
-
-
-def _is_outage_error(completion: Op) -> bool:
-    """Return whether an operation failed because the server was unavailable."""
-    if completion.code == "refused":
-        return bool(_SERVER_STATE_MESSAGE.search(str(completion.error)))
-    return str(completion.code).startswith(("timeout", *OUTAGE_ERROR_PREFIXES))
 
 
 class ClientPlacement(Struct, frozen=True):
@@ -167,33 +114,16 @@ class Disruption(Struct, frozen=True):
 
 
 class LastingRejection(Struct, frozen=True):
-    """A custom operation that used to succeed, but was only rejected after the last fault.
+    """An undeclared rejection that a group of requests has been getting since the faults.
 
     Attributes:
-        code: The error code of the first rejection after the last success.
-        last_success: When the operation last succeeded.
-        began_with_fault: Whether a fault is the likely cause, rather than a business rule.
-    """
-
-    f: str
-    code: str
-    last_success: Nanos
-    began_with_fault: bool
-
-
-class OldValueRejection(Struct, frozen=True):
-    """A custom operation that has only been rejected for the values from before a fault.
-
-    Attributes:
-        code: The error code of the first rejection after the last fault.
-        attempts: The number of rejections after the last fault.
-        began_with_fault: Whether the fault is the likely cause, rather than chance or expiry.
+        example: The first such completion after the last fault.
+        attempts: The number of such completions after the last fault.
     """
 
     group: RequestGroup
-    code: str
+    example: Op
     attempts: int
-    began_with_fault: bool
 
 
 class RecoveryAnalysis:
@@ -224,7 +154,7 @@ class RecoveryAnalysis:
         self._attempts = [
             _Attempt(call.invoke, done, node_of.get(id(call), ""), is_served(done))
             for call in history.calls
-            if (done := call.completion) is not None and done.code != NOT_SENT_ERROR
+            if (done := call.completion) is not None and was_sent(done)
         ]
         self._references = list(find_value_references(history)) if faults else []
         # Failures before the first response belong to the start of the system.
@@ -255,80 +185,21 @@ class RecoveryAnalysis:
         return first is not None and first.invoke.time - self.faults_end > SECOND
 
     def find_lasting_rejections(self) -> Iterator[LastingRejection]:
-        """Yield each custom operation that was served after the last fault, but never succeeded."""
-        served = [a for a in self._attempts if a.served and isinstance(a.invoke.value, dict)]
+        """Yield each operation that now only gets a rejection that it never got without a fault.
+
+        The same is done for an operation's requests that refer to values from before a fault.
+        """
+        served = [attempt for attempt in self._attempts if attempt.served]
         for f, attempts in group_by(served, lambda attempt: attempt.invoke.f).items():
-            last = max((i for i, a in enumerate(attempts) if a.completion.type == OK), default=-1)
-            if last < 0 or not (
-                attempts[last].completion.time < self.faults_end <= attempts[-1].invoke.time
-            ):
-                continue
-            earlier, rejected = attempts[: last + 1], attempts[last + 1 :]
-            yield LastingRejection(
-                f,
-                str(rejected[0].completion.code),
-                earlier[-1].completion.time,
-                any(_began_with_fault(earlier, rejected, fault) for fault in self._faults),
-            )
-
-    def find_old_value_rejections(self) -> Iterator[OldValueRejection]:
-        """Yield each custom operation that is rejected only for values that lived through a fault.
-
-        Values that another operation may have deleted are ignored.
-        """
-        for reference in self._references:
-            deleted = self._find_possibly_deleted(reference)
-            answered = [
-                a
-                for a in self._attempts
-                if a.invoke.f == reference.f and reference.value_of(a.invoke) not in deleted
-                if a.served or a.completion.code in _AUTHENTICATION_ERRORS
-            ]
-            rejected = [a for a in answered if a.completion.type != OK]
-            if not all(self._spans_fault(reference, attempt) for attempt in rejected):
-                continue  # The operation is also rejected without a fault.
-            ages = [
-                a.invoke.time - reference.creation_time(a.invoke)
-                for a in answered
-                if a.completion.type == OK
-            ]
-            for group, old in self._group_by_age(reference, self._after_faults(answered)):
-                if min(len(old), len(ages)) < MIN_BASELINE_OPS or any(
-                    a.completion.type == OK or _is_declared_rejection(a.completion) for a in old
-                ):
-                    continue
-                youngest = min(a.completion.time - reference.creation_time(a.invoke) for a in old)
-                began_with_fault = (
-                    len({reference.value_of(a.invoke) for a in old}) >= MIN_FAILED_ATTEMPTS
-                    and youngest < max(ages)  # Otherwise the values may have expired.
-                    and all(attempt.served for attempt in old)
-                )
-                yield OldValueRejection(
-                    group, str(old[0].completion.code), len(old), began_with_fault
-                )
-
-    def _find_possibly_deleted(self, reference: ValueReference) -> set[FieldValue]:
-        """Return the values of `reference` that another operation may have deleted or closed.
-
-        An operation deletes nothing if `reference.f` has succeeded after it for the same value.
-        """
-        last_success = {
-            reference.value_of(a.invoke): a.invoke.time
-            for a in self._attempts
-            if a.invoke.f == reference.f and a.completion.type == OK
-        }
-        deleted: set[FieldValue] = set()
-        for other in self._references:
-            if other.f == reference.f or not other.sources & reference.sources:
-                continue
-            uses = [
-                (other.value_of(a.invoke), a.completion)
-                for a in self._attempts
-                if a.invoke.f == other.f and a.completion.type != FAIL
-            ]
-            if not any(done.type == OK and done.time < last_success.get(v, 0) for v, done in uses):
-                deleted.update(value for value, _ in uses)
-        return deleted
+            if not any(attempt.completion.type == OK for attempt in attempts):
+                continue  # It never worked, which is not a matter of recovery.
+            after = self._after_faults(attempts)
+            yield from _find_new_rejection(RequestGroup(f), after, self._before_faults(attempts))
+            for reference in (it for it in self._references if it.f == f):
+                fault_free = [a for a in attempts if not self._spans_fault(reference, a)]
+                for group, old in self._group_by_age(reference, after):
+                    if len({reference.value_of(a.invoke) for a in old}) >= MIN_BASELINE_OPS:
+                        yield from _find_new_rejection(group, old, fault_free)
 
     def _spans_fault(self, reference: ValueReference, attempt: _Attempt) -> bool:
         """Return whether a fault was active between the creation of a value and this use of it."""
@@ -397,7 +268,8 @@ class RecoveryAnalysis:
                 yield from examine(group, suspects, ())
         for reference in self._references:
             uses = by_f.get(reference.f, ())
-            sent = [a for a in uses if a.completion.code not in _AUTHENTICATION_ERRORS]
+            # A restart may legitimately end the sessions that began before it.
+            sent = [a for a in uses if not is_access_denied(a.completion)]
             by_age = dict(self._group_by_age(reference, sent))
             for group, suspects in self._find_suspect_groups(sent, by_age):
                 yield from examine(group, suspects, ())
@@ -535,14 +407,14 @@ class RecoveryAnalysis:
         if len(self._before_faults(self._attempts)) < self._min_node_baseline():
             idle = set(self._nodes) - find_serving_nodes(self._after_faults(self._attempts))
             for node in idle if len(idle) == 1 else ():
-                codes = {str(a.completion.code) for a in self._after_faults(by_node.get(node, ()))}
-                if codes and all(code.startswith(("timeout", "status-5")) for code in codes):
+                late = self._after_faults(by_node.get(node, ()))
+                if late and all(is_server_error(attempt.completion) for attempt in late):
                     yield RequestGroup(node=node), by_node[node]
             return
         common_fs = [
             f
             for f, attempts in by_f.items()
-            if f not in BLOCKING_OPS
+            if not may_block(attempts[0].invoke)
             and find_serving_nodes(self._before_faults(attempts)) >= set(self._nodes)
         ]
         for node in self._nodes:
@@ -568,7 +440,7 @@ class RecoveryAnalysis:
             if len(series) < MIN_FAILED_ATTEMPTS:
                 continue
             # A key that was never written may be rejected as unknown.
-            if not any(a.served or _is_outage_error(a.completion) for a in sent):
+            if not any(a.served or is_outage_error(a.completion) for a in sent):
                 continue
             other_rate = (failures - len(series) + 1) / (len(fault_free) - len(series) + 2)
             if len(fault_free) > failures and other_rate ** len(series) * len(sent) < (
@@ -588,39 +460,19 @@ def _group_by_key(
     return {replace(scope, key=key): sent for key, sent in by_key.items()}
 
 
-def _is_declared_rejection(completion: Op) -> bool:
-    """Return whether the plan declares an operation's failure to be a normal answer."""
-    # A bare "refused" comes from `fail_on` or `fail_if`.
-    return completion.error == "refused" or completion.code in {*APPLICATION_ERRORS, "on-no-rows"}
-
-
-def _began_with_fault(
-    earlier: Sequence[_Attempt], rejected: Sequence[_Attempt], fault: FaultInterval
-) -> bool:
-    """Return whether `fault` is the likely reason why an operation is now always rejected.
-
-    `earlier` are the operation's served requests up to its last success, and `rejected` the rest.
-    """
-    rejected_at = rejected[0].completion.time
-    if rejected_at < fault.start or earlier[-1].invoke.time >= fault.end:
-        return False
-    before = [a.completion for a in earlier if a.completion.time < fault.start]
-    successes = sum(done.type == OK for done in before)
-    if successes < MIN_BASELINE_OPS or successes <= len(before) / 2:
-        return False
-    normal_codes = {a.completion.code for a in earlier} & BUSINESS_ERRORS
-    during = sum(a.completion.type == OK and a.invoke.time > fault.start for a in earlier)
-    if during >= MIN_BASELINE_OPS and rejected_at < fault.end:
-        normal_codes |= BUSINESS_ERRORS  # Neither the start of the fault nor its end changed it.
-    unexplained = sum(
-        not _is_declared_rejection(done) and done.code not in normal_codes
-        for done in (attempt.completion for attempt in rejected)
-    )
-    rejection_rate = 1 - successes / (len(before) + 1)
-    return (
-        unexplained >= max(MIN_FAILED_ATTEMPTS, len(rejected) / 2)
-        and rejection_rate**unexplained < SIGNIFICANCE
-    )
+def _find_new_rejection(
+    group: RequestGroup, attempts: Sequence[_Attempt], fault_free: Sequence[_Attempt]
+) -> Iterator[LastingRejection]:
+    """Yield the undeclared rejection that `fault_free` lacks, if none of `attempts` succeeded."""
+    known = {str(attempt.completion.code) for attempt in fault_free}
+    completions = [attempt.completion for attempt in attempts]
+    new = [
+        done
+        for done in completions
+        if done.served is True and done.declared is not True and str(done.code) not in known
+    ]
+    if len(new) >= MIN_BASELINE_OPS and not any(done.type == OK for done in completions):
+        yield LastingRejection(group, new[0], len(new))
 
 
 def _list_keys(invocation: Op) -> list[str]:

@@ -12,12 +12,12 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from weaklink.checker.base.intervals import Interval, merge_intervals
-from weaklink.checker.run.recovery import READ_OPS
 from weaklink.harness.analysis.fault_intervals import (
     QuorumLoss,
     find_fault_intervals,
     find_quorum_losses,
 )
+from weaklink.harness.client.served import PLAIN_READ_OPS
 from weaklink.harness.contracts.checker import (
     CheckBudget,
     Checker,
@@ -123,13 +123,13 @@ class ThresholdChecker(StagedChecker):
     def _find_missed(self, history: History) -> list[_Shortfall]:
         ok_ops = [call.last_op for call in history.calls if call.is_ok]
         by_f = Counter(op.f for op in ok_ops)
-        by_node = Counter(op.node for op in ok_ops if op.f in READ_OPS)
+        by_node = Counter(op.node for op in ok_ops if op.f in PLAIN_READ_OPS)
         operations = {
             f"{pluralize(by_f[f], f'`{f}` operation')} succeeded": by_f[f]
             for f in sorted(self._required_ops)
             if by_f[f] < self._min_ok_ops
         }
-        has_reads = any(f in READ_OPS for f in self._required_ops)
+        has_reads = any(f in PLAIN_READ_OPS for f in self._required_ops)
         reads = {
             f"{node} served {pluralize(by_node[node], 'read')}": by_node[node]
             for node in self._nodes

@@ -19,7 +19,7 @@ FieldValue = int | str
 
 
 class ValueReference(Struct, frozen=True):
-    """A field of the operation `f` whose values come from the operations in `sources`.
+    """A field of the operation `f` whose values come from other operations.
 
     Attributes:
         created: When each value was first acknowledged.
@@ -27,7 +27,6 @@ class ValueReference(Struct, frozen=True):
 
     f: str
     field: str
-    sources: frozenset[str]
     created: Mapping[FieldValue, Nanos]
 
     def value_of(self, invocation: Op) -> FieldValue:
@@ -59,11 +58,11 @@ def find_value_references(history: History) -> Iterator[ValueReference]:
         for name in scalar_fields(ops[0]):
             uses = [(scalar_fields(op).get(name), op.time) for op in ops]
             sources = [
-                (source, times)
+                times
                 for (source, _), times in acknowledged.items()
                 if source != f and all(value in times and times[value] <= at for value, at in uses)
             ]
             if sources:
                 values = {op.value[name] for op in ops}
-                created = {value: max(times[value] for _, times in sources) for value in values}
-                yield ValueReference(f, name, frozenset(source for source, _ in sources), created)
+                created = {value: max(times[value] for times in sources) for value in values}
+                yield ValueReference(f, name, created)

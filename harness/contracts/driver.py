@@ -167,6 +167,7 @@ class DriverConfig(Struct, frozen=True):
         wrap_client: Wraps each client of the system; see `Workload.wrap_client`.
         hook: The hook that has been applied; see `with_hook`.
         is_smoke: Whether to record all requests, and evaluate each property once at the end.
+        recovery_time: How long a fault excuses errors after it has ended, in nanoseconds.
         ports: The ports for external programs that share a private loopback interface, in the order
             of the nodes. If empty, the driver selects them.
         has_unplanned_faults: Whether faults are chosen during the run. A network fault that the
@@ -193,6 +194,7 @@ class DriverConfig(Struct, frozen=True):
     wrap_client: ClientWrapper | None = None
     hook: DriverConfigHook | None = None
     is_smoke: bool = False
+    recovery_time: Nanos = 0
     ports: Sequence[int] = ()
     has_unplanned_faults: bool = False
     step_tracking: StepTracking | None = None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from typing import Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.generator.base import (
     FOREVER,
+    NOTHING,
     Context,
     Generator,
     GeneratorLike,
@@ -29,6 +31,16 @@ PROMPT_RESPONSE = SECOND  # A first response within this time does not shift the
 
 def _is_ok(completion: Op) -> bool:
     return completion.type == OK
+
+
+class RecoveryObserver(Protocol):
+    """Sees every event of a run, and can keep the clients running after the faults."""
+
+    def record(self, event: Op) -> None:
+        """Process the next event of the history."""
+
+    def needs_requests(self, now: Nanos) -> bool:
+        """Return whether clients should continue at the time `now`."""
 
 
 class AfterFirstResponse(Struct, frozen=True):
@@ -165,11 +177,13 @@ class UntilRecovered(Struct, frozen=True):
     nemesis: Generator
     timeout: Nanos
     is_served: Callable[[Op], bool]
+    observer: RecoveryObserver | None = None
     failure_rate: FailureRate = FailureRate()
     baseline: ServiceCoverage = ServiceCoverage()
     after_faults: ServiceCoverage = ServiceCoverage()
     is_before_faults: bool = True
-    deadline: Nanos = -1  # -1 until the nemesis is exhausted.
+    is_nemesis_busy: bool = False
+    deadline: Nanos = -1  # -1 until the last nemesis operation has completed.
 
     wants_events = True
 
@@ -178,13 +192,13 @@ class UntilRecovered(Struct, frozen=True):
         wake_at, faults = self.deadline, self.nemesis
         if wake_at < 0:
             step = faults.op(ctx)
-            if step is None:
+            if step is None and not self.is_nemesis_busy:
                 return replace(self, deadline=ctx.time + self.timeout).op(ctx)
-            fault, faults = step
+            fault, faults = step or (Pending(FOREVER), NOTHING)
             if type(fault) is not Pending:
                 return fault, replace(self, nemesis=faults)
             wake_at = fault.at
-        elif ctx.time >= wake_at or self._has_recovered():
+        elif ctx.time >= wake_at or self._has_recovered(ctx.time):
             return None
         step = self.clients.op(ctx)
         if step is None:
@@ -194,16 +208,22 @@ class UntilRecovered(Struct, frozen=True):
             result = Pending(min(wake_at, result.at))
         return result, replace(self, clients=next_gen, nemesis=faults)
 
-    def _has_recovered(self) -> bool:
+    def _has_recovered(self, now: Nanos) -> bool:
+        if self.observer is not None and self.observer.needs_requests(now):
+            return False
         return self.after_faults.covers(self.baseline) and self.failure_rate.is_back_to_baseline()
 
     def update(self, ctx: Context, event: Op) -> Generator:
         """Pass on a history event, and track which operations, nodes and clients succeed."""
+        if self.observer is not None:
+            self.observer.record(event)
         parts = (self.clients, self.nemesis)
         ops, faults = (part.update(ctx, event) if part.wants_events else part for part in parts)
         updated = replace(self, clients=ops, nemesis=faults)
-        if event.process == NEMESIS and self.is_before_faults:
-            return replace(updated, is_before_faults=False)
+        if event.process == NEMESIS:  # Its invocations and completions alternate.
+            return replace(
+                updated, is_before_faults=False, is_nemesis_busy=not self.is_nemesis_busy
+            )
         if event.type == INVOKE and self.deadline >= 0:
             invoking = self.after_faults.invoking_threads | {ctx.thread_bit(event.process)}
             return replace(
@@ -214,7 +234,8 @@ class UntilRecovered(Struct, frozen=True):
         is_served = self.is_served(event)
         rate = self.failure_rate.record(has_failed=not is_served, is_baseline=self.is_before_faults)
         updated = replace(updated, failure_rate=rate)
-        if not is_served:
+        was_sent_earlier = ctx.thread_bit(event.process) not in self.after_faults.invoking_threads
+        if not is_served or (self.deadline >= 0 and was_sent_earlier):
             return updated
         coverage = self.baseline if self.deadline < 0 else self.after_faults
         coverage = replace(coverage, fs=coverage.fs | {event.f}, ok_count=coverage.ok_count + 1)
@@ -236,6 +257,7 @@ def until_recovered(
     *,
     is_served: Callable[[Op], bool] = _is_ok,
     startup_timeout: Nanos = 0,
+    observer: RecoveryObserver | None = None,
 ) -> Generator:
     """Run client `ops` concurrently with `faults`, and then until the system has recovered.
 
@@ -249,6 +271,7 @@ def until_recovered(
         is_served: Returns whether a completion shows that the system works.
         startup_timeout: How long the faults wait at most for the first served request. If that
             request takes more than a second, their schedule counts from its completion.
+        observer: Can keep the clients running for longer, up to `timeout`.
 
     Returns:
         A generator of both kinds of operations.
@@ -256,4 +279,4 @@ def until_recovered(
     schedule = nemesis(to_generator(faults))
     if startup_timeout:
         schedule = AfterFirstResponse(schedule, startup_timeout, is_served)
-    return UntilRecovered(clients(to_generator(ops)), schedule, timeout, is_served)
+    return UntilRecovered(clients(to_generator(ops)), schedule, timeout, is_served, observer)

@@ -219,6 +219,7 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
         triggers=[trigger for fault in plan.nemesis for trigger in parse_triggers(fault.options)],
         wrap_client=workload.for_system(system.supports).wrap_client,
         is_smoke=plan.is_smoke,
+        recovery_time=plan.final_read_delay,
         step_tracking=_build_step_tracking(built) if plan.tracks_steps else None,
     )
 

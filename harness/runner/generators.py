@@ -6,10 +6,11 @@ from itertools import chain, count
 from typing import Any
 
 from weaklink.checker.run.availability import MIN_RECOVERY_TIME
-from weaklink.checker.run.recovery import is_served
 from weaklink.harness import generator as gen
+from weaklink.harness.analysis.excused_errors import ExcusedErrorTracker
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
+from weaklink.harness.client.served import is_served
 from weaklink.harness.contracts.checker import OnlineChecker
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.workload import Workload
@@ -27,15 +28,13 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
 
     Clients and faults run until the time limit. Then all faults are healed, and the final reads
     follow after the recovery time. If the `online` checker finds a violation, the run ends without
-    final reads. If nodes are processes, clients continue until the system has recovered.
+    final reads. If nodes are processes, or if the workload has no final reads that could show a
+    recovery, clients continue until the system has recovered.
     """
     plan = built.plan
+    limit = max(plan.final_read_delay, MIN_RECOVERY_TIME)
     # This timeout is reached only if the system does not recover.
-    timeout = (
-        SERVICE_TIMEOUT
-        if plan.recovery_time is None
-        else max(plan.recovery_time, MIN_RECOVERY_TIME) + 2 * MIN_RECOVERY_TIME
-    )
+    timeout = SERVICE_TIMEOUT if plan.recovery_time is None else limit + 2 * MIN_RECOVERY_TIME
     ops, final_reads = _client_generators(plan, built.workload, timeout)
     final = (
         [] if final_reads is None else [gen.sleep(plan.final_read_delay), gen.clients(final_reads)]
@@ -44,20 +43,24 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
     def stoppable(stage: Any) -> Any:
         return stage if online is None else gen.stoppable(lambda: online.alarm is not None, stage)
 
-    if select_driver(plan.driver, built.system).capabilities.runs_processes and plan.nemesis:
+    runs_processes = select_driver(plan.driver, built.system).capabilities.runs_processes
+    if plan.nemesis and (runs_processes or (final_reads is None and plan.ops is None)):
         limited = gen.time_limit(plan.time_limit, faults.generator)
         full_length = gen.concat(limited, gen.until(plan.time_limit))  # The faults may end early.
         nemesis = gen.concat(stoppable(full_length), faults.final_generator)
         # Listed operations have fixed times, so the faults between them must keep theirs.
         # A step may be reached before the first response.
-        startup_timeout = SERVICE_TIMEOUT if plan.ops is None and not plan.tracks_steps else 0
+        awaits_startup = runs_processes and plan.ops is None and not plan.tracks_steps
+        # The many cases of a sweep must stay short unless something is suspicious.
+        tracker = ExcusedErrorTracker(limit, samples_all=not plan.tracks_steps)
         main = [
             gen.until_recovered(
                 stoppable(ops),
                 nemesis,
                 timeout,
                 is_served=is_served,
-                startup_timeout=startup_timeout,
+                startup_timeout=SERVICE_TIMEOUT if awaits_startup else 0,
+                observer=tracker if plan.has_custom_operations else None,
             )
         ]
     else:

@@ -11,7 +11,8 @@ nemesis:
   - {fault: kill, targets: [one, middle, head, tail], at: 1s, duration: 150ms, every: 1s}
   - {fault: kill, wipe: true, targets: [middle, head, tail], interval: 2s}
   - {fault: slow, targets: all, delay: 40ms, jitter: 30ms, clients: false, at: 1s, duration: 5s, every: 6s}
-  - {fault: partition, targets: [one, tail, middle], interval: 4s}
+  # The kills often leave no tail or middle. Three attempts fit in a run, and one of them needs no role.
+  - {fault: partition, targets: [one, tail, middle], interval: 2500ms}
 time_limit: 24s
 concurrency: 12
 rate: 150

@@ -4,7 +4,7 @@ description: >
   for the earlier writes of its session. If a write is lost in a leader change, so are the session's
   later writes.
 system: {name: zookeeper, session_timeout: 3s, keep_log: true}
-workload: {name: tree, pipeline: 6, read_ratio: 0.6, syncs: 0.15, closes: 0.05}
+workload: {name: tree, pipeline: 6, read_ratio: 0.6, syncs: 0.15, closes: 0.12}
 nemesis:
   - {fault: kill, targets: [leader, one], interval: 4s}
   - {fault: packet, targets: [one, leader], delay: 20ms, jitter: 20ms, loss: 0.05, interval: 4s}

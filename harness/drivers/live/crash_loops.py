@@ -11,7 +11,8 @@ from collections import Counter
 from weaklink.harness.history.node_state import NodeId
 
 MAX_UNEXPLAINED_EXITS = 2  # One more is a crash loop.
-FAULT_AFTERMATH_S = 10.0  # A fault explains the exit of a process that starts this soon after it.
+# A crash loop is a violation, so a database that is merely slow to restart must not cause one.
+MIN_FAULT_AFTERMATH_S = 10.0
 # At the end of a run, a node is watched if its last process exited sooner than this.
 SHORT_LIFETIME_S = 10.0
 SHORT_EXPLAINED_LIFETIME_S = 5.0
@@ -19,9 +20,14 @@ STABILITY_MARGIN_S = 3.0  # It is watched for that lifetime plus this, which inc
 
 
 class CrashLoopDetector:
-    """Counts the exits of each node that no fault explains."""
+    """Counts the exits of each node that no fault explains.
 
-    def __init__(self) -> None:
+    Attributes:
+        aftermath_s: A fault explains the exit of a process that starts this soon after it.
+    """
+
+    def __init__(self, recovery_time_s: float = 0) -> None:
+        self.aftermath_s = max(recovery_time_s, MIN_FAULT_AFTERMATH_S)
         self._last_fault_s = -math.inf
         self._started_s: dict[NodeId, float] = {}
         self._unexplained_exits: Counter[NodeId] = Counter()
@@ -49,7 +55,7 @@ class CrashLoopDetector:
         if started_s is None:
             return False
         lifetime_s = now_s - started_s
-        is_explained = started_s < self._last_fault_s + FAULT_AFTERMATH_S
+        is_explained = started_s < self._last_fault_s + self.aftermath_s
         if lifetime_s < (SHORT_EXPLAINED_LIFETIME_S if is_explained else SHORT_LIFETIME_S):
             self._stable_at_s[node] = now_s + lifetime_s + STABILITY_MARGIN_S
         if is_explained:

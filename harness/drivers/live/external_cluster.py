@@ -21,6 +21,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError, describe_exception
 from weaklink.harness.base.run_notes import NoteCode, RunNote
@@ -125,7 +126,7 @@ class ExternalCluster(LiveCluster):
             system, self.network, lambda member: bool(self.origin) and self._lacks_peers(member)
         )
         self._restarter = AutoRestarter(self._supervisor, self.start)
-        self._crash_loops = CrashLoopDetector()
+        self._crash_loops = CrashLoopDetector(config.recovery_time / SECOND)
         self._working_directories = WorkingDirectories(directory)
         self._request_fault_tags: set[str] = set()  # A subset of `link_fault_tags`.
         self._step_reached = asyncio.Event()  # Set while a step fault waits for the nemesis.
@@ -400,7 +401,7 @@ class ExternalCluster(LiveCluster):
 
     async def wait_until_stable(self) -> None:
         """Wait until nodes that exited recently either stay up or are in a crash loop."""
-        deadline = time.monotonic() + CRASH_LOOP_TIMEOUT_S
+        deadline = time.monotonic() + self._crash_loops.aftermath_s + CRASH_LOOP_TIMEOUT_S
         while self._crash_loops.is_undecided(time.monotonic()):
             if time.monotonic() > deadline:
                 return

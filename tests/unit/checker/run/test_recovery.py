@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.builders.histories import build_history, fault_op
+from tests.support.builders.histories import build_history, fault_op, ok_op
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.recovery import ClientPlacement
@@ -155,43 +155,63 @@ def test_removed_member_need_not_respond() -> None:
     )
 
 
-def check_orders(respond: Callable[[int], Any]) -> CheckResult:
-    """Return the checker's result for a custom operation whose error at a time is `respond`."""
+@pytest.mark.parametrize("may_end_early", [False, True])
+@pytest.mark.parametrize("is_healed", [False, True])
+def test_run_without_requests_after_the_fault_has_a_gap(
+    is_healed: bool, may_end_early: bool
+) -> None:
+    rows = [ok_op(0, 1, 0, "read", 1), fault_op(5, "kill", state="installed")]
+    rows += [fault_op(9, "start", state="healed")] * is_healed
+    checker = AvailabilityChecker(may_end_early=may_end_early)
+    gaps = checker.check(build_history(*rows), UnlimitedBudget()).gaps
+    assert [gap.code for gap in gaps] == ([] if may_end_early else ["recovery-not-checked"])
+
+
+def check_orders(fails: Callable[[int], bool], end: int = END_MS, **fields: Any) -> CheckResult:
+    """Check a custom operation that fails with `fields` at the times that `fails` selects."""
     rows: list[list[Any]] = [
         fault_op(KILL_MS - 1, "kill", fault="kill", state="installed", targets=["n2"]),
         fault_op(RESTART_MS - 1, "start", fault="kill", state="healed"),
     ]
-    for at in range(50, END_MS, 100):
-        error, value = respond(at), {"id": at}
-        outcome = ("fail", "order", value, {"error": error}) if error else ("ok", "order", value)
+    for at in range(50, end, 100):
+        value = {"id": at}
+        outcome = ("fail", "order", value, fields) if fails(at) else ("ok", "order", value)
         rows.append([(at, 0, "invoke", "order", value), (at + 9, 0, *outcome)])
-    return AvailabilityChecker().check(build_history(*rows), UnlimitedBudget())
+    checker = AvailabilityChecker(suggest_declaration=lambda op: "declare it")
+    return checker.check(build_history(*rows), UnlimitedBudget())
 
 
-@pytest.mark.parametrize("error", ["status-400", "status-409", "no-rows"])
-def test_rejections_that_begin_with_a_fault_are_not_a_recovery(error: Any) -> None:
-    result = check_orders(lambda at: at > KILL_MS and error)
-    assert result.verdict == Verdict.UNKNOWN and result.has_code("recovery-not-observed")
-
-
+@pytest.mark.parametrize("error", ["status-409", "status-503", "anything"])
 @pytest.mark.parametrize(
-    "respond",
+    ("since", "fields", "verdict"),
     [
-        pytest.param(lambda at: at > KILL_MS and "refused", id="declared"),
-        pytest.param(lambda at: at > 2000 and "status-400", id="sold out before the fault"),
-        pytest.param(lambda at: at > 3500 and "status-409", id="sold out during the fault"),
-        pytest.param(lambda at: (at > KILL_MS or at == 950) and "status-409", id="seen before"),
+        (KILL_MS, {"served": False}, "invalid"),
+        (KILL_MS, {"served": True}, "unknown"),
+        (KILL_MS, {"served": True, "declared": True}, "valid"),
+        (KILL_MS - 500, {"served": True}, "valid"),
+        (RESTART_MS + 500, {"served": True}, "valid"),
     ],
 )
-def test_normal_rejections_pass_without_a_recovery_time(respond: Callable[[int], Any]) -> None:
-    result = check_orders(respond)
-    assert result.verdict == Verdict.VALID
-    assert "warning" in result.data and "recovery_ns" not in result.data
+def test_verdict_follows_the_client_and_ignores_the_error_code(
+    error: str, since: int, fields: Any, verdict: str
+) -> None:
+    result = check_orders(lambda at: at > since, error=error, **fields)
+    assert result.verdict == verdict and not result.gaps and "warning" not in result.data
+
+
+@pytest.mark.parametrize(("end", "has_gap"), [(8000, True), (10_000, False)])
+def test_error_after_service_resumed_needs_requests_after_the_window(
+    end: int, has_gap: bool
+) -> None:
+    assert bool(check_orders(lambda at: at == 5050, end, served=False).gaps) == has_gap
+    assert not check_orders(lambda at: KILL_MS < at < 5050, end, served=False).gaps
 
 
 @pytest.mark.parametrize(
     ("error", "verdict"),
     [("invalid-statement", "invalid"), ("not-leader", "invalid"), ("constraint-violated", "valid")],
 )
-def test_only_business_errors_of_sql_are_served(error: str, verdict: str) -> None:
-    assert check_orders(lambda at: at > 5000 and [error, "message"]).verdict == verdict
+def test_history_without_served_flags_is_classified_by_error_codes(
+    error: str, verdict: str
+) -> None:
+    assert check_orders(lambda at: at > 5000, error=[error, "message"]).verdict == verdict

@@ -167,7 +167,7 @@ def test_key_that_only_its_final_read_shows_to_be_unreadable_is_invalid() -> Non
     ("error", "verdict"),
     [
         ("refused", "valid"),
-        (["status-409", "sold out"], "unknown"),  # Served, but it began with the fault.
+        (["status-409", "sold out"], "valid"),
         (["refused", "READONLY You can't write against a read only replica"], "invalid"),
     ],
 )

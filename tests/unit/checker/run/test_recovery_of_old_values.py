@@ -18,7 +18,7 @@ Responder = Callable[[int, int], Any]
 
 
 def check_shop(respond: Responder, seed: int, *, end_ms: int = 15_000, cancel: str = "") -> str:
-    """Return the verdict, or "warning", for a shop that is killed once.
+    """Return the verdict for a shop that is killed once.
 
     `cancel` is "some" to cancel random orders, or "old" to cancel all orders just before the kill.
     """
@@ -29,7 +29,13 @@ def check_shop(respond: Responder, seed: int, *, end_ms: int = 15_000, cancel: s
     ]
 
     def send(at: int, f: str, value: Any, error: Any = None) -> None:
-        result = ("fail", f, value, {"error": error}) if error else ("ok", f, value)
+        is_declared = error in ("absent", "refused")
+        fields = {
+            "error": error,
+            "served": is_declared or error == "status-404",
+            "declared": is_declared,
+        }
+        result = ("fail", f, value, fields) if error else ("ok", f, value)
         rows.append([(at, len(rows), "invoke", f, value), (at + 5, len(rows), *result)])
 
     for at in (*range(0, KILL_MS - 20, 20), *range(RESTART_MS, end_ms, 20)):
@@ -46,8 +52,8 @@ def check_shop(respond: Responder, seed: int, *, end_ms: int = 15_000, cancel: s
         for order in created if cancel == "old" and at == KILL_MS - 40 else ():
             cancelled.add(order)
             send(at + 10, "cancel", {"order_id": order})
-    result = AvailabilityChecker().check(build_history(*rows), UnlimitedBudget())
-    return "warning" if "warning" in result.data else result.verdict.value
+    checker = AvailabilityChecker(suggest_declaration=lambda op: "declare it")
+    return checker.check(build_history(*rows), UnlimitedBudget()).verdict.value
 
 
 def fail_old_orders(error: Any, until_ms: int = 10**9) -> Responder:
@@ -61,12 +67,11 @@ def fail_old_orders(error: Any, until_ms: int = 10**9) -> Responder:
         ("status-500", {}, "invalid"),
         ("status-500", {"end_ms": 8000}, "unknown"),
         ("status-404", {}, "unknown"),
-        ("status-404", {"cancel": "some"}, "unknown"),
-        ("status-401", {}, "warning"),
+        ("status-401", {}, "valid"),  # The checker of operation errors reports these.
         ("absent", {}, "valid"),
         ("refused", {}, "valid"),
         (None, {"cancel": "some"}, "valid"),
-        (None, {"cancel": "old"}, "valid"),
+        (None, {"cancel": "old"}, "unknown"),
     ],
 )
 def test_failures_of_old_values(error: Any, options: Any, verdict: str, seed: int) -> None:

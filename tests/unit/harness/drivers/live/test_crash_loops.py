@@ -40,3 +40,9 @@ def test_node_is_watched_until_it_outlives_its_previous_process() -> None:
     assert not detector.is_undecided(0)
     crash(detector, 0, lifetime_s=4)
     assert detector.is_undecided(9.5) and not detector.is_undecided(12)
+
+
+def test_fault_explains_exits_for_the_whole_recovery_time() -> None:
+    detector = CrashLoopDetector(recovery_time_s=30)
+    detector.record_fault(0)
+    assert [at for at in range(1, 40, 2) if crash(detector, at)] == [35]
