@@ -307,9 +307,9 @@ def _explain_rejection(found: LastingRejection, declaration: str) -> Finding:
     group = found.group
     values = f" for {_describe_old_values(group)}" if group.key else ""
     return FindingCode.RECOVERY_NOT_OBSERVED.finding(
-        f"since the last fault, `{group.f}` has only been rejected{values}, with an answer that it "
-        f"never got before the faults ({found.attempts:,} x {found.example.code})",
-        remedy=f"If that is a normal answer, {declaration}. Otherwise the fault did lasting damage.",
+        f"since the last fault, `{group.f}` has only been rejected{values} "
+        f"({found.attempts:,} x {found.example.code})",
+        remedy=f"If that is a normal answer, {declaration}. Otherwise a fault did lasting damage.",
         operations=group.f,
         key=group.key or None,
         time_ns=found.example.time,

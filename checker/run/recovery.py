@@ -185,7 +185,7 @@ class RecoveryAnalysis:
         return first is not None and first.invoke.time - self.faults_end > SECOND
 
     def find_lasting_rejections(self) -> Iterator[LastingRejection]:
-        """Yield each operation that now only gets a rejection that it never got without a fault.
+        """Yield each operation that now only gets a rejection, which a fault may have caused.
 
         The same is done for an operation's requests that refer to values from before a fault.
         """
@@ -194,12 +194,20 @@ class RecoveryAnalysis:
             if not any(attempt.completion.type == OK for attempt in attempts):
                 continue  # It never worked, which is not a matter of recovery.
             after = self._after_faults(attempts)
-            yield from _find_new_rejection(RequestGroup(f), after, self._before_faults(attempts))
+            before = [] if self._stops_at_fault(attempts) else self._before_faults(attempts)
+            yield from _find_new_rejection(RequestGroup(f), after, before)
             for reference in (it for it in self._references if it.f == f):
                 fault_free = [a for a in attempts if not self._spans_fault(reference, a)]
                 for group, old in self._group_by_age(reference, after):
                     if len({reference.value_of(a.invoke) for a in old}) >= MIN_BASELINE_OPS:
                         yield from _find_new_rejection(group, old, fault_free)
+
+    def _stops_at_fault(self, attempts: Sequence[_Attempt]) -> bool:
+        """Return whether `attempts` mostly succeeded right up to a fault, and never after it."""
+        successes = [attempt for attempt in attempts if attempt.completion.type == OK]
+        start = next((f.start for f in self._faults if f.end > successes[-1].invoke.time), 0)
+        recent = [a for a in attempts if a.completion.time < start][-MIN_FAILED_ATTEMPTS:]
+        return 2 * sum(attempt.completion.type == OK for attempt in recent) > len(recent)
 
     def _spans_fault(self, reference: ValueReference, attempt: _Attempt) -> bool:
         """Return whether a fault was active between the creation of a value and this use of it."""

@@ -73,6 +73,7 @@ def build_config(setup: ClusterSetup, hosts: str = "") -> DriverConfig:
         system=system,
         nemesis=components.build_noop_nemesis(frozenset(effects)),
         has_unplanned_faults=True,
+        recovery_time=plan.final_read_delay,
         seed=plan.seed,
         concurrency=0,
         directory=setup.directory,

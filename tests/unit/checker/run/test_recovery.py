@@ -199,6 +199,11 @@ def test_verdict_follows_the_client_and_ignores_the_error_code(
     assert result.verdict == verdict and not result.gaps and "warning" not in result.data
 
 
+def test_rare_rejection_that_becomes_the_only_answer_is_a_question() -> None:
+    result = check_orders(lambda at: at == 950 or at > KILL_MS, error="status-404", served=True)
+    assert result.has_code("recovery-not-observed")
+
+
 @pytest.mark.parametrize(("end", "has_gap"), [(8000, True), (10_000, False)])
 def test_error_after_service_resumed_needs_requests_after_the_window(
     end: int, has_gap: bool
