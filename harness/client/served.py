@@ -12,7 +12,6 @@ import re
 from msgspec import UNSET
 
 from weaklink.harness.history.op import FAIL, OK, Op
-from weaklink.harness.properties.python_declarations import UNEXPLAINED_EXCEPTION
 
 PLAIN_READ_OPS = ("read", "get", "exists", "getData", "getChildren")
 # A healthy system never rejects these indefinitely, unlike a compare-and-set or a dequeue.
@@ -50,7 +49,7 @@ def is_served(completion: Op) -> bool:
     if _builtin_name(completion) in _UNCONDITIONAL_OPS:
         return code in _DATA_ERRORS
     is_rejected = completion.type == FAIL and not is_outage_error(completion)
-    return is_rejected or code == UNEXPLAINED_EXCEPTION
+    return is_rejected or code == "unexplained-exception"
 
 
 def was_sent(completion: Op) -> bool:
