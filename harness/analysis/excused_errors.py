@@ -98,9 +98,10 @@ class ExcusedErrorTracker:
         record.has_failed |= has_failed
         if self._active_faults or self._is_nemesis_busy or invoked_at < self._disturbed_at:
             return
-        record.after_window += invoked_at > self._disturbed_at + self._recovery_time
+        if self._resumed_at is not None and invoked_at >= self._resumed_at:
+            record.after_window += invoked_at > self._disturbed_at + self._recovery_time
+            record.has_relapsed |= has_failed
         if has_failed:
-            record.has_relapsed |= self._resumed_at is not None and invoked_at >= self._resumed_at
             return
         record.after_fault += 1
         record.is_rejected |= not is_expected and error not in self._early_errors
@@ -115,7 +116,8 @@ class ExcusedErrorTracker:
         """Return whether clients should continue at the time `now`, after the last fault."""
         if self._disturbed_at is None:
             return False
-        window_end = self._disturbed_at + self._recovery_time
+        # An outage can prolong the window, so count from its end.
+        window_end = (self._resumed_at or self._disturbed_at) + self._recovery_time
 
         def is_sampled(record: _OperationRecord) -> bool:
             if record.has_relapsed:

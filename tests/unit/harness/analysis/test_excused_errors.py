@@ -50,7 +50,7 @@ def test_lasting_damage_shows_outside_the_windows(samples_all: bool, seeds: Seed
         assert any(op.code and not windows.overlaps(op.time, op.time) for op in history.ops)
 
 
-@pytest.mark.parametrize(("samples_all", "extension"), [(False, SECOND), (True, 5 * SECOND)])
-def test_clean_run_ends_within_the_last_window(samples_all: bool, extension: int) -> None:
+@pytest.mark.parametrize(("samples_all", "extension"), [(False, SECOND), (True, 5100 * MS)])
+def test_clean_run_ends_with_the_last_window(samples_all: bool, extension: int) -> None:
     history = run_with_kills(0, is_damaged=False, samples_all=samples_all)
     assert history.end_time <= LAST_RESTART + extension
