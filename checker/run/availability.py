@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import Any
 
@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.run.operation_remedies import suggest_remedy
 from weaklink.checker.run.recovery import (
     ALL_REQUESTS,
     UNKNOWN_PLACEMENT,
@@ -31,7 +32,6 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import Op
 
 MIN_RECOVERY_TIME = 5 * SECOND  # Lower bound on the time that a system gets to recover.
 _MORE_REQUESTS_REMEDY = (
@@ -54,8 +54,8 @@ class AvailabilityChecker:
         allow_late_recovery: Whether a recovery after `recovery_time` is only a warning.
         may_end_early: Whether the run is meant to end without requests after the last fault.
             Otherwise that is a gap.
-        suggest_declaration: For a workload of custom operations, says how to declare a completion
-            as a normal answer. None means that the workload is built in.
+        has_custom_operations: Whether the user defines the operations.
+        is_python: Whether they are written in Python. This selects the remedies.
     """
 
     name = "availability"
@@ -68,7 +68,8 @@ class AvailabilityChecker:
         *,
         allow_late_recovery: bool = True,
         may_end_early: bool = False,
-        suggest_declaration: Callable[[Op], str] | None = None,
+        has_custom_operations: bool = False,
+        is_python: bool = False,
     ) -> None:
         self._max_outage = None if max_outage is None else parse_duration(max_outage)
         self._recovery_time = (
@@ -77,7 +78,7 @@ class AvailabilityChecker:
         self._placement = placement
         self._allow_late_recovery = allow_late_recovery
         self._may_end_early = may_end_early
-        self._suggest_declaration = suggest_declaration
+        self._has_custom_operations, self._is_python = has_custom_operations, is_python
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check that the system recovered from faults, and that no outage was too long.
@@ -176,9 +177,9 @@ class AvailabilityChecker:
             return self._report_gap(reason, _MORE_REQUESTS_REMEDY, data)
         duration = format_duration(round(recovery_ns, -8 if recovery_ns > SECOND else -6))
         is_late = any(found.is_overdue for found in analysis.disruptions)
-        if self._suggest_declaration and (self._allow_late_recovery or not is_late):
+        if self._has_custom_operations and (self._allow_late_recovery or not is_late):
             if rejection := next(analysis.find_lasting_rejections(), None):
-                return _explain_rejection(rejection, self._suggest_declaration(rejection.example))
+                return _explain_rejection(rejection, is_python=self._is_python)
             if names := _find_unresolved_errors(history, limit):
                 reason = (
                     f"too few requests followed the errors of `{names[0]}` that a fault excuses"
@@ -302,14 +303,16 @@ def _explain_undecided_disruption(found: Disruption) -> Finding:
     )
 
 
-def _explain_rejection(found: LastingRejection, declaration: str) -> Finding:
+def _explain_rejection(found: LastingRejection, *, is_python: bool) -> Finding:
     """Return the finding that asks whether a lasting rejection is a normal answer."""
     group = found.group
     values = f" for {_describe_old_values(group)}" if group.key else ""
     return FindingCode.RECOVERY_NOT_OBSERVED.finding(
         f"since the last fault, `{group.f}` has only been rejected{values} "
         f"({found.attempts:,} x {found.example.code})",
-        remedy=f"If that is a normal answer, {declaration}. Otherwise a fault did lasting damage.",
+        remedy=suggest_remedy(
+            FindingCode.RECOVERY_NOT_OBSERVED, found.example, is_python=is_python
+        ),
         operations=group.f,
         key=group.key or None,
         time_ns=found.example.time,

@@ -30,6 +30,8 @@ def _suggest_yaml(code: FindingCode, op: Op) -> str:
         return f"{_SEE_LOGS} `weaklink run --smoke` shows the requests of `{op.f}`."
     rejection = f"`fail_if: {condition}`" if condition else "`on_no_rows: fail`"
     where = f"to that request of `{op.f}`"
+    if code is FindingCode.RECOVERY_NOT_OBSERVED:
+        return f"If this answer is normal, add {rejection} {where}. Otherwise a fault did damage."
     if code is FindingCode.OPERATION_FOUND_NOTHING:
         return (
             f"If a correct system can answer this, as after a deletion, add {rejection} {where}. "

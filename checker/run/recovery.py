@@ -31,6 +31,7 @@ from weaklink.harness.client.served import (
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op
+from weaklink.harness.properties.python_declarations import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 
 MIN_FAILED_ATTEMPTS = 5  # Failures needed to conclude that something stopped working.
 MIN_BASELINE_OPS = 3  # Operations needed to conclude that something worked before the faults.
@@ -473,6 +474,7 @@ def _find_new_rejection(
 ) -> Iterator[LastingRejection]:
     """Yield the undeclared rejection that `fault_free` lacks, if none of `attempts` succeeded."""
     known = {str(attempt.completion.code) for attempt in fault_free}
+    known |= {ASSERTION_FAILED, UNEXPLAINED_EXCEPTION}  # Another checker reports these.
     completions = [attempt.completion for attempt in attempts]
     new = [
         done

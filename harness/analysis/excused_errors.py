@@ -14,7 +14,7 @@ from weaklink.harness.analysis.fault_intervals import is_disturbing
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.served import is_served, was_sent
 from weaklink.harness.contracts.nemesis import find_fault_kind
-from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
+from weaklink.harness.history.op import INVOKE, NEMESIS, Op, ProcessId
 
 SAMPLE_SIZE = 60  # So many requests miss an error rate of 10% in one of 500 runs.
 MIN_SAMPLE_SIZE = 3  # Suffices for an operation that is too rare to reach `SAMPLE_SIZE`.
@@ -93,8 +93,8 @@ class ExcusedErrorTracker:
         if self._disturbed_at is None:
             self._early_errors.add(error)
             return
-        is_expected = completion.type == OK or completion.declared is True
-        has_failed = not (is_expected or is_served(completion))
+        is_expected = completion.code is None or completion.declared is True
+        has_failed = completion.served is False or not is_served(completion)
         record.has_failed |= has_failed
         if self._active_faults or self._is_nemesis_busy or invoked_at < self._disturbed_at:
             return

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 
 from weaklink.checker import REGISTRY
 from weaklink.checker.run.availability import AvailabilityChecker
@@ -19,7 +18,6 @@ from weaklink.harness.base.plugins import import_object
 from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.contracts.checker import Checker, OnlineChecker, Verdict
 from weaklink.harness.contracts.system import is_import_path, short_name
-from weaklink.harness.history.op import Op
 from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops
 from weaklink.harness.plan.schema import OPERATIONS, Plan
 from weaklink.harness.runner.plan_builder import BuiltPlan, CheckablePlan
@@ -76,9 +74,8 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
         placement=ClientPlacement(nodes, plan.concurrency),
         allow_late_recovery=plan.recovery_time is None,
         may_end_early=_may_end_before_recovery(plan),
-        suggest_declaration=partial(_suggest_declaration, plan)
-        if plan.has_custom_operations
-        else None,
+        has_custom_operations=plan.has_custom_operations,
+        is_python=plan.has_user_class,
     )
     checkers.setdefault("availability", availability)  # A workload may have its own.
     for name in ("stats", *plan.checkers):
@@ -93,15 +90,6 @@ def _may_end_before_recovery(plan: Plan) -> bool:
     """Return whether a plan lists all its operations, or expects a violation to stop the run."""
     lists_all = plan.ops is not None and not plan.has_custom_operations
     return lists_all or bool(plan.stop_on) or plan.expect.get("invariants") == Verdict.INVALID
-
-
-def _suggest_declaration(plan: Plan, rejection: Op) -> str:
-    """Say how to declare the rejection of a custom operation as a normal answer."""
-    code = str(rejection.code)
-    if plan.has_user_class:
-        return f"add `raise weaklink.Rejected()` for it to the method `{rejection.f}`"
-    line = "on_no_rows: fail" if code == "no-rows" else f"fail_on: {code.removeprefix('status-')}"
-    return f"add `{line}` to the operation `{rejection.f}`"
 
 
 def list_declared_operations(

@@ -45,6 +45,11 @@ def test_upgrade_that_never_recovers_fails(tmp_path: Path) -> None:
     assert result.results["availability"].has_code("service-stopped")
 
 
+def test_rare_errors_after_a_late_fault_are_not_excused(tmp_path: Path) -> None:
+    result = run_late_upgrade(tmp_path, "200 " * 9 + "500")
+    assert result.results["operation-assertions"].has_code("operation-not-served")
+
+
 def test_lasting_rejection_passes_once_it_is_declared(tmp_path: Path) -> None:
     (finding,) = run_late_upgrade(tmp_path, "409").results["availability"].findings
     line = yaml.safe_load(finding.remedy.split("`")[1])

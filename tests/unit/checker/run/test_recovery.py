@@ -177,7 +177,7 @@ def check_orders(fails: Callable[[int], bool], end: int = END_MS, **fields: Any)
         value = {"id": at}
         outcome = ("fail", "order", value, fields) if fails(at) else ("ok", "order", value)
         rows.append([(at, 0, "invoke", "order", value), (at + 9, 0, *outcome)])
-    checker = AvailabilityChecker(suggest_declaration=lambda op: "declare it")
+    checker = AvailabilityChecker(has_custom_operations=True)
     return checker.check(build_history(*rows), UnlimitedBudget())
 
 

@@ -52,7 +52,7 @@ def check_shop(respond: Responder, seed: int, *, end_ms: int = 15_000, cancel: s
         for order in created if cancel == "old" and at == KILL_MS - 40 else ():
             cancelled.add(order)
             send(at + 10, "cancel", {"order_id": order})
-    checker = AvailabilityChecker(suggest_declaration=lambda op: "declare it")
+    checker = AvailabilityChecker(has_custom_operations=True)
     return checker.check(build_history(*rows), UnlimitedBudget()).verdict.value
 
 
