@@ -36,6 +36,7 @@ from weaklink.harness.injection.step_labels import (
     mask_identifiers,
     select_labeler,
 )
+from weaklink.harness.injection.traffic_log import TrafficLog
 
 MAX_REPETITION = 3  # Later repetitions of a step within one operation are not reported.
 _AFTER_REPLY_EFFECTS = (StepEffect.CRASH_AFTER_REPLY, StepEffect.POWER_LOSS)
@@ -49,6 +50,9 @@ class StepTracker:
         on_report: Called when a fault's step is reached, and with the 1st, 2nd, 4th, 8th and so
             on occurrence of each step at each line of code. The second and third time that an
             operation performs a step are counted separately.
+
+    Attributes:
+        traffic: The data that no labeler has decoded.
     """
 
     def __init__(
@@ -57,6 +61,7 @@ class StepTracker:
         self._services, self._waiting = tracking.services, [*tracking.faults]
         self._on_report = on_report
         self._is_counting = False
+        self.traffic = TrafficLog(tracking.services)
         self._occurrences = Counter[tuple[Step, bool]]()
         self._site_counts = Counter[tuple[Step, bool, str, int]]()
         self._repetitions = Counter[tuple[Step, bool, str]]()  # Since a client's last request.
@@ -65,6 +70,7 @@ class StepTracker:
     def start(self) -> None:
         """Start to count steps. Earlier ones belong to the startup of the system."""
         self._is_counting = True
+        self.traffic = TrafficLog(self._services)
 
     def create_interceptor(self, link: DirectedLink, wake: Callable[[], object]) -> StepInterceptor:
         """Return the state machine for a new connection on `link`."""
@@ -203,10 +209,14 @@ class StepInterceptor:
     def _observe_request(self, data: bytes) -> Forwarding | None:
         """Count a new request, and apply its fault. Return the output if the fault decides it."""
         self._labeler = self._labeler or select_labeler(data)
+        label = None
         if self._request:
             self._labeler.on_more_data(data)
-            return None
-        if not (label := self._labeler.on_request(data)):
+        else:
+            label = self._labeler.on_request(data)
+        if not self._labeler.is_decoding:
+            self._tracker.traffic.add_stream_data(self._link, label, self.site, data)
+        if not label:
             return None
         self._request = label, self.site
         if not (fault := self._count(label, self.site, is_reply=False)):

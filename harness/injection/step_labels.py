@@ -15,6 +15,7 @@ from typing import NamedTuple
 from weaklink.harness.contracts.steps import StepKind, StepProtocol
 
 MAX_LABEL_LENGTH, MAX_PIPELINE_LABELS, MAX_POSITION = 100, 3, 8
+LATER_MESSAGE = "a later message"
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 _TEMPORARY_NAME = re.compile(r"(?<=tmp)[a-z0-9_]{8}(?![^\W_])")  # From Python's `tempfile`.
 _IDENTIFIER = re.compile(r"(?<![^\W_])(?!v\d\b)[^\W_]*\d[^\W_]*")
@@ -83,11 +84,16 @@ class RequestLabeler:
     def __init__(self) -> None:
         self._position = 0
 
+    @property
+    def is_decoding(self) -> bool:
+        """Whether the labeler understands the data that the connection now carries."""
+        return self.protocol is not StepProtocol.OTHER
+
     def on_request(self, data: bytes) -> RequestLabel | None:
         """Return the label of the request that starts with `data`, or None if it is no step."""
         self._position += 1
         is_late = self._position > MAX_POSITION
-        text = "a later message" if is_late else f"message {self._position}"
+        text = LATER_MESSAGE if is_late else f"message {self._position}"
         return RequestLabel(text, StepKind.WRITE)
 
     def on_more_data(self, data: bytes) -> None:
@@ -104,6 +110,15 @@ class RequestLabeler:
 
 class _HttpLabeler(RequestLabeler):
     protocol = StepProtocol.HTTP
+    _is_upgraded = False
+
+    @property
+    def is_decoding(self) -> bool:
+        return not self._is_upgraded
+
+    def on_reply(self, request: RequestLabel, data: bytes) -> RequestLabel | None:
+        self._is_upgraded |= data[9:12] == b"101" or request.text.startswith("CONNECT ")
+        return request
 
     def on_request(self, data: bytes) -> RequestLabel | None:
         if not (line := _REQUEST_LINE.match(data)):
@@ -198,6 +213,10 @@ class _PostgresLabeler(RequestLabeler):
         self._statements: dict[bytes, bytes] = {}
         self._is_started = self._is_encrypted = self._is_in_transaction = False
         self._first_write = self._unconfirmed_write = ""
+
+    @property
+    def is_decoding(self) -> bool:
+        return not self._is_encrypted
 
     def on_request(self, data: bytes) -> RequestLabel | None:
         self._is_encrypted |= not self._is_started and data.startswith(b"\x16")

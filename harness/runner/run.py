@@ -46,6 +46,7 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.contracts.steps import find_step_events
+from weaklink.harness.contracts.traffic import find_undecoded_traffic
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History, encode_jsonl_line
@@ -500,6 +501,7 @@ def _build_run_result(
         stop_reason=run.alarm.description if run.alarm else None,
         state_coverage=find_coverage_points(history),
         steps=find_step_events(history.ops) if plan.tracks_steps else (),
+        traffic=find_undecoded_traffic(history.ops if plan.tracks_steps else ()),
         assertion_coverage=node_reports.assertion_coverage(history),
         evidence=collect_evidence(plan, history, outcomes),
         changed_settings=(

@@ -28,6 +28,7 @@ from weaklink.harness.contracts.findings import Finding, FindingCode, list_remed
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.steps import StepEvent
+from weaklink.harness.contracts.traffic import UndecodedTraffic
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage
 from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
@@ -131,6 +132,7 @@ class RunResult(Struct, frozen=True):
         stop_reason: Why the run was stopped early, or None.
         state_coverage: The combinations of cluster state and fault that the run reached.
         steps: The steps that the history records, if the plan tracks them.
+        traffic: The traffic that was not decoded into steps, if the plan only records them.
         assertion_coverage: The coverage of each of the nodes' assertions.
         evidence: What the verdicts rest on, and which checks were disabled.
         replay: Whether a simulated failure reproduced, or None if the run was not replayed.
@@ -161,6 +163,7 @@ class RunResult(Struct, frozen=True):
     changed_settings: tuple[DatabaseSettings, ...] = ()
     steps: tuple[StepEvent, ...] = ()
     remedy: str = ""
+    traffic: UndecodedTraffic = UndecodedTraffic()
 
     @property
     def gaps(self) -> tuple[Gap, ...]:

@@ -313,6 +313,9 @@ class LiveCluster(ABC):
         """Update the record of active clock and disk faults after `action` was applied."""
         self.node_faults.record(action)
 
+    async def record_traffic(self) -> None:  # noqa: B027
+        """Add the undecoded traffic to the history, if the run records steps without faults."""
+
     async def wait_until_stable(self) -> None:  # noqa: B027
         """Do nothing; a hook for waiting until crashed nodes have settled.
 

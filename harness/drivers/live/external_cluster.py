@@ -53,8 +53,15 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.contracts.request_faults import encode_affected_request
 from weaklink.harness.contracts.state_machine import make_node_state
-from weaklink.harness.contracts.steps import DISK, StepEvent, StepReached, encode_step_report
+from weaklink.harness.contracts.steps import (
+    DISK,
+    StepEvent,
+    StepReached,
+    StepTracking,
+    encode_step_report,
+)
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
+from weaklink.harness.contracts.traffic import UndecodedTraffic
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
 from weaklink.harness.drivers.live.backend_selection import select_fabric, select_network_class
@@ -68,6 +75,7 @@ from weaklink.harness.drivers.live.external_startup import StartupSequence
 from weaklink.harness.drivers.live.faketime import ExternalClocks
 from weaklink.harness.drivers.live.hosts.host import Host, distinct_hosts
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
+from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.prerequisites import (
     check_client_libraries,
@@ -130,6 +138,7 @@ class ExternalCluster(LiveCluster):
         self._working_directories = WorkingDirectories(directory)
         self._request_fault_tags: set[str] = set()  # A subset of `link_fault_tags`.
         self._step_reached = asyncio.Event()  # Set while a step fault waits for the nemesis.
+        self._bypass_monitor: BypassMonitor | None = None
 
     async def open(self) -> None:
         """Check the required programs, set up the hosts and network, and start all nodes."""
@@ -157,6 +166,7 @@ class ExternalCluster(LiveCluster):
         await network.open(self.fabric)
         if config.step_tracking:
             network.interception.track_steps(config.step_tracking, self._on_step_report)
+            await self._open_bypass_monitor(config.step_tracking)
         elif has_request_faults(config.nemesis):
             network.interception.intercept_http(
                 lambda request: self.roles.on_observation(encode_affected_request(request))
@@ -167,6 +177,8 @@ class ExternalCluster(LiveCluster):
         )
         await startup.run(self._nodes, self._job_host)
         network.share_ports()
+        if self._bypass_monitor:
+            await self._bypass_monitor.start()
         self.origin = time.monotonic_ns()
         for member in self._nodes.values():
             self._crash_loops.record_start(member.name, time.monotonic())
@@ -189,6 +201,21 @@ class ExternalCluster(LiveCluster):
         super().watch_triggers()
         if self._config.step_tracking:
             self.network.interception.start_counting_steps()
+
+    async def _open_bypass_monitor(self, tracking: StepTracking) -> None:
+        if not tracking.faults:
+            self._bypass_monitor = self.network.create_bypass_monitor(tracking.services)
+        if self._bypass_monitor and not await self._bypass_monitor.install_counters():
+            self._bypass_monitor.close()
+            self._bypass_monitor = None
+
+    async def record_traffic(self) -> None:
+        tracking, monitor = self._config.step_tracking, self._bypass_monitor
+        if tracking and not tracking.faults:
+            flows = self.network.interception.list_undecoded_flows()
+            flows += await monitor.list_flows() if monitor else []
+            is_complete = bool(monitor) or not self.network.can_be_bypassed
+            self.roles.on_observation(UndecodedTraffic(tuple(flows), is_complete).to_op())
 
     def _on_step_report(self, report: StepEvent | StepReached) -> None:
         if isinstance(report, StepReached):
@@ -214,6 +241,8 @@ class ExternalCluster(LiveCluster):
             cleanup.callback(self.network.release_ports)
             cleanup.push_async_callback(super().close)
             cleanup.push_async_callback(self.network.close)
+            if self._bypass_monitor:
+                self._bypass_monitor.close()
             self._supervisor.close()  # A stub that stops now has not crashed.
             await self.stubs.close()
 

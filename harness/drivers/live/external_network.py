@@ -16,6 +16,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import Host, HostGroup, distinct_hosts
 from weaklink.harness.drivers.live.network import peer_identity
+from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor
 from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric, RequestInterception
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
@@ -40,9 +41,11 @@ class ExternalNetwork:
         routes: For each node, and for CLIENTS, the addresses through which it reaches the nodes.
         direct_addresses: Addresses that bypass all injected faults.
         shares_localhost: Whether nodes on separate hosts reach one another at 127.0.0.1.
+        can_be_bypassed: Whether nodes can communicate without `interception` seeing it.
     """
 
     shares_localhost = False
+    can_be_bypassed = True
     _isolates_nodes = False  # Whether every socket on a node's host belongs to that node.
 
     def __init__(
@@ -142,6 +145,10 @@ class ExternalNetwork:
     async def unreachable_service_hints(self, *hosts: Host) -> Sequence[str]:
         """Return hints if programs on `hosts` tried to connect out of an isolated network."""
         return ()
+
+    def create_bypass_monitor(self, services: Mapping[NodeId, str]) -> BypassMonitor | None:
+        """Return a monitor for the nodes of these services, or None if the hosts have none."""
+        return None
 
     # Stubs
 

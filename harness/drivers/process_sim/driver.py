@@ -649,6 +649,7 @@ class _ControllerSession:
         simulator.extra_handlers |= {
             "start steps": tracker.start,
             "end step fault": lambda fault: tracker.end_fault(pickle.loads(fault)),
+            "list flows": lambda: msgspec.msgpack.encode(tracker.traffic.list_flows()),
             "file step": tracker.on_file_operation,
         }
 

@@ -535,6 +535,9 @@ class SocketNetwork(LinkFaults):
             ]
         source = (LOOPBACK if address == LOOPBACK else sender.address), port
         for host in hosts:
+            is_reply = target_port in EPHEMERAL_PORTS
+            if self.steps and host is not sender and not is_reply:
+                self.steps.traffic.add_datagram((sender.name, host.name), target_port, data)
             if self._is_unreachable(sender, host):
                 continue
             when = self._simulator.now + self._base_delay(sender, host, (sender, host))

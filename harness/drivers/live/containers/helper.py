@@ -6,6 +6,7 @@ controller's Python, nft and iptables, and nothing must be pulled or built.
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import socket
@@ -209,6 +210,13 @@ class HelperContainer:
         sock = socket.socket(fileno=fd)
         sock.setblocking(False)
         return sock
+
+    def open_unix_table(self) -> io.FileIO:
+        """Open the table of the Unix sockets in the helper's network, or raise OSError."""
+        with self.connect() as connection:
+            _, (fd,) = request(connection, helper_main.open_unix_table, ())
+        os.set_inheritable(fd, False)
+        return io.FileIO(fd)
 
     def disconnect(self) -> None:
         """Close the connection that `open_socket` keeps."""

@@ -9,6 +9,7 @@ request is a JSON list of a function's name and its arguments. The response is `
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import shutil
@@ -42,6 +43,11 @@ def open_socket(bind_to: list[Any] | None, mark: int) -> socket.socket:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         sock.bind(tuple(bind_to))
     return sock
+
+
+def open_unix_table() -> io.FileIO:
+    """Open the table of the Unix sockets in this container's network."""
+    return io.FileIO("/proc/net/unix")
 
 
 def list_sockets() -> dict[str, Any]:
@@ -183,7 +189,7 @@ def release(directory: str) -> None:
 FUNCTIONS: dict[str, Callable[..., Any]] = {
     function.__name__: function
     for function in (
-        *(open_socket, list_sockets, signal_group, signal_others),
+        *(open_socket, open_unix_table, list_sockets, signal_group, signal_others),
         *(mirror, ensure_exists, clear, fill, release),
     )
 }
@@ -227,7 +233,7 @@ def handle_requests(connection: socket.socket) -> None:
             except OSError as error:
                 connection.send(json.dumps({"errno": error.errno, "error": str(error)}).encode())
                 continue
-            if isinstance(result, socket.socket):
+            if isinstance(result, socket.socket | io.FileIO):
                 with result:
                     socket.send_fds(connection, [b'{"result": null}'], [result.fileno()])
             else:

@@ -32,6 +32,7 @@ from weaklink.harness.drivers.live.containers.hosts import ContainerHost, Contai
 from weaklink.harness.drivers.live.external_network import ExternalNetwork, run_nft
 from weaklink.harness.drivers.live.hosts.host import Host, HostGroup
 from weaklink.harness.drivers.live.network import loopback_nat, peer_identity
+from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor, MonitoredNode
 from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric, RequestInterception
 from weaklink.harness.drivers.live.network.tcp_relay import RelayGroup, Streams, TcpRelay
@@ -129,6 +130,14 @@ class ContainerNetwork(ExternalNetwork):
             watcher.cancel()
         await asyncio.gather(*watchers, return_exceptions=True)
         await asyncio.gather(self._link_relays.close(), self._direct_relays.close())
+
+    def create_bypass_monitor(self, services: Mapping[NodeId, str]) -> BypassMonitor:
+        nodes = [
+            MonitoredNode(services.get(node, node), host, host.holder.open_unix_table())
+            for node, host in self._hosts.containers.items()
+            if node != CLIENTS
+        ]
+        return BypassMonitor(nodes, relay_mark=nft_rules.RELAY_MARK)
 
     def _relay_to(self, source: NodeId, node: NodeId) -> NodeAddress:
         ports = {

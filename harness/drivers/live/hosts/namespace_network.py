@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import socket
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -18,6 +19,7 @@ from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.host import Host, HostGroup
 from weaklink.harness.drivers.live.hosts.namespaces import NamespaceHosts
 from weaklink.harness.drivers.live.network import loopback_nat
+from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor, MonitoredNode
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network.port_forward import HostServiceForwarder
@@ -58,6 +60,18 @@ class NamespaceNetwork(ExternalNetwork):
 
     async def close(self) -> None:
         await self._port_forwarder.close()
+
+    def create_bypass_monitor(self, services: Mapping[NodeId, str]) -> BypassMonitor:
+        nodes = []
+        for node, host in self._hosts.by_node.items():
+            with unshare.in_netns(self._hosts.netns_fd(node)):
+                table = io.FileIO("/proc/thread-self/net/unix")
+            nodes.append(MonitoredNode(services.get(node, node), host, table))
+        return BypassMonitor(
+            nodes,
+            relay_address=self._hosts.controller_host.address,
+            host_services=self._port_forwarder.services,
+        )
 
     def identify_peer(self, peer: SocketAddress) -> NodeId | None:
         owners = (name for name in self.routes if self._get_host(name).address == peer[0])

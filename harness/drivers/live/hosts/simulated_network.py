@@ -19,6 +19,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.contracts.request_faults import AffectedRequest
 from weaklink.harness.contracts.steps import StepEvent, StepFault, StepReached, StepTracking
+from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.hosts.simulated import call_simulator
@@ -31,6 +32,7 @@ class SimulatedNetwork(ExternalNetwork):
     """Routes each port of 127.0.0.1, from any simulated host, to the node that owns it."""
 
     shares_localhost = True
+    can_be_bypassed = False
 
     @property
     def interception(self) -> RequestInterception:
@@ -116,3 +118,6 @@ class SimulatedInterception:
 
     def end_step_fault(self, fault: StepFault) -> None:
         call_simulator("end step fault", pickle.dumps(fault))
+
+    def list_undecoded_flows(self) -> list[TrafficFlow]:
+        return msgspec.msgpack.decode(call_simulator("list flows"), type=list[TrafficFlow])

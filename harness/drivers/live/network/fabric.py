@@ -18,6 +18,7 @@ from typing import Protocol, runtime_checkable
 from weaklink.harness.contracts.nemesis import DisruptRequests, DropLinks, ShapeLinks
 from weaklink.harness.contracts.request_faults import AffectedRequest
 from weaklink.harness.contracts.steps import StepEvent, StepFault, StepReached, StepTracking
+from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.history.node_state import NodeId
 
@@ -131,4 +132,8 @@ class RequestInterception(Protocol):
 
     def end_step_fault(self, fault: StepFault) -> None:
         """Release the connection that a fault has stopped, or stop waiting for its step."""
+        ...
+
+    def list_undecoded_flows(self) -> list[TrafficFlow]:
+        """Return the traffic that no labeler has decoded since the steps are counted."""
         ...

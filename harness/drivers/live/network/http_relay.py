@@ -10,6 +10,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.nemesis import DirectedLink, DisruptRequests
 from weaklink.harness.contracts.request_faults import AffectedRequest
 from weaklink.harness.contracts.steps import StepEvent, StepFault, StepReached, StepTracking
+from weaklink.harness.contracts.traffic import TrafficFlow
 
 if TYPE_CHECKING:
     from weaklink.harness.injection.http_interceptor import (
@@ -137,3 +138,7 @@ class RelayInterception:
     def end_step_fault(self, fault: StepFault) -> None:
         assert self._steps is not None
         self._steps.end_fault(fault)
+
+    def list_undecoded_flows(self) -> list[TrafficFlow]:
+        assert self._steps is not None
+        return self._steps.traffic.list_flows()

@@ -27,7 +27,7 @@ class HostServiceForwarder:
     """
 
     def __init__(self, services: Sequence[str]) -> None:
-        self._services = [_resolve_service(service) for service in services]
+        self.services = [_resolve_service(service) for service in services]
         self._servers: list[asyncio.Server] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._host_executor = ThreadPoolExecutor(1, "machine")
@@ -42,7 +42,7 @@ class HostServiceForwarder:
         namespace.
         """
         for network in networks:
-            for service in self._services:
+            for service in self.services:
                 with unshare.in_netns(network):
                     listener = socket.socket()
                     listener.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
