@@ -34,6 +34,12 @@ class GapCode(StrEnum):
 
     # Sweeps
     CASES_NOT_RUN = "cases-not-run"
+    NO_FAULT_INJECTED = "no-fault-injected"
+    WRITE_NOT_REACHED = "write-not-reached"
+    TRAFFIC_NOT_INTERCEPTED = "traffic-not-intercepted"
+    TRAFFIC_NOT_OBSERVED = "traffic-not-observed"
+    REQUESTS_NOT_DISTINGUISHED = "requests-not-distinguished"
+    RACE_WITH_ONE_CLIENT = "race-with-one-client"
 
 
 class Gap(Struct, frozen=True):

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping, Sequence
+from itertools import product
 from pathlib import Path
+from typing import NamedTuple
 from xml.etree import ElementTree as xml
 
 from weaklink.harness.base.error_codes import ErrorCode
@@ -19,14 +21,33 @@ from weaklink.harness.store.run_result import RunResult
 _INVALID_XML_CHARS = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 
 
+class JUnitTest(NamedTuple):
+    """A test that has no run, such as a case for which a sweep had no time.
+
+    Attributes:
+        tag: "failure", "error" or "skipped", or "" if the test passed. The later fields are the
+            contents of that element.
+    """
+
+    name: str
+    tag: str
+    type: str
+    message: str
+    text: str
+
+
 def write_junit_xml(
-    path: Path, results: Sequence[RunResult], skipped_exit_codes: Collection[int] = ()
+    path: Path,
+    results: Sequence[RunResult],
+    skipped_exit_codes: Collection[int] = (),
+    extra_tests: Sequence[JUnitTest] = (),
 ) -> None:
     """Write the results of runs as a JUnit XML file.
 
     An unexpected verdict is a failure. An unknown verdict and an error in the harness are errors of
     different types. Runs whose exit code is in `skipped_exit_codes` are marked as skipped. The
     evidence of a run is its `system-out`, and each disabled check and gap is also a property.
+    `extra_tests` are added to the last suite.
 
     Raises:
         UserError: If the file cannot be written, or exists and was not written by Weaklink.
@@ -38,11 +59,13 @@ def write_junit_xml(
             root, "testsuite", _count_results(runs, skipped_exit_codes), name=plan
         )
         # The runs of a sweep share one seed, and differ in their titles.
-        shows_titles = len({run.title for run in runs}) > 1
+        shows_titles = len({run.title for run in runs}) > 1 or bool(extra_tests)
         for run in runs:
             suite.append(case := _build_test_case(run, skipped_exit_codes))
             if shows_titles:
                 case.set("name", _sanitize_xml(run.title))
+    for test in extra_tests:
+        _add_test(root, root[-1], test)
     xml.indent(root)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -51,6 +74,17 @@ def write_junit_xml(
         raise UserError(
             f"{path}: cannot be written: {error.strerror}", code=ErrorCode.RESULTS_UNWRITABLE
         ) from None
+
+
+def _add_test(root: xml.Element, suite: xml.Element, test: JUnitTest) -> None:
+    name, tag, kind, message, text = map(_sanitize_xml, test)
+    case = xml.SubElement(suite, "testcase", classname=suite.attrib["name"], name=name, time="0")
+    totals = ["tests"]
+    if tag:
+        xml.SubElement(case, tag, type=kind, message=message).text = text
+        totals.append(tag if tag == "skipped" else f"{tag}s")
+    for element, total in product((root, suite), totals):
+        element.set(total, str(int(element.get(total, 0)) + 1))
 
 
 def _group_by_plan(results: Sequence[RunResult]) -> Mapping[str, list[RunResult]]:

@@ -10,9 +10,11 @@ from typing import NamedTuple
 from markupsafe import Markup
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.steps import Step, StepEffect, StepFault
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.report.html.run_page import create_jinja_env, read_stylesheet
+from weaklink.harness.report.junit import JUnitTest
 
 SYMBOLS = {
     "passed": ".",
@@ -23,6 +25,7 @@ SYMBOLS = {
     "not run": "o",
 }
 PROBLEM_STATUSES = ("failed", "error", "unknown")
+_JUNIT_TAGS = {"passed": "", "failed": "failure", "unknown": "error", "error": "error"}
 RACE_NOTE = "This is a race: nothing crashed or was lost, and the request was only late."
 MAX_OTHER_CASES = 5  # For each failure in the terminal. The page lists all of them.
 
@@ -38,6 +41,7 @@ class CaseReport(NamedTuple):
         is_second: Whether another fault precedes `fault`.
         status: "passed", "failed", "unknown", "error", "not reached" or "not run".
         directory: The saved run, relative to the results directory, or "".
+        remedy: How to resolve an unknown verdict, or "".
     """
 
     description: str
@@ -50,6 +54,7 @@ class CaseReport(NamedTuple):
     summary: str
     reproduce: str
     directory: str
+    remedy: str = ""
 
     @property
     def shows_race(self) -> bool:
@@ -91,11 +96,13 @@ def group_problems(reports: Sequence[CaseReport]) -> list[list[CaseReport]]:
     ]
 
 
-def format_totals(reports: Sequence[CaseReport]) -> str:
-    """Return a line such as "12 faults: 11 passed, 1 failed"."""
+def format_totals(reports: Sequence[CaseReport], gaps: Sequence[Gap]) -> str:
+    """Return a line such as "12 cases: 11 passed, 1 failed"."""
     seconds = sum(report.is_second for report in reports)
     total = pluralize(len(reports), "case") + (f" ({seconds} with two faults)" if seconds else "")
-    return f"{total}: {_count_statuses(reports)}"
+    text = f"{total}: {_count_statuses(reports)}" if reports else total
+    open_gaps = sum(not gap.is_accepted for gap in gaps)
+    return f"{text}; incomplete, with {pluralize(open_gaps, 'gap')}" if open_gaps else text
 
 
 def _count_statuses(reports: Sequence[CaseReport]) -> str:
@@ -103,8 +110,7 @@ def _count_statuses(reports: Sequence[CaseReport]) -> str:
     return ", ".join(f"{counts[it]} {it}" for it in SYMBOLS if counts[it])
 
 
-def format_text(reports: Sequence[CaseReport], notes: Sequence[str], results_dir: Path) -> str:
-    """Return the matrix, the failures and the totals for a terminal."""
+def _format_matrix(reports: Sequence[CaseReport]) -> list[str]:
     effects, rows = build_matrix(reports)
     lines = ["", *(f"{'| ' * i}{effect}" for i, effect in enumerate(effects))]
     for step, site, cases in rows:
@@ -121,8 +127,17 @@ def format_text(reports: Sequence[CaseReport], notes: Sequence[str], results_dir
             f"  not reached: {it.description}" for it in seconds if it.status == "not reached"
         ]
         lines.append("")
+    return lines
+
+
+def format_text(
+    reports: Sequence[CaseReport], gaps: Sequence[Gap], notes: Sequence[str], results_dir: Path
+) -> str:
+    """Return the matrix, the failures, the gaps and the totals for a terminal."""
+    lines = _format_matrix(reports) if reports else []
     for first, *others in group_problems(reports):
         lines += [f"{first.status.upper()}  {first.description}", f"  {first.summary}"]
+        lines += [f"  {line}" for line in first.remedy.splitlines()]
         lines += [f"  {RACE_NOTE}"] * first.shows_race
         lines += [f"  Also:      {it.description}" for it in others[:MAX_OTHER_CASES]]
         if len(others) > MAX_OTHER_CASES:
@@ -130,12 +145,41 @@ def format_text(reports: Sequence[CaseReport], notes: Sequence[str], results_dir
         if first.directory:
             lines.append(f"  Failure:   {results_dir / first.directory / 'failure.md'}")
         lines += [f"  Reproduce: {first.reproduce}", ""]
-    lines += [*(f"Note: {note}." for note in notes), format_totals(reports)]
+    for gap in gaps:
+        heading = f"Not checked: {gap}" if gap.is_accepted else f"UNKNOWN  {gap}"
+        lines += [heading, *(f"  {line}" for line in _format_remedy(gap).splitlines()), ""]
+    lines += [*(f"Note: {note}." for note in notes), format_totals(reports, gaps)]
     return "\n".join(lines)
 
 
+def _format_remedy(gap: Gap) -> str:
+    return gap.remedy if gap.is_accepted else gap.to_finding().remedy
+
+
+def list_junit_tests(reports: Sequence[CaseReport], gaps: Sequence[Gap]) -> list[JUnitTest]:
+    """Return a test for each case and for each gap. A gap is an error unless it is accepted."""
+    tests = [
+        JUnitTest(
+            it.description,
+            _JUNIT_TAGS.get(it.status, "skipped"),
+            it.status,
+            it.summary or it.status,
+            it.reproduce,
+        )
+        for it in reports
+    ]
+    for gap in gaps:
+        tag = "skipped" if gap.is_accepted else "error"
+        tests.append(JUnitTest(f"gap: {gap.message}", tag, gap.code, str(gap), _format_remedy(gap)))
+    return tests
+
+
 def render_page(
-    name: str, reports: Sequence[CaseReport], notes: Sequence[str], results_dir: Path
+    name: str,
+    reports: Sequence[CaseReport],
+    gaps: Sequence[Gap],
+    notes: Sequence[str],
+    results_dir: Path,
 ) -> str:
     """Return the HTML page, for a directory two levels below `results_dir`."""
     effects, rows = build_matrix(reports)
@@ -147,7 +191,8 @@ def render_page(
         .render(
             style=Markup(read_stylesheet()),
             name=name,
-            totals=format_totals(reports),
+            totals=format_totals(reports, gaps),
+            gaps=gaps,
             notes=notes,
             race_note=RACE_NOTE,
             effects=effects,

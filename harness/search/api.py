@@ -94,16 +94,17 @@ def sweep(
 
     Args:
         plan: A plan file, or the name of a bundled plan.
-        *overrides: Overrides in the syntax of `weaklink run --set`, such as "driver=sim".
+        *overrides: Overrides in the syntax of `weaklink run --set`, such as "driver=sim" or
+            "accept_gaps=[cases-not-run]".
         depth: With 2, also hold requests to find races, and add a second fault during recovery.
-        max_time: How long to start new runs. A sweep that is cut short has not `passed`.
+        max_time: How long to start new runs. A sweep that is cut short has a gap.
         seed: The seed of all runs. None selects the plan's seed.
         jobs: The number of parallel runs; see `chaos`.
         results_dir: The directory in which failures and the coverage page are saved.
         on_event: Receives each `SearchEvent`; see `chaos`.
 
     Returns:
-        The result of each case.
+        The result of each case, and the gaps.
 
     Raises:
         UserError: If the plan or an argument is invalid, or the system has no programs.

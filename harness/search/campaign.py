@@ -176,6 +176,9 @@ class Campaign(Generic[R]):
             raise
         finally:
             events = self._recover_interrupted_runs()
+            if gaps := self._source.list_gaps():
+                name = f"{self._source.plans[0].name} {self._options.executor.shard}".strip()
+                self._stats.search_gaps = {name: [*gaps]}
             self._save_failures()
             try:
                 events.append(SearchFinished(self._source.finish(self._build_result())))

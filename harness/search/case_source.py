@@ -7,6 +7,7 @@ from typing import Protocol, TypeAlias, TypeVar
 
 from msgspec import Struct
 
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.run_options import Retention
@@ -72,6 +73,10 @@ class CaseSource(Protocol[R_co]):
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
         """Interpret the result of a run."""
+
+    def list_gaps(self) -> Sequence[Gap]:
+        """Return what the search as a whole should have checked, but did not."""
+        return ()
 
     def finish(self, campaign: CampaignResult) -> R_co:
         """Return the result of the search. This is called once, even after an interrupt."""

@@ -22,16 +22,17 @@ from weaklink.harness.base.exit_codes import (
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.steps import StepEffect
+from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.contracts.steps import Step, StepEffect
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.report import sweep_report
+from weaklink.harness.plan.schema import COMPOSE, Plan, dump_plan
+from weaklink.harness.report import junit, sweep_report
 from weaklink.harness.report.sweep_report import CaseReport
 from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run_options import Retention
-from weaklink.harness.search import sweep_cases
+from weaklink.harness.search import sweep_cases, sweep_gaps
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
@@ -42,7 +43,9 @@ from weaklink.harness.search.events import (
     SearchEvent,
     SearchNotice,
 )
+from weaklink.harness.search.idle_run import observe_idle_run
 from weaklink.harness.search.sweep_cases import SweepCase, SweepStatus
+from weaklink.harness.search.sweep_gaps import CaseCoverage, ObservedActivity, SweepCoverage
 from weaklink.harness.store.run_directory import write_json
 from weaklink.harness.store.run_result import RunResult
 
@@ -53,6 +56,7 @@ _STATUS_BY_EXIT_CODE = {
     EXIT_UNKNOWN: SweepStatus.UNKNOWN,
     EXIT_ERROR: SweepStatus.ERROR,
 }
+_UNDECIDED_STATUSES = (SweepStatus.NOT_RUN, SweepStatus.UNKNOWN, SweepStatus.ERROR)
 
 
 class CaseResult(Struct, frozen=True, omit_defaults=True):
@@ -62,6 +66,10 @@ class CaseResult(Struct, frozen=True, omit_defaults=True):
         directory: The saved run, relative to the results directory. A failure that has been seen
             before usually has none.
         second_faults: The cases that add a fault to the recovery from this one.
+        remedy: How to resolve an unknown verdict.
+        gaps: The gaps of its run.
+        missed_attempts: For each run that did not reach its step, the steps to the same receiver.
+        failed_case: The case if it failed, because the recording of a resumed sweep may lack it.
     """
 
     description: str
@@ -71,13 +79,26 @@ class CaseResult(Struct, frozen=True, omit_defaults=True):
     reproduce: str = ""
     directory: str = ""
     second_faults: tuple[SweepCase, ...] = ()
+    remedy: str = ""
+    gaps: tuple[Gap, ...] = ()
+    missed_attempts: tuple[tuple[Step, ...], ...] = ()
+    failed_case: SweepCase | None = None
 
 
 class SweepState(Struct, frozen=True):
-    """The contents of sweep.json: the plan of the recording, and the results by case key."""
+    """The contents of sweep.json.
+
+    Attributes:
+        plan: The plan of the recording.
+        results: The results by case key.
+        exit_code: As in `SweepResult`, like `gaps` and `notes`. It is None until the sweep ends.
+    """
 
     plan: str
     results: dict[str, CaseResult] = {}
+    exit_code: int | None = None
+    gaps: Sequence[Gap] = ()
+    notes: Sequence[str] = ()
 
 
 class StepsRecorded(SearchEvent, frozen=True):
@@ -101,39 +122,42 @@ class SweepResult(Struct, frozen=True):
     Attributes:
         recording: The run without faults, or None if it was interrupted.
         cases: All cases, including those that did not run and those of a resumed sweep.
-        notes: What the sweep did not try.
+        gaps: What the sweep should have tried, but did not. It passes only if all are accepted.
+        notes: What else the sweep did not try.
         results_dir: The directory in which the runs are saved.
         page: The HTML page that shows the coverage, or None if there are no cases.
     """
 
     recording: RunResult | None
     cases: Sequence[CaseReport]
+    gaps: Sequence[Gap]
     notes: Sequence[str]
     results_dir: Path
     page: Path | None
 
     @property
     def exit_code(self) -> int:
-        """The exit code of `weaklink sweep`. It is 2, for unknown, if no fault was injected."""
-        if self.recording and self.recording.exit_code != EXIT_OK:
+        """The exit code of `weaklink sweep`. It is 2, for unknown, if a gap is not accepted."""
+        if self.recording is None:
+            return EXIT_UNKNOWN
+        if self.recording.exit_code != EXIT_OK:
             return self.recording.exit_code
         statuses = {case.status for case in self.cases}
         codes = [code for code, status in _STATUS_BY_EXIT_CODE.items() if status in statuses]
-        return combine_exit_codes(codes or [EXIT_UNKNOWN])
+        codes += [EXIT_UNKNOWN for gap in self.gaps if not gap.is_accepted]
+        return combine_exit_codes(codes)
 
     @property
     def passed(self) -> bool:
-        """Whether the exit code is 0, and the time sufficed to run every case."""
-        return self.exit_code == EXIT_OK and _is_complete(self.cases)
+        """Whether the exit code is 0."""
+        return self.exit_code == EXIT_OK
 
     @property
     def summary(self) -> str:
-        """The coverage, and each failure with the command that reproduces it."""
-        if self.cases:
-            return sweep_report.format_text(self.cases, self.notes, self.results_dir)
+        """The coverage, each failure with the command that reproduces it, and the gaps."""
         if (run := self.recording) and run.exit_code != EXIT_OK:
             return f"The run without faults did not pass: {run.summary}\nReproduce: {run.reproduce}"
-        return "No step was found at which to inject a fault."
+        return sweep_report.format_text(self.cases, self.gaps, self.notes, self.results_dir)
 
     def __bool__(self) -> bool:
         return self.passed
@@ -156,7 +180,10 @@ def sweep_search(
     if len(plans) != 1:
         raise UserError(f"{name}: expected one plan, found {len(plans)}")
     options.executor.select_shard(())  # Report an invalid --shard before the first run.
-    return Campaign(_SweepSource(plans[0], options, depth, resume=resume), options).run()
+    source = _SweepSource(plans[0], options, depth, resume=resume)
+    if options.junit_path:  # Its tests are cases rather than runs, so the source writes it.
+        junit.write_junit_xml(options.junit_path, [])
+    return Campaign(source, replace(options, junit_path=None)).run()
 
 
 class _SweepSource(CaseSource[SweepResult]):
@@ -187,13 +214,17 @@ class _SweepSource(CaseSource[SweepResult]):
         shard = f"-{executor.shard.replace('/', '-of-')}" if executor.shard else ""
         self._directory = self._results_dir / SWEEPS_DIRECTORY / f"{plan.name}{shard}"
         ensure_inside(self._results_dir, self._directory / STATE_FILE, self._directory / PAGE_FILE)
-        self._state = SweepState(dump_plan(self._recording))
+        self._state = SweepState(dump_plan(replace(self._recording, accept_gaps=())))
         if resume:
             self._load_state()
         # These did not pass before. They are kept, because they now show that a fix works.
         self._earlier_plans = {*self._directory.glob("*.yaml")}
         self._recorded: RunResult | None = None
         self._cases: dict[str, SweepCase] = {}
+        self._has_other_shards = False
+        self._idle = ObservedActivity()
+        self._junit_path = options.junit_path
+        self._runs: dict[str, RunResult] = {}  # The latest run of each case, by its description.
 
     def _load_state(self) -> None:
         path = self._directory / STATE_FILE
@@ -205,7 +236,7 @@ class _SweepSource(CaseSource[SweepResult]):
             raise UserError(f"{path}: {error}; omit --resume to start again") from None
         if saved.plan != self._state.plan:
             raise UserError(f"{path}: the plan has changed; omit --resume to start again")
-        self._state = saved
+        self._state = SweepState(saved.plan, saved.results)
 
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         yield CampaignStarted(f"sweep of {self._plan_name}", self._recording.seed)
@@ -221,19 +252,47 @@ class _SweepSource(CaseSource[SweepResult]):
         cases = sweep_cases.list_cases(
             self._recorded.steps, self._targets, self._recording.time_limit, self._depth
         )
+        self._has_other_shards = not all(map(self._is_in_shard, cases))
+        self._add_cases(it.failed_case for it in self._state.results.values() if it.failed_case)
         cases = self._add_cases(filter(self._is_in_shard, cases))
         steps = {(it.step, it.site) for it in self._recorded.steps}
         yield StepsRecorded(len(steps), len(cases))
+        yield from self._generate_case_batches(cases)
+        if sweep_gaps.needs_idle_run(self._get_coverage()):
+            yield SearchNotice("running without clients, to recognize housekeeping")
+            duration = self._recorded.traffic.duration
+            self._idle = observe_idle_run(self._recording, duration, self._executor)
+
+    def _generate_case_batches(self, cases: Sequence[SweepCase]) -> Iterator[RunBatch]:
         if self._depth == 1:
-            yield self._make_batch(cases)
+            yield from self._attempt_cases(cases)
             return
         early = [case for case in cases if case.cost < sweep_cases.SECOND_FAULT_COST]
-        yield self._make_batch(early)
+        yield from self._attempt_cases(early)
         results = filter(None, (self._state.results.get(case.key) for case in early))
         seconds: dict[str, SweepCase] = {}
         for case in (case for result in results for case in result.second_faults):
             seconds.setdefault(str(case.faults[-1]), case)  # Once for each step of a recovery.
-        yield self._make_batch([*self._add_cases(seconds.values()), *cases[len(early) :]])
+        yield from self._attempt_cases([*self._add_cases(seconds.values()), *cases[len(early) :]])
+
+    def _attempt_cases(self, cases: Sequence[SweepCase]) -> Iterator[RunBatch]:
+        """Yield a batch of cases, and then a longer second attempt at each write that it missed."""
+        yield self._make_batch(cases)
+        if missed := [*filter(self._needs_second_attempt, cases)]:
+            yield map(self._prepare_second_attempt, missed)
+
+    def _needs_second_attempt(self, case: SweepCase) -> bool:
+        assert self._recorded is not None
+        has_missed_once = len(self._get_result(case).missed_attempts) == 1
+        return has_missed_once and sweep_gaps.is_recorded_write(case, self._recorded.steps)
+
+    def _prepare_second_attempt(self, case: SweepCase) -> PlannedRun:
+        plan = sweep_cases.make_case_plan(self._recording, case)
+        time_limit = plan.time_limit + self._recording.time_limit
+        return self._prepare_run(replace(plan, time_limit=time_limit), case.key)
+
+    def _get_result(self, case: SweepCase) -> CaseResult:
+        return self._state.results.get(case.key, CaseResult("", SweepStatus.NOT_RUN))
 
     def _is_in_shard(self, case: SweepCase) -> bool:
         """Assign a case by its key, because live shards may record different steps."""
@@ -247,8 +306,7 @@ class _SweepSource(CaseSource[SweepResult]):
 
     def _make_batch(self, cases: Sequence[SweepCase]) -> RunBatch:
         for case in cases:
-            earlier = self._state.results.get(case.key)
-            if earlier is None or earlier.status is SweepStatus.ERROR:
+            if self._get_result(case).status in _UNDECIDED_STATUSES:
                 yield self._prepare_run(sweep_cases.make_case_plan(self._recording, case), case.key)
 
     def _prepare_run(self, plan: Plan, stem: str) -> PlannedRun:
@@ -273,7 +331,14 @@ class _SweepSource(CaseSource[SweepResult]):
     def _record_case(self, plan: Plan, outcome: RunResult) -> CaseFinished:
         assert plan.path is not None and self._recorded is not None
         case, status = self._cases[plan.path.stem], _classify(outcome)
-        result = CaseResult(str(case), status)
+        result = CaseResult(str(case), status, gaps=outcome.gaps)
+        if status is SweepStatus.NOT_REACHED:
+            receiver = case.faults[0].fault.step.receiver
+            steps = sorted({it.step for it in outcome.steps if it.step.receiver == receiver})
+            attempts = (*self._get_result(case).missed_attempts, tuple(steps))
+            result = CaseResult(str(case), status, missed_attempts=attempts)
+        else:
+            self._runs[str(case)] = replace(outcome, steps=())
         if status is SweepStatus.PASSED:
             if plan.path not in self._earlier_plans:
                 plan.path.unlink(missing_ok=True)
@@ -290,6 +355,8 @@ class _SweepSource(CaseSource[SweepResult]):
                 summary=outcome.summary,
                 reproduce=outcome.reproduce,
                 directory=f"{saved.parent.name}/{saved.name}" if saved else "",
+                remedy=outcome.remedy,
+                failed_case=case if status is SweepStatus.FAILED else None,
             )
         self._state.results[case.key] = result
         write_json(self._directory / STATE_FILE, self._state)
@@ -297,7 +364,7 @@ class _SweepSource(CaseSource[SweepResult]):
         return CaseFinished(self._report_case(case), done, len(self._cases))
 
     def _report_case(self, case: SweepCase) -> CaseReport:
-        result = self._state.results.get(case.key, CaseResult("", SweepStatus.NOT_RUN))
+        result = self._get_result(case)
         last = case.faults[-1]
         return CaseReport(
             str(case),
@@ -310,29 +377,60 @@ class _SweepSource(CaseSource[SweepResult]):
             result.summary,
             result.reproduce,
             result.directory,
+            result.remedy,
         )
 
-    def finish(self, campaign: CampaignResult) -> SweepResult:
-        """Write the coverage page, and return the result."""
-        if not self._cases:
-            return SweepResult(self._recorded, [], [], self._results_dir, None)
-        reports = [self._report_case(case) for case in self._cases.values()]
+    def _get_coverage(self) -> SweepCoverage:
+        assert self._recorded is not None
+        results = {case: self._get_result(case) for case in self._cases.values()}
+        return SweepCoverage(
+            recording=ObservedActivity(self._recorded.steps, self._recorded.traffic),
+            recording_gaps=self._recorded.gaps,
+            idle=self._idle,
+            cases=[
+                CaseCoverage(case, it.status, it.gaps, it.missed_attempts)
+                for case, it in results.items()
+            ],
+            has_other_shards=self._has_other_shards,
+            client_count=self._recording.concurrency,
+            has_containers=self._recording.system.name == COMPOSE,
+        )
+
+    def list_gaps(self) -> Sequence[Gap]:
+        if self._recorded is None or self._recorded.exit_code != EXIT_OK:
+            return ()
+        return sweep_gaps.find_sweep_gaps(self._get_coverage(), self._recording.accept_gaps)
+
+    def _list_notes(self) -> list[str]:
         notes = [
             f"{name} is not crashed: {why}" for name, why in self._targets.spared.items() if why
         ]
         if self._depth == 1:
             notes.append("races and second faults were not tried: add --depth 2")
-        if not _is_complete(reports):
-            notes.append("the sweep is incomplete: allow more time, or continue it with --resume")
-        page = self._directory / PAGE_FILE
-        page.write_text(
-            sweep_report.render_page(self._plan_name, reports, notes, self._results_dir)
-        )
-        return SweepResult(self._recorded, reports, notes, self._results_dir, page)
+        return notes + sweep_gaps.describe_housekeeping(self._get_coverage())
 
-
-def _is_complete(reports: Sequence[CaseReport]) -> bool:
-    return all(report.status != SweepStatus.NOT_RUN for report in reports)
+    def finish(self, campaign: CampaignResult) -> SweepResult:
+        """Write the coverage page, sweep.json and the JUnit file, and return the result."""
+        if self._recorded is None:
+            return SweepResult(None, [], [], [], self._results_dir, None)
+        reports, gaps = [*map(self._report_case, self._cases.values())], self.list_gaps()
+        notes, page = [], None
+        if reports:
+            notes, page = self._list_notes(), self._directory / PAGE_FILE
+            page.write_text(
+                sweep_report.render_page(self._plan_name, reports, gaps, notes, self._results_dir)
+            )
+        result = SweepResult(self._recorded, reports, gaps, notes, self._results_dir, page)
+        state = replace(self._state, exit_code=result.exit_code, gaps=gaps, notes=notes)
+        write_json(self._directory / STATE_FILE, state)
+        if self._junit_path:
+            others = [it for it in reports if it.description not in self._runs]
+            junit.write_junit_xml(
+                self._junit_path,
+                [self._recorded, *self._runs.values()],
+                extra_tests=sweep_report.list_junit_tests(others, gaps),
+            )
+        return result
 
 
 def _classify(outcome: RunResult) -> SweepStatus:

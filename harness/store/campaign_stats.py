@@ -114,6 +114,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         directories: The run directories that the campaign kept.
         assertion_coverage: The combined coverage of each of the nodes' assertions.
         gaps: The number of runs with each kind of gap, whether or not it was accepted.
+        search_gaps: The gaps of each sweep as a whole, by its name and shard.
     """
 
     started: AwareDatetime
@@ -126,6 +127,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
     directories: list[str] = []
     assertion_coverage: dict[str, AssertionCoverage] = {}
     gaps: dict[str, RunCount] = {}
+    search_gaps: dict[str, list[Gap]] = {}
 
     def add_run(
         self, run: RunResult | SavedRunSummary, start_time: datetime, directory: str, signature: str
@@ -332,6 +334,7 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
         for name, runs in tally.gaps.items():
             session.gaps[name] = session.gaps.get(name, 0) + runs
         merge_coverage(session.assertion_coverage, tally.assertion_coverage)
+        session.search_gaps |= tally.search_gaps
         session.campaigns += tally.campaigns
         for name, stats in tally.failures.items():
             session.failures[name] = (

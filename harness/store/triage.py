@@ -15,6 +15,7 @@ from msgspec import Struct
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.gc_paused import gc_paused
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.antithesis_assertions import find_uncovered_assertions
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.store import campaign_stats
@@ -139,12 +140,14 @@ class TriageReport(Struct, frozen=True):
         runs: The runs that have a directory, oldest first.
         uncovered_assertions: The nodes' assertions that were never reached, or never true, in the
             latest session.
+        search_gaps: The gaps of each sweep in the latest session, by its name.
     """
 
     groups: tuple[FailureGroup, ...]
     sessions: tuple[SessionSummary, ...]
     runs: tuple[SavedRunSummary, ...]
     uncovered_assertions: dict[str, list[str]] = {}
+    search_gaps: dict[str, list[Gap]] = {}
 
 
 def load_triage(
@@ -191,8 +194,9 @@ def load_triage(
         )
     )
     uncovered = find_uncovered_assertions(tallies[-1].assertion_coverage) if tallies else {}
+    gaps = tallies[-1].search_gaps if tallies else {}
     return TriageReport(
-        tuple(groups), tuple(map(_summarize_session, tallies)), tuple(runs), uncovered
+        tuple(groups), tuple(map(_summarize_session, tallies)), tuple(runs), uncovered, gaps
     )
 
 

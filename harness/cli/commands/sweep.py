@@ -41,10 +41,9 @@ def _print_event(event: SearchEvent) -> None:
 
 
 def _print_result(result: SweepResult) -> None:
-    if result.cases:
-        echo(result.summary)
-        echo(f"Coverage: {result.page}")
-    elif result.recording and result.recording.exit_code != EXIT_OK:
+    if result.recording and result.recording.exit_code != EXIT_OK:
         echo("No fault was tried, because the plan does not pass without faults.")
-    elif result.recording and not result.recording.steps:
-        echo("No request was observed. Pass each address to the programs with a placeholder.")
+    elif result.recording:
+        echo(result.summary)
+    if result.page:
+        echo(f"Coverage: {result.page}")

@@ -100,6 +100,7 @@ def write_index_pages(results_dir: Path, executable: str) -> Path:
         sessions=triage.sessions[-MAX_SESSIONS:][::-1],
         omitted_sessions=max(0, len(triage.sessions) - MAX_SESSIONS),
         uncovered_assertions=triage.uncovered_assertions,
+        search_gaps=triage.search_gaps,
         saved_count=len(triage.runs),
         safe_url=_get_safe_url,
     )
@@ -124,6 +125,8 @@ def format_triage_title(triage: TriageReport) -> str:
         return ", ".join(parts)
     if parts:
         return f"Nothing new: {', '.join(parts)}"
+    if gaps := sum(not gap.is_accepted for it in triage.search_gaps.values() for gap in it):
+        return f"Nothing failed, but the sweeps have {pluralize(gaps, 'gap')}"
     last_session = triage.sessions[-1]
     return "Nothing failed" if last_session.passed else "No run passed"
 

@@ -18,6 +18,7 @@ import weaklink
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
 from weaklink.harness.cli.main import main
+from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
@@ -261,7 +262,7 @@ def test_shards_divide_a_sweep_of_the_fixed_shop_at_depth_2(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("VERSION", "fixed")
-    write_plan(tmp_path, has_stub=True, rate=2)
+    write_plan(tmp_path, has_stub=True, rate=2, concurrency=2)
     first_code, first = run_sweep(tmp_path, "--depth", "2", "--shard", "1/2")
     second_code, both = run_sweep(tmp_path, "--depth", "2", "--shard", "2/2")
 
@@ -302,9 +303,10 @@ def test_sweep_from_python_passes_only_if_every_case_ran(
     assert result.passed, result.summary
     assert [it.case for it in events if isinstance(it, weaklink.CaseFinished)] == result.cases
     assert capfd.readouterr() == ("", "")
-    incomplete = replace(result, cases=[*result.cases, result.cases[0]._replace(status="not run")])
-    assert incomplete.exit_code == EXIT_OK and not incomplete
-    assert not replace(result, cases=[])
+    incomplete = replace(result, gaps=[Gap(GapCode.CASES_NOT_RUN, "", "")])
+    assert incomplete.exit_code == EXIT_UNKNOWN and not incomplete
+    failure = result.cases[0]._replace(status="failed")
+    assert replace(incomplete, cases=[failure]).exit_code == EXIT_FAILED
 
 
 def test_recording_without_a_verdict_is_repeated_with_the_time_limit_of_the_plan(

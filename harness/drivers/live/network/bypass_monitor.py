@@ -114,12 +114,14 @@ class BypassMonitor:
 
     def _identify_flow(self, node: MonitoredNode, packets: _PacketCount) -> TrafficFlow | None:
         address, port = packets.address, packets.port
-        is_local = address.startswith("127.") or address in (node.host.address, self._relay_address)
+        is_local = address.startswith("127.") or address == node.host.address
         if is_local and (address, port) not in self._host_services:
             return None
         kind = TrafficKind.DIRECT if address in self._services else TrafficKind.EXTERNAL
         if packets.protocol in ("udp", 17):  # A host without /etc/protocols lists the number.
             kind = TrafficKind.DATAGRAM
+        elif address == self._relay_address:
+            return None
         return TrafficFlow(kind, node.service, self._services.get(address, address), port)
 
     def close(self) -> None:

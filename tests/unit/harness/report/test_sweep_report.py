@@ -16,7 +16,7 @@ def make_failure(effect: StepEffect) -> CaseReport:
 def test_race_is_reported_at_the_held_request_instead_of_an_earlier_crash() -> None:
     crash, hold = make_failure(StepEffect.CRASH_BEFORE), make_failure(StepEffect.HOLD)
 
-    text = format_text([crash, hold], [], Path())
+    text = format_text([crash, hold], [], [], Path())
     assert f"FAILED  {hold.description}" in text and RACE_NOTE in text
     assert f"Also:      {crash.description}" in text
-    assert RACE_NOTE not in format_text([crash], [], Path())
+    assert RACE_NOTE not in format_text([crash], [], [], Path())

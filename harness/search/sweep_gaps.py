@@ -1,0 +1,225 @@
+"""Find what a sweep should have tried, but did not. docs/reference/sweep.md defines the gaps."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from fnmatch import fnmatchcase
+
+from msgspec import Struct
+from msgspec.structs import asdict
+
+from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
+from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.contracts.steps import Step, StepEvent, StepKind
+from weaklink.harness.contracts.traffic import TrafficFlow, TrafficKind, UndecodedTraffic
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.search.sweep_cases import SweepCase, SweepStatus
+
+_WRITE_KINDS = (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE)
+_FLOW_DESCRIPTIONS = {
+    TrafficKind.AMBIGUOUS: "the requests from {sender} to {receiver} could not be told apart",
+    TrafficKind.DIRECT: "the requests from {sender} to port {port} of {receiver} got no faults",
+    TrafficKind.EXTERNAL: "the requests from {sender} to {receiver}:{port} got no faults",
+    TrafficKind.DATAGRAM: "the datagrams from {sender} to port {port} of {receiver} got no faults",
+    TrafficKind.UNIX_SOCKET: "the requests from {sender} to the socket {receiver} got no faults",
+}
+_FLOW_REMEDIES = {
+    TrafficKind.AMBIGUOUS: "A sweep decodes HTTP/1, PostgreSQL and Redis, without TLS. If the link "
+    "uses one of them, turn off TLS for the test. Otherwise test it with `weaklink fuzz`.",
+    TrafficKind.DIRECT: "Only assigned ports are intercepted. Have `{receiver}` serve these "
+    "requests on the port `{{client}}`, and pass its placeholder to `{sender}`, as in "
+    '`environment: {{URL: "{{{placeholder}}}"}}`.',
+    TrafficKind.EXTERNAL: "That server is outside the system. Add it or a stub of it to the plan's "
+    "`services`, and pass its placeholder to `{sender}`.",
+    TrafficKind.DATAGRAM: "A sweep does not intercept UDP. Test the link with `weaklink fuzz`.",
+    TrafficKind.UNIX_SOCKET: "A sweep does not intercept Unix sockets. Have `{sender}` connect to "
+    "one of the plan's services over TCP.",
+}
+_CONTAINER_PORT_REMEDY = (
+    "Only declared ports are intercepted. Add `services: {{{receiver}: {{other_ports: [{port}]}}}}`"
+    " to the plan's `system`."
+)
+_UNOBSERVED_TRAFFIC = Gap(
+    GapCode.TRAFFIC_NOT_OBSERVED,
+    "connections that bypass the interception could not be observed",
+    "That needs network namespaces and nftables, which `weaklink doctor` checks, and a plan "
+    "without `network_backend: proxy` or `base_port`. Python programs can use `--driver sim`.",
+)
+_SINGLE_CLIENT = Gap(
+    GapCode.RACE_WITH_ONE_CLIENT,
+    "requests were held to find races, but there was no second client to race with",
+    "Set `concurrency: 2` or more in the plan.",
+)
+
+
+class ObservedActivity(Struct, frozen=True):
+    """What the services did in one run without faults."""
+
+    steps: Sequence[StepEvent] = ()
+    traffic: UndecodedTraffic = UndecodedTraffic()
+
+
+class CaseCoverage(Struct, frozen=True):
+    """What became of a case.
+
+    Attributes:
+        gaps: The gaps of its run.
+        missed_attempts: For each run that did not reach the case's step, the steps of that run.
+    """
+
+    case: SweepCase
+    status: SweepStatus
+    gaps: Sequence[Gap] = ()
+    missed_attempts: Sequence[Collection[Step]] = ()
+
+
+class SweepCoverage(Struct, frozen=True, kw_only=True):
+    """What a sweep has observed and tried.
+
+    Attributes:
+        recording: The run from which the cases were derived.
+        recording_gaps: The gaps of that run.
+        idle: A longer run without clients. If it is empty, nothing counts as housekeeping.
+        cases: The cases of this shard.
+        has_other_shards: Whether some cases belong to other shards.
+        client_count: The plan's `concurrency`.
+        has_containers: Whether the services are containers.
+    """
+
+    recording: ObservedActivity
+    recording_gaps: Sequence[Gap] = ()
+    idle: ObservedActivity = ObservedActivity()
+    cases: Sequence[CaseCoverage]
+    has_other_shards: bool = False
+    client_count: int
+    has_containers: bool = False
+
+
+def find_sweep_gaps(coverage: SweepCoverage, accepted: Collection[GapCode]) -> tuple[Gap, ...]:
+    """Return the gaps of a sweep, followed by one gap of each kind that its runs have."""
+    gaps = [*_find_case_gaps(coverage), *map(_make_write_gap, _find_missed_writes(coverage))]
+    gaps += [
+        _make_flow_gap(flow, has_containers=coverage.has_containers)
+        for flow in _list_untested_flows(coverage)
+        if not _is_housekeeping(flow, coverage.idle)
+    ]
+    if not coverage.recording.traffic.is_complete:
+        gaps.append(_UNOBSERVED_TRAFFIC)
+    of_runs = [*coverage.recording_gaps, *(gap for it in coverage.cases for gap in it.gaps)]
+    return mark_accepted([*gaps, *{gap.code: gap for gap in of_runs}.values()], accepted)
+
+
+def describe_housekeeping(coverage: SweepCoverage) -> list[str]:
+    """Return a note for each untested flow that is no gap, because clients do not cause it."""
+    return [
+        f"{_fill_in(_FLOW_DESCRIPTIONS[flow.kind], flow)}, but they also occur without clients"
+        for flow in _list_untested_flows(coverage)
+        if _is_housekeeping(flow, coverage.idle)
+    ]
+
+
+def needs_idle_run(coverage: SweepCoverage) -> bool:
+    """Return whether a run without clients could show that a gap is only housekeeping."""
+    senders = {step.sender for step in _find_missed_writes(coverage)}
+    senders |= {flow.sender for flow in _list_untested_flows(coverage) if flow.message_count}
+    return bool(senders - {CLIENTS})
+
+
+def is_recorded_write(case: SweepCase, recorded: Sequence[StepEvent]) -> bool:
+    """Return whether a case has a single fault, at a step that writes."""
+    step = case.faults[0].fault.step
+    return len(case.faults) == 1 and any(
+        event.step == step and event.kind in _WRITE_KINDS for event in recorded
+    )
+
+
+def _find_case_gaps(coverage: SweepCoverage) -> Iterator[Gap]:
+    statuses = [it.status for it in coverage.cases]
+    if count := statuses.count(SweepStatus.NOT_RUN):
+        yield Gap(
+            GapCode.CASES_NOT_RUN,
+            f"{count} of {pluralize(len(statuses), 'case')} did not run",
+            "Allow more time with `--max-time`, or continue the sweep with `--resume`.",
+        )
+    is_empty_shard = coverage.has_other_shards and not statuses
+    if {*statuses} <= {SweepStatus.NOT_RUN, SweepStatus.NOT_REACHED} and not is_empty_shard:
+        remedy = "Pass each address to the programs with a placeholder, so that steps are found."
+        if statuses:
+            remedy = "Give the cases more time with `--max-time` and `--time-limit`."
+        yield Gap(GapCode.NO_FAULT_INJECTED, "the sweep injected no fault", remedy)
+    has_races = any(it.case.faults[0].fault.effect.is_hold for it in coverage.cases)
+    if has_races and coverage.client_count == 1:
+        yield _SINGLE_CLIENT
+
+
+def _find_missed_writes(coverage: SweepCoverage) -> list[Step]:
+    """Return the writes that clients cause in every run, but that some fault did not reach."""
+    recorded = {event.step for event in coverage.recording.steps}
+    housekeeping = {(event.step, event.is_reply) for event in coverage.idle.steps}
+    missed: dict[Step, None] = {}
+    for entry in coverage.cases:
+        fault = entry.case.faults[0].fault
+        if (
+            entry.status is SweepStatus.NOT_REACHED
+            and is_recorded_write(entry.case, coverage.recording.steps)
+            and (fault.step, fault.is_at_reply) not in housekeeping
+            and all(_recurs(fault.step, attempt, recorded) for attempt in entry.missed_attempts)
+        ):
+            missed[fault.step] = None
+    return [*missed]
+
+
+def _recurs(step: Step, attempt: Collection[Step], recorded: Collection[Step]) -> bool:
+    """Return whether another run performed a step, possibly with another ID in its label."""
+    if step in attempt:
+        return True
+    family = _get_family(step)
+    # An ID that lacks a digit by chance is covered by the step in which the other IDs are masked.
+    siblings = (it for it in recorded if it != step and _get_family(it) == family)
+    if any(_is_masked_form(it.request, step.request) for it in siblings):
+        return False
+    return any(_get_family(it) == family and it not in recorded for it in attempt)
+
+
+def _get_family(step: Step) -> tuple[str, str, str]:
+    return step.sender, step.receiver, step.request.partition(" ")[0]
+
+
+def _is_masked_form(masked: str, label: str) -> bool:
+    return fnmatchcase(label, masked) and all(label.count(it) == masked.count(it) for it in "/: ")
+
+
+def _make_write_gap(step: Step) -> Gap:
+    return Gap(
+        GapCode.WRITE_NOT_REACHED,
+        f"a fault did not reach {step.request} from {step.sender} to {step.receiver}",
+        "If that label contains a random ID, put a digit in the IDs, so that they are masked. "
+        "Otherwise record for longer, as with `--time-limit 10s`, or use `--driver sim`.",
+    )
+
+
+def _list_untested_flows(coverage: SweepCoverage) -> list[TrafficFlow]:
+    return [it for it in coverage.recording.traffic.flows if it.kind is not TrafficKind.POSITIONAL]
+
+
+def _is_housekeeping(flow: TrafficFlow, idle: ObservedActivity) -> bool:
+    """Return whether the idle run had as many messages as a flow, and messages of all its sizes."""
+    return flow.sender != CLIENTS and any(
+        (other.sender, other.receiver, other.port) == (flow.sender, flow.receiver, flow.port)
+        and 0 < flow.message_count <= other.message_count
+        and {*flow.message_sizes} <= {*other.message_sizes}
+        for other in idle.traffic.flows
+    )
+
+
+def _make_flow_gap(flow: TrafficFlow, *, has_containers: bool) -> Gap:
+    code, remedy = GapCode.TRAFFIC_NOT_INTERCEPTED, _FLOW_REMEDIES[flow.kind]
+    if flow.kind is TrafficKind.AMBIGUOUS:
+        code = GapCode.REQUESTS_NOT_DISTINGUISHED
+    elif flow.kind is TrafficKind.DIRECT and has_containers:
+        remedy = _CONTAINER_PORT_REMEDY
+    return Gap(code, _fill_in(_FLOW_DESCRIPTIONS[flow.kind], flow), _fill_in(remedy, flow))
+
+
+def _fill_in(template: str, flow: TrafficFlow) -> str:
+    return template.format(**asdict(flow), placeholder=flow.receiver.replace("-", "_"))
