@@ -26,7 +26,7 @@ def connect() -> socket.socket:
         sock.connect(target)
         return sock
     sock = socket.socket(type=socket.SOCK_DGRAM if transport == "udp" else socket.SOCK_STREAM)
-    sock.connect(("127.0.0.1", urlsplit(target).port))
+    sock.connect((urlsplit(target).hostname, urlsplit(target).port))
     return sock
 
 
