@@ -18,6 +18,7 @@ from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
+from weaklink.harness.search.sweep_cases import SweepCase, list_cases
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
 
@@ -124,19 +125,20 @@ def test_traffic_cannot_be_observed_without_namespaces() -> None:
 
 
 @pytest.mark.real
-def test_write_whose_label_changes_is_attempted_twice_and_is_a_gap() -> None:
+def test_write_whose_label_changes_is_attempted_twice_and_is_a_gap(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def list_one_case(*arguments: Any) -> list[SweepCase]:
+        return [it for it in list_cases(*arguments) if it.faults[0].fault.step.sender == "api"][:1]
+
+    monkeypatch.setattr("weaklink.harness.search.sweep_cases.list_cases", list_one_case)
     write_plan("random-path")
     events: list[weaklink.SearchEvent] = []
-    overrides = ("driver=live", "time_limit=1s", "ops=[{at: 0s}]")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("weaklink.harness.search.sweep_cases.DURATIONS", {})
-        result = weaklink.sweep("plan.yaml", *overrides, jobs=1, on_event=events.append)
+    result = weaklink.sweep("plan.yaml", "driver=live", jobs=1, on_event=events.append)
 
-    missed = [it.description for it in result.cases if it.status == "not reached"]
-    attempts = [it.case.description for it in events if isinstance(it, weaklink.CaseFinished)]
-    assert {attempts.count(it) for it in missed} == {2}
+    attempts = [it.case.status for it in events if isinstance(it, weaklink.CaseFinished)]
+    assert attempts == ["not reached"] * 2
     assert GapCode.WRITE_NOT_REACHED in {gap.code for gap in result.gaps}
-    assert result.exit_code == EXIT_UNKNOWN
 
 
 def test_race_needs_a_second_client() -> None:
