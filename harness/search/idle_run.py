@@ -47,6 +47,6 @@ class _QueryRemover:
 def _run_without_queries(plan: Plan) -> ObservedActivity:
     try:
         result = run_plan(plan, RunOptions(retention=Retention.NONE, hook=_QueryRemover()))
-    except WeaklinkError:
+    except WeaklinkError:  # Nothing then counts as housekeeping, so every gap remains.
         return ObservedActivity()
     return ObservedActivity(result.steps, result.traffic)

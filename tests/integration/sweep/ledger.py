@@ -11,8 +11,6 @@ import urllib.request
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from urllib.parse import urlsplit
 
-role, port, transport, target = sys.argv[1:]
-
 
 class LineHandler(socketserver.StreamRequestHandler):
     def handle(self) -> None:
@@ -65,6 +63,7 @@ class HttpHandler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
+    role, port, transport, target = sys.argv[1:]
     pool: list[socket.socket] = []
     socketserver.TCPServer.allow_reuse_address = True
     if role == "api" and transport.endswith("heartbeat"):
