@@ -14,7 +14,12 @@ from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
 from weaklink.checker.run.evidence import DeclaredOperation
 from weaklink.checker.run.operation_remedies import suggest_remedy
-from weaklink.harness.analysis.fault_windows import FaultWindows, find_node_outages, was_served
+from weaklink.harness.analysis.fault_windows import (
+    LIVE_TIMEOUT_SHARE,
+    FaultWindows,
+    find_node_outages,
+    was_served,
+)
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.response import CAPTURE_FAILED
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
@@ -30,7 +35,6 @@ from weaklink.harness.history.operation_report import (
 )
 from weaklink.harness.properties.python_declarations import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 
-LIVE_TIMEOUT_SHARE = 0.01  # Of all operations, in addition to the timeouts of one stall.
 _SUMMARIES = {
     FindingCode.OPERATION_NOT_SERVED: "had a request that was not served, without a fault",
     FindingCode.OPERATION_EXCEPTION_UNEXPLAINED: "raised an exception that no fault explains",

@@ -13,11 +13,15 @@ from weaklink.checker.base.violation import ConsistencyRule, Violation, result_f
 from weaklink.checker.run.operation_assertions import find_unclassified_dependency
 from weaklink.harness.analysis.fault_intervals import (
     find_fault_and_epoch_intervals,
-    find_fault_intervals,
     format_fault_context,
 )
-from weaklink.harness.base.durations import SECOND, format_duration
-from weaklink.harness.client.requests import RequestKind
+from weaklink.harness.analysis.fault_windows import (
+    DEFAULT_RECOVERY_TIME,
+    LIVE_TIMEOUT_SHARE,
+    FaultWindows,
+)
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration
+from weaklink.harness.client.requests import QueryFailure
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import pluralize
@@ -27,12 +31,11 @@ from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase,
 from weaklink.harness.properties.evidence import find_missing_evidence
 from weaklink.harness.properties.expectations import assess_evaluation
 from weaklink.harness.properties.operations import OperationLog, get_fields
-from weaklink.harness.properties.result_shapes import mentions_absence, show_value
 from weaklink.harness.properties.syntax import (
-    Emptiness,
     Property,
     PropertyKind,
     QueryProperty,
+    format_duration_setting,
 )
 from weaklink.harness.properties.timing import AlwaysMonitor, EventuallyMonitor, PropertyMonitor
 from weaklink.harness.properties.values import MAX_LISTED_VALUES, equality_key
@@ -41,10 +44,8 @@ from weaklink.harness.store.signature import normalize_message, normalize_summar
 
 MAX_OPS_PER_ID = 3  # A value shared by more operations than this does not identify them.
 MAX_OFFENDING_VALUES = 100  # In the data of a result.
-FAULT_AFTERMATH = 10 * SECOND  # A fault explains a query that fails this soon after it.
-# An `always` property is unknown if this many queries, and this fraction, fail without a fault.
-MIN_UNEXPLAINED_FAILURES = 3
-MIN_UNEXPLAINED_FRACTION = 1 / 3
+# The evaluations that were not served, by the number of served ones before them.
+_Outages = dict[int, list[tuple[Evaluation, Assessment]]]
 
 
 class PropertyChecker:
@@ -52,11 +53,14 @@ class PropertyChecker:
 
     Args:
         prop: The property.
+        recovery_time: The plan's `recovery_time` in nanoseconds, or None if it sets none.
         is_live: Whether the run was live. It then watched only briefly, and the result says so.
     """
 
-    def __init__(self, prop: Property, *, is_live: bool = False) -> None:
-        self._is_live = is_live
+    def __init__(
+        self, prop: Property, recovery_time: Nanos | None = None, *, is_live: bool = False
+    ) -> None:
+        self._recovery_time, self._is_live = recovery_time, is_live
         self.name = prop.name
         self._property = prop
 
@@ -68,13 +72,16 @@ class PropertyChecker:
         monitor = (
             AlwaysMonitor(prop) if prop.kind is PropertyKind.ALWAYS else EventuallyMonitor(prop)
         )
-        baseline = None
+        baseline, outages = None, _Outages()
         evaluations = [*filter(None, (decode_evaluation(prop, op) for op in history.ops))]
         for evaluation in evaluations:
             if evaluation.phase is EvaluationPhase.BASELINE:
                 baseline = evaluation.answer
             else:
-                monitor.add(evaluation, assess_evaluation(prop, evaluation, log, baseline))
+                assessment = assess_evaluation(prop, evaluation, log, baseline)
+                monitor.add(evaluation, assessment)
+                if assessment.is_unserved:
+                    outages.setdefault(monitor.evaluated, []).append((evaluation, assessment))
 
         conclusion = monitor.conclude()
         assessment, last = conclusion.assessment, conclusion.evaluation
@@ -83,7 +90,9 @@ class PropertyChecker:
             if question := find_unclassified_dependency(history, assessment.code):
                 return CheckResult.unknown(question, data)
             return self._explain_violation(history, last, assessment, data)
-        gap = find_missing_evidence(prop, last, log, monitor.compared) if last else None
+        gap = (
+            find_missing_evidence(prop, last, log, monitor.compared, evaluations) if last else None
+        )
         is_shape_gap = (
             isinstance(prop, QueryProperty)
             and gap
@@ -92,29 +101,52 @@ class PropertyChecker:
         if gap and (not assessment.code or is_shape_gap):
             return CheckResult.unknown(gap, data)
         if assessment.code:
-            return CheckResult.unknown(assessment.code.finding(assessment.message), data)
-        has_failures = prop.kind is PropertyKind.ALWAYS and last and monitor.failed
-        if has_failures and (gap := _find_unreliable_query(history, evaluations)):
-            return CheckResult.unknown(gap, data)
-        if isinstance(prop, QueryProperty) and _is_never_found(prop, evaluations):
-            url_exists = any(
-                call.is_ok and call.invoke.f in prop.operations_on_url for call in history.calls
-            )
-            if not (url_exists or prop.query.not_found_on or prop.query.not_found_if):
-                finding = FindingCode.PROPERTY_NOTHING_COMPARED.finding(
-                    "nothing was compared: every lookup returned 404 or 410, as a misspelled URL "
-                    "would; check the URL, and if it is right, set `not_found_on: 404`"
-                )
-                return CheckResult.unknown(finding, data)
-            data["all_not_found"] = True
-            data["warning"] = "no lookup found anything, as with a misspelled URL; check the URL"
-        elif (
-            isinstance(prop, QueryProperty)
-            and last
-            and (warning := _warn_about_records(prop, last))
-        ):
-            data["warning"] = warning
+            finding = assessment.code.finding(assessment.message, remedy=assessment.remedy)
+            return CheckResult.unknown(finding, data)
+        total = monitor.evaluated + monitor.failed
+        if outages and (question := self._question_outages(history, outages, total)):
+            return CheckResult.unknown(question, data)
         return CheckResult(Verdict.VALID, None, data | self._summarize_evidence(monitor, last))
+
+    def _question_outages(self, history: History, outages: _Outages, total: int) -> Finding | None:
+        """Return a finding unless a fault, the start-up or a stall excuses each unserved query."""
+        windows = FaultWindows(history, self._recovery_time)
+        startup_time = self._recovery_time or DEFAULT_RECOVERY_TIME
+        unexcused = [
+            (evaluation, assessment)
+            for served, outage in outages.items()
+            if not self._is_slow_recovery(windows, outage[0][0], is_first=not served)
+            for evaluation, assessment in outage
+            if not windows.overlaps(evaluation.asked, evaluation.returned)
+            and (served or evaluation.asked > startup_time)
+        ]
+        are_timeouts = all(it.failure is QueryFailure.TIMEOUT for _, it in unexcused)
+        allowed = 1 + int(LIVE_TIMEOUT_SHARE * total) if self._is_live and are_timeouts else 0
+        if len(unexcused) <= allowed:
+            return None
+        evaluation, assessment = unexcused[0]
+        delays = [windows.measure_time_since_fault(it.asked) for it, _ in unexcused]
+        remedy = assessment.remedy
+        if all(delays):
+            remedy += (
+                " If the system needs longer to recover from a fault, add "
+                f"`recovery_time: {max(delays) // SECOND + 2}s` to the plan."
+            )
+        return FindingCode.PROPERTY_QUERY_FAILED.finding(
+            f"{len(unexcused):,} of {total:,} evaluations failed without a fault, first at "
+            f"{format_duration(evaluation.asked)}: {assessment.message}",
+            remedy=remedy,
+        )
+
+    def _is_slow_recovery(
+        self, windows: FaultWindows, start: Evaluation, *, is_first: bool
+    ) -> bool:
+        """Return whether the plan sets no `recovery_time`, and an outage began in a window.
+
+        An `eventually` property is not polled during faults, so its first outage may have.
+        """
+        since = 0 if is_first else start.asked
+        return self._recovery_time is None and windows.overlaps(since, start.returned)
 
     def _summarize_evidence(
         self, monitor: PropertyMonitor, last: Evaluation | None
@@ -139,7 +171,7 @@ class PropertyChecker:
             advice = " (`settle` extends this)" if self._is_live else ""
             parts.append(f"held for {format_duration(prop.settle)}{when}{advice}")
         if monitor.failed:
-            parts.append(f"{pluralize(monitor.failed, 'evaluation')} failed")
+            parts.append(f"{pluralize(monitor.failed, 'failed evaluation')} excused")
         return data | {"evidence": "; ".join(parts)}
 
     def _explain_violation(
@@ -194,63 +226,8 @@ class PropertyChecker:
         return result_from_violations(history, [violation], data)
 
 
-def _is_never_found(prop: QueryProperty, evaluations: Sequence[Evaluation]) -> bool:
-    """Return whether the property has HTTP lookups, and all that were answered found nothing."""
-    answers = [lookup.answer for evaluation in evaluations for lookup in evaluation.lookups]
-    not_found = {answer.not_found for answer in answers if answer.error is None}
-    return prop.query.kind is RequestKind.HTTP and not_found == {True}
-
-
-def _warn_about_records(prop: QueryProperty, last: Evaluation) -> str:
-    """Return a warning if results that satisfied `not_empty` may mean "not found", or else ""."""
-    if prop.expect is not Emptiness.NOT_EMPTY or prop.query.ok_if:
-        return ""
-    results = [lookup.answer.value for lookup in last.lookups]
-    suspects = [*filter(mentions_absence, results)]
-    if all(isinstance(it, dict) and (it.get("error") or it.get("errors")) for it in results):
-        suspects = results
-    if not suspects:
-        return ""
-    return (
-        f"{len(suspects):,} of {len(results):,} lookups counted as records but report an error, "
-        f'such as {show_value(suspects[0])}; if that means "not found", set `not_found_if`'
-    )
-
-
-def _find_unreliable_query(history: History, evaluations: Sequence[Evaluation]) -> Finding | None:
-    """Return a finding if a property's query often failed although no fault explains it.
-
-    Most evaluations are not recorded, so this compares the counters of consecutive recorded ones.
-    """
-    faults = [(f.start, f.end + FAULT_AFTERMATH) for f in find_fault_intervals(history)]
-    previous = Evaluation(EvaluationPhase.POLL, 0, 0)
-    failed, succeeded, has_started, error = 0, 0, False, ""
-    for current in evaluations:
-        if previous.phase is EvaluationPhase.FINAL:
-            break  # The rest are retries.
-        since, until = previous.returned, current.returned
-        successes = current.evaluated - previous.evaluated
-        if not any(start <= since and until <= end for start, end in faults):
-            succeeded += successes
-        if any(start <= until and since <= end for start, end in faults):
-            has_started = False
-        elif has_started:
-            failed += current.failed - previous.failed
-            error = current.answer.error or error
-        else:
-            has_started = successes > 0
-        previous = current
-    if failed < max(MIN_UNEXPLAINED_FAILURES, MIN_UNEXPLAINED_FRACTION * (failed + succeeded)):
-        return None
-    return FindingCode.PROPERTY_QUERY_FAILED.finding(
-        f"{failed:,} of {failed + succeeded:,} queries failed while no fault was active or recent"
-        f"{f' ({error})' if error else ''}, which may hide a violation; make the query reliable"
-    )
-
-
 def _suggest_longer_wait(prop: Property) -> str:
-    longer = f"{max(2, 4 * prop.within // (60 * SECOND))}m"
-    setting = f"within: {longer}" if isinstance(prop, QueryProperty) else f'within="{longer}"'
+    setting = format_duration_setting(prop, "within", max(120 * SECOND, 4 * prop.within))
     return (
         f"the run waited {format_duration(prop.within)} for progress; if the work may only be "
         f"late, set `{setting}` in `eventually`"

@@ -11,6 +11,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.history import Call, History
 
 DEFAULT_RECOVERY_TIME = 5 * SECOND
+LIVE_TIMEOUT_SHARE = 0.01  # Allowed outside all windows, in addition to the timeouts of one stall.
 
 
 class NodeOutage(NamedTuple):

@@ -85,6 +85,26 @@ def select_path(document: Any, path: str) -> Any:
         raise PathNotFoundError(path, document, str(error)) from None
 
 
+def append_key(path: str, name: str) -> str:
+    """Append the key `name` to the JMESPath expression `path`, quoting it if needed."""
+    key = name if name.isidentifier() and name.isascii() else json.dumps(name)
+    return f"{path}.{key}" if path else key
+
+
+def list_members(document: Any, path: str = "") -> dict[str, Any]:
+    """Return the innermost members of nested objects, by their paths.
+
+    >>> list_members({"a": {"b": 1}, "c": [2]})
+    {'a.b': 1, 'c': [2]}
+    """
+    if not (isinstance(document, dict) and document):
+        return {path: document}
+    members: dict[str, Any] = {}
+    for name, value in document.items():
+        members |= list_members(value, append_key(path, name))
+    return members
+
+
 def _select(value: Any, path: str) -> Any:
     """Return the part of the JSON data `value` that a dotted or JMESPath `path` selects.
 

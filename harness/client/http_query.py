@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 import httpx
 from msgspec.structs import replace
@@ -12,23 +11,56 @@ from msgspec.structs import replace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.json_path import PathNotFoundError
-from weaklink.harness.client.envelope import find_error_envelope, find_list_pages
+from weaklink.harness.client.envelope import find_error_condition
 from weaklink.harness.client.http import render_request
 from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.http_transport import NodeHttpConnection
+from weaklink.harness.client.request_outcome import is_served_status
 from weaklink.harness.client.request_rendering import format_text
-from weaklink.harness.client.requests import NextPage, ServiceRequest
+from weaklink.harness.client.requests import NextPage, QueryFailure, ServiceRequest
 from weaklink.harness.client.response import (
     DeclaredOutcome,
     ServiceResponse,
     classify_response,
 )
+from weaklink.harness.client.response_lists import find_list
 from weaklink.harness.contracts.external_system import NodeAddress
 
 REQUEST_TIMEOUT_S = 5.0
 NOT_FOUND_STATUSES = (404, 410)
-# Where common frameworks put the URL of the next page.
-_NEXT_URL_PATHS = ("next", "links.next", "_links.next.href", "next_page_url", "next_page")
+
+
+class QueryError(InfrastructureError):
+    """A query has no result.
+
+    Attributes:
+        failure: The kind of failure.
+        status: The HTTP status that caused it, or 0.
+    """
+
+    def __init__(self, message: str, failure: QueryFailure, status: int = 0) -> None:
+        super().__init__(message, code=ErrorCode.INVALID_RESPONSE)
+        self.failure, self.status = failure, status
+
+    @classmethod
+    def from_status(cls, message: str, status: int) -> QueryError:
+        """Return the error for an unsuccessful HTTP status that the plan does not declare."""
+        failure = QueryFailure.SERVED if is_served_status(status) else QueryFailure.UNSERVED
+        return cls(message, failure, status)
+
+
+class FetchedPages(NamedTuple):
+    """The pages of a query's result.
+
+    Attributes:
+        response: The pages, merged into one response.
+        is_complete: Whether the plan or the responses show that there are no further pages.
+        suspected_error: If the last page looks like an error, a condition that matches it.
+    """
+
+    response: ServiceResponse
+    is_complete: bool = True
+    suspected_error: str = ""
 
 
 async def fetch_pages(
@@ -37,18 +69,18 @@ async def fetch_pages(
     placeholders: Mapping[str, Any],
     path: str,
     session: HttpSession,
-) -> ServiceResponse | None:
-    """Send a query, and return its pages merged into one response, or None for "not found".
+) -> FetchedPages | None:
+    """Send a query, and return its pages, or None for "not found".
 
     `path` is the query's `value_path`, with its placeholders filled in.
 
     Raises:
-        Exception: If a page cannot be read or reports an error, or if the list is incomplete.
+        Exception: If a page cannot be read.
     """
     request = render_request(query, placeholders)
     merged: ServiceResponse | None = None
     visited: set[str] = set()
-    options = query.next_page
+    options = query.next_page if isinstance(query.next_page, NextPage) else None
     counter = _PageCounter(options, path) if options and not options.path else None
     async with NodeHttpConnection(node, timeout_s=REQUEST_TIMEOUT_S) as http:
         while request["url"] not in visited:
@@ -61,27 +93,35 @@ async def fetch_pages(
             if merged is None and (is_absent or outcome is DeclaredOutcome.NOT_FOUND):
                 return None
             if merged and is_absent and counter:
-                return counter.finish(merged)
+                return FetchedPages(merged)
             if outcome is not DeclaredOutcome.OK:
                 raise _status_error(raw, page)
-            if error := find_error_envelope(query, page, path):
-                raise _query_error(
-                    f"{error}; if that means an absent value, set `not_found_if`, and if it is a "
-                    "result, set `ok_if`"
-                )
+            if condition := find_error_condition(query, page, path, is_read=True):
+                return FetchedPages(page, suspected_error=condition)
+            if counter and merged and counter.is_past_end(page):
+                # A server that ignores the parameter repeats the first page.
+                return FetchedPages(merged, len(visited) > 2 or not find_list(page, path))
             if counter:
-                if merged and counter.is_past_end(page):
-                    return counter.finish(merged)
                 next_url = counter.advance(raw.url, page)
             else:
-                next_url = _find_next_url(query, raw, page)
-            if next_url is None and merged is None:
-                _check_complete(page, path)
+                next_url = _find_next_url(options, raw, page)
             merged = _append_page(merged, page)
             if next_url is None:
-                return merged
+                return FetchedPages(merged, len(visited) > 1 or _is_only_page(query, page))
             request["url"] = next_url.raw_path.decode()  # The advertised host may be unreachable.
-    raise _query_error(f"the pages do not end: {request['url']} was already read")
+    message = f"the pages do not end: {request['url']} was already read"
+    raise QueryError(message, QueryFailure.SERVED)
+
+
+def _is_only_page(query: ServiceRequest, page: ServiceResponse) -> bool:
+    """Return whether `next_page` confirms that there is one page. Its path may be misspelled."""
+    if not isinstance(query.next_page, NextPage):
+        return query.next_page is not None
+    try:
+        page.select(query.next_page.path)
+    except PathNotFoundError:
+        return False
+    return True
 
 
 class _PageCounter:
@@ -93,7 +133,7 @@ class _PageCounter:
         self._pages: list[list[Any]] = []
 
     def _list_elements(self, page: ServiceResponse) -> list[Any]:
-        return next((found.elements for found in find_list_pages(page, self._path)), [])
+        return find_list(page, self._path) or []
 
     def advance(self, url: httpx.URL, page: ServiceResponse) -> httpx.URL | None:
         """Record the page at `url`, and return the next one's URL, or None if it is the last."""
@@ -108,23 +148,6 @@ class _PageCounter:
         """Return whether a page is empty or repeats the previous one, as some servers do."""
         elements, previous = self._list_elements(page), self._pages[-1]
         return not elements or elements[: len(previous)] == previous
-
-    def finish(self, merged: ServiceResponse) -> ServiceResponse:
-        """Return `merged`, unless it is a single page that says that there are more."""
-        if len(self._pages) == 1:
-            _check_complete(merged, self._path)
-        return merged
-
-
-def _check_complete(response: ServiceResponse, path: str) -> None:
-    """Raise InfrastructureError if a list that `path` reads has further pages."""
-    for page in find_list_pages(response, path):
-        if sign := page.find_continuation():
-            raise _query_error(
-                f"the response is only one page ({sign}); set `next_page` to "
-                "`{page_parameter: NAME}`, `{offset_parameter: NAME}` or "
-                "`{path: CURSOR, parameter: NAME}`, or request a larger page"
-            )
 
 
 def _append_page(merged: ServiceResponse | None, page: ServiceResponse) -> ServiceResponse:
@@ -150,29 +173,21 @@ def _find_slash_redirect(response: httpx.Response) -> str:
 
 
 def _find_next_url(
-    query: ServiceRequest, raw: httpx.Response, page: ServiceResponse
+    options: NextPage | None, raw: httpx.Response, page: ServiceResponse
 ) -> httpx.URL | None:
     """Return the URL of the page after `page`, or None if it is the last."""
-    if query.next_page:
+    if options:
         try:
-            value = page.select(query.next_page.path)
+            value = page.select(options.path)
         except PathNotFoundError:
             return None
         if not value:
             return None
-        if query.next_page.parameter:
-            return raw.url.copy_set_param(query.next_page.parameter, format_text(value))
+        if options.parameter:
+            return raw.url.copy_set_param(options.parameter, format_text(value))
         return raw.url.join(format_text(value))
     if link := raw.links.get("next"):
         return raw.url.join(link["url"])
-    for path in _NEXT_URL_PATHS if isinstance(page.body, dict) else ():
-        value = page.body
-        for key in path.split("."):
-            value = value.get(key) if isinstance(value, dict) else None
-        if isinstance(value, str) and "?" in value:
-            with suppress(httpx.InvalidURL):
-                if (url := raw.url.join(value)).path.rstrip("/") == raw.url.path.rstrip("/"):
-                    return url
     return None
 
 
@@ -189,16 +204,13 @@ def _merge(first: Any, second: Any) -> Any:
     return second if first is None else first
 
 
-def _status_error(raw: httpx.Response, page: ServiceResponse) -> InfrastructureError:
+def _status_error(raw: httpx.Response, page: ServiceResponse) -> QueryError:
     """Build the error for an HTTP query that returned an unsuccessful status or a redirect."""
     message = f"{raw.request.method} {raw.url.path} returned {page.status}"
     if raw.has_redirect_location:
-        return _query_error(
-            f"{message}, a redirect to {raw.headers['location']}; query the final path, or log "
-            "in with `workload.login`"
+        message += (
+            f", a redirect to {raw.headers['location']}; query the final path, or log in with "
+            "`workload.login`"
         )
-    return _query_error(f"{message}: {page.excerpt()}")
-
-
-def _query_error(message: str) -> InfrastructureError:
-    return InfrastructureError(message, code=ErrorCode.INVALID_RESPONSE)
+        return QueryError(message, QueryFailure.SERVED)
+    return QueryError.from_status(f"{message}: {page.excerpt()}", page.status)

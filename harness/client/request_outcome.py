@@ -152,6 +152,11 @@ def classify_http_response(
     return replace(outcome, detail=detail, is_read=is_read, status=status)
 
 
+def is_served_status(status: int) -> bool:
+    """Return whether a healthy system can give this HTTP status as its answer to a request."""
+    return status < 500 and status not in _UNSERVED_CLIENT_ERRORS
+
+
 def _classify_status(raw: httpx.Response, parsed: ServiceResponse) -> RequestOutcome:
     status = raw.status_code
     if raw.is_success or (status == 303 and raw.request.method not in SAFE_METHODS):
@@ -161,7 +166,7 @@ def _classify_status(raw: httpx.Response, parsed: ServiceResponse) -> RequestOut
         FAIL if raw.is_client_error and status != 408 else INFO,
         f"status-{status}",
         f"redirected to {target}" if target else " ".join(parsed.excerpt().split()) or "no body",
-        is_served=status < 500 and status not in _UNSERVED_CLIENT_ERRORS,
+        is_served=is_served_status(status),
         needs_login=status in (401, 403),
         condition=f"{{status: {status}}}",
     )

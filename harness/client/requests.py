@@ -24,7 +24,6 @@ UrlPath = Annotated[str, Meta(pattern=".", title="a path such as /")]
 _FormValue = str | int | float | bool
 _NOT_EMPTY = Meta(min_length=1)
 HTTP_METHODS = ("get", "put", "post", "patch", "delete")
-COMMON_PAGE_SIZES = (10, 20, 25, 30, 50, 100, 200, 250, 500, 1000)
 CONDITION_KEYS = ("ok_if", "fail_if", "unknown_if", "not_found_if")
 BODY_KEYS = ("json", "form", "text")
 _HTTP_ONLY_KEYS = (*BODY_KEYS, "headers", "ok_on", "fail_on", "not_found_on", "next_page")
@@ -196,7 +195,8 @@ class ServiceRequest(HttpRequest):
         on_no_rows: Whether an SQL operation is rolled back and fails if a statement changes or
             returns no row. By default, this applies to `update` and `delete`, and to an `insert`
             that is the only statement.
-        next_page: For the HTTP query of a property: how to request further pages.
+        next_page: For the HTTP query of a property: how to request further pages, or `none` if the
+            response always has the whole list.
     """
 
     ALTERNATIVE_KEYS: ClassVar[tuple[str, ...]] = (*HTTP_METHODS, "sql", "redis", "run")
@@ -206,7 +206,7 @@ class ServiceRequest(HttpRequest):
     redis: Annotated[list[Any], _NOT_EMPTY] = field(default_factory=list)
     run: Annotated[CommandArgv, _NOT_EMPTY] = field(default_factory=list)
     on_no_rows: Literal["fail", "ok"] | None = None
-    next_page: NextPage | None = None
+    next_page: NextPage | Literal["none"] | None = None
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error for each key that does not apply to the request's protocol."""
@@ -279,6 +279,27 @@ class ChainedQuery(ServiceRequest):
     preceding: tuple[ServiceRequest, ...] = ()
 
 
+class QueryFailure(StrEnum):
+    """Why a query has no result."""
+
+    UNSERVED = "unserved"
+    TIMEOUT = "timeout"
+    SERVED = "served"  # A healthy system can give this answer, so no fault excuses it.
+    DECLARED = "declared"  # The plan expects this response, as with `fail_on`.
+
+
+class ListOutline(Struct, frozen=True):
+    """A list that a query read from a single response, so that it may be only one page.
+
+    Attributes:
+        size: The number of elements.
+        members: The strings, integers and booleans outside the list, by their paths.
+    """
+
+    size: int
+    members: dict[str, Any] = {}
+
+
 class QueryResult(Struct, frozen=True):
     """The result of a query.
 
@@ -287,11 +308,15 @@ class QueryResult(Struct, frozen=True):
         is_text: Whether the protocol has only text, so that the number 5 arrives as "5". This is
             the case for Redis, and for a body or a command's output that is not JSON.
         not_found: Whether the response says that the resource does not exist. `value` is then None.
+        outline: The list that the result comes from, unless it is known to be complete.
+        suspected_error: If a successful response looks like an error, a condition that matches it.
     """
 
     value: Any
     is_text: bool = False
     not_found: bool = False
+    outline: ListOutline | None = None
+    suspected_error: str = ""
 
 
 def check_one_of(options: Options) -> Iterator[OptionError]:

@@ -57,6 +57,11 @@ def make_redis_client(target: RequestTarget) -> RedisTemplateClient:
     return RedisTemplateClient(RedisClientFactory({}, password=password), target.node)
 
 
+def is_served_redis_error(code: str, message: str) -> bool:
+    """Return whether an error is about the command, and not about the state of the server."""
+    return code != "unavailable" and message.partition(" ")[0] not in _REDIS_STATE_ERRORS
+
+
 async def run_on_target(target: RequestTarget, command: Sequence[Any]) -> CommandResult:
     """Run a command in the directory and environment of `target`, or in its container."""
     arguments = [str(arg) for arg in command]
@@ -142,9 +147,7 @@ class ServiceConnection:
             _, body = await self._redis.execute(command)
         except (DefiniteFailureError, IndeterminateError) as error:
             code, message = error.args
-            is_served = (
-                code != "unavailable" and message.partition(" ")[0] not in _REDIS_STATE_ERRORS
-            )
+            is_served = is_served_redis_error(code, message)
             op_type = INFO if isinstance(error, IndeterminateError) else FAIL
             outcome = RequestOutcome(
                 op_type, ERROR_REPLY if is_served else code, message, is_served

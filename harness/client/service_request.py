@@ -45,6 +45,7 @@ from weaklink.harness.client.request_rendering import (
     check_placeholders,
 )
 from weaklink.harness.client.requests import (
+    NextPage,
     RequestKind,
     ServiceRequest,
 )
@@ -82,9 +83,11 @@ def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iter
         yield from check_http_requests((), request, known_names)
     else:
         yield from check_paths((), request, known_names)
-    if request.next_page and (error := find_path_error(request.next_page.path)):
+    if isinstance(request.next_page, NextPage) and (
+        error := find_path_error(request.next_page.path)
+    ):
         yield OptionError(("next_page", "path"), error)
-    if request.next_page and (name := request.next_page.page_parameter):
+    if isinstance(request.next_page, NextPage) and (name := request.next_page.page_parameter):
         url = urlsplit(getattr(request, request.method) if request.kind is RequestKind.HTTP else "")
         if not parse_qs(url.query).get(name, [""])[0].isdecimal():
             message = f"the URL must select the first page; add `{name}=0` or `{name}=1` to it"

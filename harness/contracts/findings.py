@@ -160,6 +160,7 @@ class FindingCode(StrEnum):
     OPERATION_FOUND_NOTHING = "operation-found-nothing", "operation"
     PROPERTY_QUERY_FAILED = "property-query-failed"
     PROPERTY_NOT_EVALUATED = "property-not-evaluated"
+    PROPERTY_AMBIGUOUS_RESULT = "property-ambiguous-result"
     PROPERTY_SHAPE_MISMATCH = "property-shape-mismatch"
     PROPERTY_NO_BASELINE = "property-no-baseline"
     PROPERTY_NOTHING_COMPARED = "property-nothing-compared"

@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.harness.client.requests import QueryFailure
 from weaklink.harness.contracts.findings import FindingCode
 
 
@@ -18,8 +19,8 @@ class AssessmentStatus(Enum):
 
     HOLDS = auto()
     WRONG = auto()
-    UNDECIDED = auto()  # The query returned a result, but it proves nothing.
-    FAILED = auto()  # The query returned no result.
+    UNDECIDED = auto()  # The system served the query, but the answer proves nothing.
+    FAILED = auto()  # The query was not served, or failed as the plan declares.
 
 
 class Assessment(Struct, frozen=True):
@@ -29,6 +30,9 @@ class Assessment(Struct, frozen=True):
         status: Whether the property holds.
         code: The code of the finding, unless the property holds.
         message: The explanation.
+        remedy: How to reach a verdict, if this assessment leaves it unknown.
+        failure: Why the query failed, if the status is FAILED.
+        is_shortfall: Whether the result has too few elements.
         distance: How far the result is from the expectation. A new minimum is progress.
         compared: The number of operations whose values were compared.
         has_shape: Whether the result shows that the query can return the expected shape.
@@ -48,6 +52,9 @@ class Assessment(Struct, frozen=True):
     status: AssessmentStatus
     code: FindingCode | None = None
     message: str = ""
+    remedy: str = ""
+    failure: QueryFailure | None = None
+    is_shortfall: bool = False
     distance: float = inf
     compared: int = 0
     has_shape: bool = False
@@ -61,6 +68,11 @@ class Assessment(Struct, frozen=True):
     hint: str = ""
     found: str | None = None
     condition: str = ""
+
+    @property
+    def is_unserved(self) -> bool:
+        """Whether the query failed in a way that needs a fault to excuse it."""
+        return self.failure in (QueryFailure.UNSERVED, QueryFailure.TIMEOUT)
 
     def resolve(self, *, is_shape_known: bool) -> Assessment:
         """Return the final assessment of a query result that may have the wrong structure.
@@ -81,14 +93,14 @@ def wrong_result(code: FindingCode, message: str, **fields: Any) -> Assessment:
     return Assessment(AssessmentStatus.WRONG, code, message, **fields)
 
 
-def undecided(code: FindingCode, message: str, **fields: Any) -> Assessment:
+def undecided(code: FindingCode, message: str, remedy: str, **fields: Any) -> Assessment:
     """Return the assessment of a result that neither satisfies nor violates the property."""
-    return Assessment(AssessmentStatus.UNDECIDED, code, message, **fields)
+    return Assessment(AssessmentStatus.UNDECIDED, code, message, remedy, **fields)
 
 
-def failed_query(message: str) -> Assessment:
-    """Return the assessment of a query that returned no result."""
-    return Assessment(AssessmentStatus.FAILED, FindingCode.PROPERTY_QUERY_FAILED, message)
+def ambiguous_result(message: str, remedy: str) -> Assessment:
+    """Return the assessment of a result whose meaning the plan must declare."""
+    return undecided(FindingCode.PROPERTY_AMBIGUOUS_RESULT, message, remedy)
 
 
 def pluralize_name(name: str) -> str:

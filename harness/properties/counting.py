@@ -230,6 +230,7 @@ def assess_count(
         FindingCode.PROPERTY_WRONG_COUNT,
         f"found {format_query_value(count)}{initial}, but {bounds} {prop.counted_operation} "
         "operations took effect",
+        is_shortfall=added < low,
         distance=max(low - added, added - high),
     )
     return _without_baseline(assessment) if baseline is None and added > high else assessment
@@ -241,11 +242,13 @@ def _without_baseline(surplus: Assessment) -> Assessment:
     This is used when the query's result before the workload is unknown, because initial data could
     then explain the surplus.
     """
-    message = (
-        f"{surplus.message}, which initial data could explain; make the query succeed before the "
-        "workload starts"
+    return undecided(
+        FindingCode.PROPERTY_NO_BASELINE,
+        f"{surplus.message}, which initial data could explain",
+        "Make the query succeed before the workload starts: create what it reads when the service "
+        "starts, and give the service a `healthcheck` that waits for that.",
+        distance=surplus.distance,
     )
-    return undecided(FindingCode.PROPERTY_NO_BASELINE, message, distance=surplus.distance)
 
 
 def _select(values: Sequence[Any], keys: Multiset) -> list[Any]:
@@ -269,6 +272,7 @@ def _describe_lost(
         f"{fraction} missing: {format_sample(values)}",
         related_values=values,
         label="missing",
+        is_shortfall=True,
         missing_count=lost.total(),
         summary=f"{fraction} acknowledged {pluralize_name(prop.counted_operation)} {status}",
         hint=DISTINCT_HINT if all(tally.result[key] == 1 for key in lost) else "",

@@ -6,13 +6,13 @@ from collections.abc import Mapping
 from enum import StrEnum
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, convert, to_builtins
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.client.requests import ListOutline, QueryFailure
 from weaklink.harness.history.op import PROPERTY_F, Op, observation
 from weaklink.harness.properties.syntax import Property, QueryProperty
-
-_FLAGS = ("is_text", "not_found", "path_missing")
 
 
 class EvaluationPhase(StrEnum):
@@ -23,7 +23,7 @@ class EvaluationPhase(StrEnum):
     FINAL = "final"  # The last evaluation of an `always` property.
 
 
-class QueryAnswer(Struct, frozen=True):
+class QueryAnswer(Struct, frozen=True, omit_defaults=True):
     """The outcome of one query.
 
     Attributes:
@@ -32,6 +32,10 @@ class QueryAnswer(Struct, frozen=True):
         not_found: Whether the response says that the resource does not exist.
         path_missing: Whether `value_path` names a key that does not exist.
         error: Why the query failed, or None if it succeeded.
+        failure: The kind of `error`.
+        status: The HTTP status that caused `error`, or 0.
+        outline: As in `QueryResult`.
+        suspected_error: As in `QueryResult`.
     """
 
     value: Any = None
@@ -39,6 +43,10 @@ class QueryAnswer(Struct, frozen=True):
     not_found: bool = False
     path_missing: bool = False
     error: str | None = None
+    failure: QueryFailure = QueryFailure.UNSERVED
+    status: int = 0
+    outline: ListOutline | None = None
+    suspected_error: str = ""
 
 
 class QueryLookup(Struct, frozen=True):
@@ -59,6 +67,7 @@ class Evaluation(Struct, frozen=True):
         lookups: The outcome of the query for each acknowledged operation.
         evaluated: The number of successful evaluations so far, whether recorded or not.
         failed: The number of failed evaluations so far.
+        control: The lookup of a value that no operation used, if the property needs one.
     """
 
     phase: EvaluationPhase
@@ -68,6 +77,7 @@ class Evaluation(Struct, frozen=True):
     lookups: tuple[QueryLookup, ...] = ()
     evaluated: int = 0
     failed: int = 0
+    control: QueryLookup | None = None
 
 
 def encode_evaluation(prop: Property, evaluation: Evaluation) -> Op:
@@ -81,9 +91,9 @@ def encode_evaluation(prop: Property, evaluation: Evaluation) -> Op:
         "failed": evaluation.failed,
     }
     if isinstance(prop, QueryProperty) and prop.for_each:
-        record["lookups"] = [
-            {"fields": item.fields, **_encode_answer(item.answer)} for item in evaluation.lookups
-        ]
+        record["lookups"] = [*map(_encode_lookup, evaluation.lookups)]
+        if evaluation.control:
+            record["control"] = _encode_lookup(evaluation.control)
     else:
         record |= _encode_answer(evaluation.answer)
     return observation(PROPERTY_F, record)
@@ -99,21 +109,25 @@ def decode_evaluation(prop: Property, op: Op) -> Evaluation | None:
         record.get("started", op.time),
         record.get("returned", op.time),
         _decode_answer(record),
-        tuple(QueryLookup(i["fields"], _decode_answer(i)) for i in record.get("lookups", ())),
+        tuple(map(_decode_lookup, record.get("lookups", ()))),
         record.get("evaluated", 0),
         record.get("failed", 0),
+        _decode_lookup(record["control"]) if "control" in record else None,
     )
 
 
+def _encode_lookup(lookup: QueryLookup) -> dict[str, Any]:
+    return {"fields": lookup.fields, **_encode_answer(lookup.answer)}
+
+
+def _decode_lookup(record: Mapping[str, Any]) -> QueryLookup:
+    return QueryLookup(record["fields"], _decode_answer(record))
+
+
 def _encode_answer(answer: QueryAnswer) -> dict[str, Any]:
-    """Convert a query's result or error to a dict that can be stored in the history."""
-    if answer.error is not None:
-        return {"error": answer.error}
-    return {"result": answer.value} | {flag: True for flag in _FLAGS if getattr(answer, flag)}
+    details: dict[str, Any] = to_builtins(replace(answer, value=None))
+    return details if answer.error is not None else {"result": answer.value} | details
 
 
 def _decode_answer(record: Mapping[str, Any]) -> QueryAnswer:
-    """Rebuild a query's result or error from the dict that is stored in the history."""
-    flags = {flag: bool(record.get(flag)) for flag in _FLAGS}
-    error = str(record["error"]) if "error" in record else None
-    return QueryAnswer(record.get("result"), error=error, **flags)
+    return replace(convert(record, QueryAnswer), value=record.get("result"))

@@ -2,25 +2,37 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from weaklink.harness.client.requests import RequestKind
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.properties.evaluations import Evaluation
 from weaklink.harness.properties.functions import decode_report, to_query_property
 from weaklink.harness.properties.operations import OperationLog, get_fields
 from weaklink.harness.properties.syntax import Property, PythonProperty, QueryProperty
 
-_CAPTURE_REMEDY = "correct the operation's `capture`, or classify these responses as failures"
+_CAPTURE_REMEDY = (
+    "Correct the path in the operation's `capture`. If such a response is a rejection, add "
+    "`fail_if: {path: MEMBER, equals: VALUE}` to the operation."
+)
+_RECORD_REMEDY = "Call `self.record(FIELD=value)` in the operation on every path that succeeds."
 
 
 def find_missing_evidence(
-    prop: Property, last: Evaluation, log: OperationLog, compared: int
+    prop: Property,
+    last: Evaluation,
+    log: OperationLog,
+    compared: int,
+    earlier: Sequence[Evaluation] = (),
 ) -> Finding | None:
     """Return why a property was not really tested, or None. `last` is its deciding evaluation."""
     if not isinstance(prop, PythonProperty):
-        return _find_missing_query_evidence(prop, log, compared)
+        missing = _find_missing_query_evidence(prop, log, compared)
+        return missing or _question_url(prop, [*earlier, last], log)
     report = decode_report(last.answer)
     for comparison in report.comparisons:
         query = to_query_property(prop, comparison, log)
-        if gap := _find_missing_query_evidence(query, log, compared, "record or return the field"):
+        if gap := _find_missing_query_evidence(query, log, compared, _RECORD_REMEDY):
             return gap
     if compared:
         return None
@@ -29,7 +41,34 @@ def find_missing_evidence(
         if report.observed
         else "the function read nothing from `run`"
     )
-    return FindingCode.PROPERTY_NOTHING_COMPARED.finding(f"nothing was compared: {reason}")
+    return _nothing_compared(
+        reason,
+        "Read from the system through `run`, and compare the result even if it is empty, as in "
+        '`run.assert_exactly_once("order.id", ids)` or `assert rows == []`.',
+    )
+
+
+def _nothing_compared(reason: str, remedy: str) -> Finding:
+    message = f"nothing was compared: {reason}"
+    return FindingCode.PROPERTY_NOTHING_COMPARED.finding(message, remedy=remedy)
+
+
+def _question_url(
+    prop: QueryProperty, evaluations: Sequence[Evaluation], log: OperationLog
+) -> Finding | None:
+    """Return a finding if neither a response nor the plan confirms the URL of a lookup."""
+    query = prop.query
+    if query.kind is not RequestKind.HTTP or query.not_found_on or query.not_found_if:
+        return None
+    answers = [lookup.answer for evaluation in evaluations for lookup in evaluation.lookups]
+    if {answer.not_found for answer in answers if answer.error is None} != {True}:
+        return None
+    if any(call.is_ok for name in prop.operations_on_url for call in log.calls(name)):
+        return None
+    return _nothing_compared(
+        "every lookup returned 404 or 410, as a misspelled URL would",
+        "Check the URL. If it is right, add `not_found_on: 404` to the query.",
+    )
 
 
 def _find_missing_query_evidence(
@@ -51,16 +90,16 @@ def _find_missing_query_evidence(
         reason = f": {error[-1]}" if isinstance(error, (list, tuple)) else ""
         message = (
             f"{len(lacking):,} of {len(succeeded):,} successful {name} operations have no "
-            f"`{field}`{reason}; {remedy}"
+            f"`{field}`{reason}"
         )
         if len(lacking) == len(succeeded):
-            return FindingCode.PROPERTY_SHAPE_MISMATCH.finding(message)
-        return FindingCode.MISSING_FIELD.finding(message, field=field)
+            return FindingCode.PROPERTY_SHAPE_MISMATCH.finding(message, remedy=remedy)
+        return FindingCode.MISSING_FIELD.finding(message, remedy=remedy, field=field)
     if not name or compared:
         return None
-    reason = (
-        f"no result contained a value that the {name} operations sent; check the query"
-        if succeeded
-        else f"no {name} operation succeeded; check its request, and the errors in the history"
-    )
-    return FindingCode.PROPERTY_NOTHING_COMPARED.finding(f"nothing was compared: {reason}")
+    if succeeded:
+        reason = f"no result contained a value that the {name} operations sent"
+    else:
+        reason = f"no {name} operation succeeded"
+    culprit = "query" if succeeded else "operation"
+    return _nothing_compared(reason, f"Run with `--smoke` to see the responses to the {culprit}.")

@@ -10,18 +10,19 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.value_types import is_number
-from weaklink.harness.client.requests import COMMON_PAGE_SIZES, RequestKind, ServiceRequest
+from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.properties import counting, result_shapes
+from weaklink.harness.properties import absence, counting, result_shapes
 from weaklink.harness.properties.assessment import (
     HOLDS,
     Assessment,
     AssessmentStatus,
-    failed_query,
     pluralize_name,
+    undecided,
     wrong_result,
 )
 from weaklink.harness.properties.evaluations import Evaluation, QueryAnswer, QueryLookup
+from weaklink.harness.properties.failed_queries import assess_error
 from weaklink.harness.properties.functions import assess_function
 from weaklink.harness.properties.operations import (
     Fields,
@@ -29,6 +30,7 @@ from weaklink.harness.properties.operations import (
     OperationStates,
     select_field,
 )
+from weaklink.harness.properties.partial_lists import question_partial_list
 from weaklink.harness.properties.syntax import (
     FIELD_REFERENCE,
     Emptiness,
@@ -53,12 +55,11 @@ from weaklink.harness.properties.values import (
 
 _LIST_AGGREGATE = re.compile(r"(_agg|arrayagg|group_concat)\s*\(", re.IGNORECASE)
 _NOTHING = QueryAnswer()
-_NOT_FOUND = "the resource was not found; if that means an empty result, set `not_found_on: 404`"
-_NOT_A_RECORD = (
-    "other lookups returned objects with the value that they looked up; if this response means "
-    '"not found", set `not_found_if`, and otherwise select a member with `value_path`'
+_NOT_FOUND = undecided(
+    FindingCode.PROPERTY_QUERY_FAILED,
+    "the resource was not found",
+    "Check the URL. If this response means an empty result, add `not_found_on: 404` to the query.",
 )
-_SAYS_NOT_FOUND = 'if this response means "not found", set `not_found_if`, and otherwise `ok_if`'
 
 
 def assess_evaluation(
@@ -75,15 +76,16 @@ def assess_evaluation(
     if isinstance(prop, PythonProperty):
         return assess_function(prop, evaluation, log, baseline)
     answer = _normalize_answer(prop, evaluation.answer)
-    if answer.error is not None:
-        return failed_query(answer.error)
+    if error := assess_error(prop, answer):
+        return error
     if prop.for_each:
-        return _assess_lookups(prop, evaluation.lookups)
+        return _assess_lookups(prop, evaluation.lookups, evaluation.control)
     if answer.not_found and not (prop.query.not_found_on or prop.query.not_found_if):
-        return failed_query(_NOT_FOUND)
+        return _NOT_FOUND
     if not prop.counted_operation:
-        return _assess_answer(prop.query, answer, prop.expect)
-    if baseline and baseline.error is not None:
+        assessment = _assess_answer(prop.query, answer, prop.expect)
+        return question_partial_list(prop, assessment, answer.outline)
+    if baseline and assess_error(prop, baseline):
         baseline = None
     elif baseline and baseline.path_missing:
         baseline = _NOTHING
@@ -91,7 +93,9 @@ def assess_evaluation(
         baseline = _normalize_answer(prop, baseline)
     states = log.classify(prop.counted_operation, evaluation.asked, evaluation.returned)
     assess = _assess_contains_each if isinstance(prop.expect, ExpectEach) else _assess_count
-    return assess(prop, answer, states, baseline)
+    assessment = assess(prop, answer, states, baseline)
+    initial = baseline.outline if baseline else None
+    return question_partial_list(prop, assessment, answer.outline, initial)
 
 
 def _normalize_answer(prop: QueryProperty, answer: QueryAnswer) -> QueryAnswer:
@@ -302,7 +306,7 @@ def _check_emptiness(answer: QueryAnswer, expect: Emptiness) -> Assessment:
     if bool(rows) == (expect is Emptiness.NOT_EMPTY):
         return replace(HOLDS, has_shape=True)
     if not rows:
-        return wrong_result(FindingCode.PROPERTY_EMPTY, "nothing was found")
+        return wrong_result(FindingCode.PROPERTY_EMPTY, "nothing was found", is_shortfall=True)
     return wrong_result(
         FindingCode.PROPERTY_NOT_EMPTY,
         f"found {format_sample(rows)}",
@@ -387,10 +391,6 @@ def _assess_contains_each(
         )
         if as_numbers.status is AssessmentStatus.HOLDS:
             return shape_error(advice=result_shapes.suggest_conversion(prop.query, wants_list=True))
-    is_page_sized = prop.query.kind is RequestKind.HTTP and len(elements) in COMMON_PAGE_SIZES
-    if assessment.missing_count and is_page_sized and not prop.query.next_page:
-        hint = f"the result has exactly {len(elements)} elements; if it is a page, set `next_page`"
-        assessment = replace(assessment, hint="; ".join(filter(None, (assessment.hint, hint))))
     return replace(assessment, has_shape=bool(added))
 
 
@@ -403,20 +403,22 @@ def _parse_field(states: OperationStates, field: str, example: Any) -> Operation
     return OperationStates(*parsed)
 
 
-def _assess_lookups(prop: QueryProperty, lookups: tuple[QueryLookup, ...]) -> Assessment:
+def _assess_lookups(
+    prop: QueryProperty, lookups: tuple[QueryLookup, ...], control: QueryLookup | None
+) -> Assessment:
     """Assess a property whose query runs once for each acknowledged operation.
 
     Each lookup is one such query with its result. The combined assessment reports only the most
-    serious kind of problem. In order, those are missing items, wrong values, results of the wrong
-    shape, and queries that failed.
+    serious kind of problem. In order, those are missing items, wrong values, results that prove
+    nothing, and queries that failed.
     """
-    assessments = [_assess_lookup(prop, lookup) for lookup in lookups]
-    if isinstance(prop.expect, Emptiness):
-        for index in result_shapes.find_non_records(lookups, prop.lookup_fields):
-            if assessments[index].status is not AssessmentStatus.UNDECIDED:
-                assessments[index] = result_shapes.shape_error(
-                    prop.query, lookups[index].answer, "a record or nothing", advice=_NOT_A_RECORD
-                )
+    assessments = [
+        assess_error(prop, lookup.answer)
+        or question_partial_list(prop, _assess_lookup(prop, lookup), lookup.answer.outline)
+        for lookup in lookups
+    ]
+    for index, question in _question_records(prop, lookups, assessments, control).items():
+        assessments[index] = question
     has_shape = any(assessment.has_shape for assessment in assessments)
     problems = [
         (lookup, resolved)
@@ -434,6 +436,33 @@ def _assess_lookups(prop: QueryProperty, lookups: tuple[QueryLookup, ...]) -> As
     return replace(combined, distance=len(problems), compared=len(lookups), has_shape=has_shape)
 
 
+def _question_records(
+    prop: QueryProperty,
+    lookups: tuple[QueryLookup, ...],
+    assessments: list[Assessment],
+    control: QueryLookup | None,
+) -> dict[int, Assessment]:
+    """Return a question, by index, for each lookup whose apparent record may be an absent one."""
+    if_found = AssessmentStatus.WRONG if prop.expect is Emptiness.EMPTY else AssessmentStatus.HOLDS
+    found = {index: lookups[index] for index, it in enumerate(assessments) if it.status is if_found}
+    if found and absence.needs_control(prop):
+        is_control_found = (
+            control is not None
+            and not assess_error(prop, control.answer)
+            and _assess_lookup(prop, control).status is if_found
+        )
+        if question := absence.question_absence(
+            prop, [*found.values()], control, is_control_found=is_control_found
+        ):
+            return dict.fromkeys(found, question)
+    return {
+        index: question
+        for index, lookup in found.items()
+        if isinstance(prop.expect, Emptiness)
+        and (question := absence.question_wrapper(prop, lookup))
+    }
+
+
 def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
     """Assess the result of a query that looks up one acknowledged operation's item.
 
@@ -441,38 +470,20 @@ def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
     wrongly finds nothing, the item is reported as missing.
     """
     answer, expect = _normalize_answer(prop, lookup.answer), prop.expect
-    if answer.error is not None:
-        return failed_query(answer.error)
     if not isinstance(expect, (Emptiness, ExpectRange)):
         literal = expect.equals if isinstance(expect, ExpectEqual) else expect
         expect = ExpectEqual(equals=_bind_fields(literal, lookup.fields))
-    if isinstance(expect, Emptiness) and _is_undeclared_absence(prop, lookup):
-        return result_shapes.shape_error(
-            prop.query, answer, "a record or nothing", advice=_SAYS_NOT_FOUND
-        )
-    record = answer.value if isinstance(answer.value, dict) and not answer.path_missing else None
-    if isinstance(expect, Emptiness) and record:
-        if not result_shapes.is_empty_wrapper(record, [*lookup.fields.values()]):
-            return _check_emptiness(answer, expect)
-        is_lost = expect is Emptiness.NOT_EMPTY and is_only_nulls(record)
-        if_known = wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "null") if is_lost else None
-        return replace(_assess_emptiness(prop.query, answer, expect), if_shape_known=if_known)
-    assessment = _assess_answer(prop.query, answer, expect)
+    is_object = isinstance(answer.value, dict) and not answer.path_missing
+    if isinstance(expect, Emptiness) and is_object:
+        assessment = _check_emptiness(answer, expect)
+    else:
+        assessment = _assess_answer(prop.query, answer, expect)
     is_absent = answer.not_found or answer.value == [] or (answer.is_text and answer.value is None)
-    if expect is Emptiness.NOT_EMPTY and isinstance(answer.value, list):
+    if expect is Emptiness.NOT_EMPTY and isinstance(answer.value, list | dict):
         is_absent = is_only_nulls(answer.value)
     if assessment.status is AssessmentStatus.WRONG and is_absent:
-        return wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "not found")
+        return wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "not found", is_shortfall=True)
     return assessment
-
-
-def _is_undeclared_absence(prop: QueryProperty, lookup: QueryLookup) -> bool:
-    """Return whether an HTTP response says "not found" in a way that the plan does not classify."""
-    query = prop.query
-    if query.kind is not RequestKind.HTTP or query.value_path or query.not_found_if or query.ok_if:
-        return False
-    looked_up = [lookup.fields.get(name) for name in prop.lookup_fields]
-    return result_shapes.is_absence_message(lookup.answer.value, looked_up)
 
 
 def _bind_fields(expected: Any, fields: Mapping[str, Any]) -> Any:

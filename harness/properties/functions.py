@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.value_types import is_number
 from weaklink.harness.client.op_templates import COUNT_FIELD, RESULT_FIELD
-from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.client.requests import QueryFailure, ServiceRequest
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.properties import counting
@@ -23,11 +23,11 @@ from weaklink.harness.properties.assessment import (
     HOLDS,
     Assessment,
     AssessmentStatus,
-    failed_query,
     undecided,
     wrong_result,
 )
 from weaklink.harness.properties.evaluations import Evaluation, QueryAnswer
+from weaklink.harness.properties.failed_queries import assess_error
 from weaklink.harness.properties.operations import OperationLog, get_fields, select_field
 from weaklink.harness.properties.result_shapes import are_comparable, show_value
 from weaklink.harness.properties.syntax import (
@@ -41,7 +41,7 @@ from weaklink.harness.properties.values import equality_key, parse_like
 # A failed assertion hides later comparisons, so it must be farther from holding than any of them.
 _ASSERTION_DISTANCE = 1e12
 _UNUSED_QUERY = ServiceRequest(get="/")
-_SEVERITY = (AssessmentStatus.WRONG, AssessmentStatus.FAILED, AssessmentStatus.UNDECIDED)
+_SEVERITY = (AssessmentStatus.WRONG, AssessmentStatus.UNDECIDED, AssessmentStatus.FAILED)
 _HINTS = {
     counting.DISTINCT_HINT: "if operations with the same value share one, pass `distinct=True`",
     counting.OTHERS_HINT: "if there may be other values, pass `ignore_others=True`",
@@ -98,6 +98,7 @@ class FunctionReport(Struct, frozen=True, omit_defaults=True):
         assertions: The number of `assert` statements that held.
         failure: The assertion that ended the call, if any.
         error: Any other exception that ended it.
+        error_kind: Whether `error` stands for a request that was not served.
     """
 
     observed: list[str] = []
@@ -105,6 +106,7 @@ class FunctionReport(Struct, frozen=True, omit_defaults=True):
     assertions: int = 0
     failure: FailedAssertion | None = None
     error: str = ""
+    error_kind: QueryFailure = QueryFailure.UNSERVED
 
 
 class EvaluationContext(NamedTuple):
@@ -135,6 +137,8 @@ def assess_function(
     prop: PythonProperty, evaluation: Evaluation, log: OperationLog, baseline: QueryAnswer | None
 ) -> Assessment:
     """Assess one evaluation. A violation takes precedence over an exception that followed it."""
+    if error := assess_error(prop, evaluation.answer):
+        return error
     report, initial = decode_report(evaluation.answer), decode_report(baseline).comparisons
     assessments = []
     for comparison in report.comparisons:
@@ -146,8 +150,9 @@ def assess_function(
         compared = [report.assertions]
     if report.failure:
         assessments.append(_assess_failed_assertion(report.failure, report.assertions))
-    if report.error:
-        assessments.append(replace(failed_query(report.error), distance=_ASSERTION_DISTANCE))
+    raised = QueryAnswer(error=report.error or None, failure=report.error_kind)
+    if error := assess_error(prop, raised):
+        assessments.append(replace(error, distance=_ASSERTION_DISTANCE))
     problems = (it for status in _SEVERITY for it in assessments if it.status is status)
     return replace(
         next(problems, HOLDS),
@@ -210,17 +215,25 @@ def _assess_comparison(
     if comparison.values is None:
         count, initial = (parse_like(it and it.count, 0) for it in (comparison, baseline))
         if not is_number(count):
-            return _shape_error(f"`assert_count` expects a number, but got {show_value(count)}")
+            return _shape_error(
+                f"`assert_count` expects a number, but got {show_value(count)}",
+                "pass a number, such as `len(rows)`",
+            )
         return counting.assess_count(
             counted, states, count, initial if is_number(initial) else None
         )
     field = counted.counted_field
     if states.succeeded and not select_field(states.succeeded, field):
         fields = _list_fields(name, log)
-        advice = f'name one, as in "{name}.{fields[0]}"' if fields else "record or return one"
+        advice = (
+            f'name a field, as in "{name}.{fields[0]}"'
+            if fields
+            else "compare a field that the operation records or returns"
+        )
         return _shape_error(
             f"the {name} operations have no field `{field}`: they have "
-            f"{', '.join(fields) or 'none'}; {advice}"
+            f"{', '.join(fields) or 'none'}",
+            advice,
         )
     sent = select_field([*states.acknowledged, *states.open], field)
     before = baseline.values if baseline else None
@@ -229,7 +242,8 @@ def _assess_comparison(
     if not are_comparable(added, sent):
         return _shape_error(
             f"the values, such as {show_value(added[0])}, cannot be compared with "
-            f"{name}.{field}, such as {show_value(sent[0])}"
+            f"{name}.{field}, such as {show_value(sent[0])}",
+            f'pass one value for each record, such as `[row["{field}"] for row in rows]`',
         )
     assessment = counting.assess_elements(counted, states, comparison.values, before)
     offending = set(map(equality_key, assessment.related_values))
@@ -242,5 +256,6 @@ def _assess_comparison(
     return replace(assessment, related_field=(name, field), related_ops=related, hint=hint)
 
 
-def _shape_error(message: str) -> Assessment:
-    return undecided(FindingCode.PROPERTY_SHAPE_MISMATCH, message)
+def _shape_error(message: str, advice: str) -> Assessment:
+    remedy = f"In the property's function, {advice}."
+    return undecided(FindingCode.PROPERTY_SHAPE_MISMATCH, message, remedy)

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import json
-import re
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from weaklink.harness.base.errors import truncate_middle
-from weaklink.harness.base.json_path import PathNotFoundError, select_path
+from weaklink.harness.base.json_path import PathNotFoundError, append_key, select_path
 from weaklink.harness.base.value_types import is_number
 from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.properties.assessment import Assessment, undecided
-from weaklink.harness.properties.evaluations import QueryAnswer, QueryLookup
+from weaklink.harness.properties.evaluations import QueryAnswer
 from weaklink.harness.properties.values import (
     equality_key,
     is_empty,
@@ -25,14 +23,6 @@ from weaklink.harness.properties.values import (
 _MAX_SEARCH_DEPTH = 5
 _MAX_SEARCHED_KEYS = 50  # Of each object.
 _MAX_SHOWN_CHARS = 60
-_NOT_FOUND_PHRASE = re.compile(
-    r"not[ _-]?found|no[ _-]?such|does[ _-]?n.?t[ _-]?exist|\bno \w+ found", re.IGNORECASE
-)
-# The keys that an error response usually has, without case and punctuation.
-_DIAGNOSTIC_KEY = re.compile(
-    r"ok|success|found|exists|errors?|result|type|title|path|timestamp|(request|trace)id"
-    r"|(error|status)?(status|state|code|message|msg|details?|description|reason)"
-)
 
 
 def list_elements(answer: QueryAnswer) -> list[Any] | None:
@@ -89,113 +79,6 @@ def is_wrapped_object(found: Any, expected: Any) -> bool:
     return any(isinstance(member, dict) and member.keys() & expected for member in found.values())
 
 
-def is_empty_wrapper(record: dict[str, Any], sent_values: Sequence[Any]) -> bool:
-    """Return whether a query's JSON result means "nothing found" instead of a record.
-
-    `sent_values` are the values that the query searched for. A result such as `{"found": false}` is
-    empty even if it repeats them. Any other that contains one is a real record. The rest count as
-    empty if a field is an empty list, or if they or their `data` hold only falsy values.
-
-    >>> is_empty_wrapper({"items": []}, [7]), is_empty_wrapper({"id": 7, "tags": []}, [7])
-    (True, False)
-    """
-    if any(record.get(name) is False for name in ("found", "exists")):
-        return True
-    if _contains_any(record, sent_values):
-        return False
-    return [] in record.values() or _is_blank(record) or _is_blank(record.get("data", True))
-
-
-def mentions_absence(value: Any, key: str = "") -> bool:
-    """Return whether a result says "not found", as text or in a member that describes an error.
-
-    >>> mentions_absence({"error": {"code": "NOT_FOUND"}}), mentions_absence({"note": "not found"})
-    (True, False)
-    """
-    if isinstance(value, dict):
-        return any(mentions_absence(item, _normalize_key(name)) for name, item in value.items())
-    if isinstance(value, list):
-        return key.startswith("error") and any(mentions_absence(item, key) for item in value)
-    if key in ("found", "exists"):
-        return value is False
-    if key.endswith(("status", "code")) and value in (404, "404"):
-        return True
-    is_message = isinstance(value, str) and (not key or _DIAGNOSTIC_KEY.fullmatch(key))
-    return bool(is_message and _NOT_FOUND_PHRASE.search(value))
-
-
-def is_absence_message(value: Any, looked_up: Sequence[Any]) -> bool:
-    """Return whether a result says "not found", and has no data but the `looked_up` values.
-
-    >>> is_absence_message({"id": 7, "error": "not found"}, [7])
-    True
-    >>> is_absence_message({"id": 7, "file": "a.txt", "error": "not found"}, [7])
-    False
-    """
-    keys = set(map(equality_key, looked_up))
-
-    def has_data(item: Any) -> bool:
-        if not isinstance(item, dict):
-            return not _is_blank(item) and equality_key(item) not in keys
-        return any(
-            has_data(member)
-            for name, member in item.items()
-            if not _DIAGNOSTIC_KEY.fullmatch(_normalize_key(name))
-        )
-
-    if isinstance(value, str):
-        return "\n" not in value.strip() and mentions_absence(value)
-    # In {"code": 404}, the number may be the value that was looked up.
-    is_echo = "404" in keys and not _NOT_FOUND_PHRASE.search(str(value))
-    return mentions_absence(value) and not has_data(value) and not is_echo
-
-
-def _normalize_key(name: str) -> str:
-    return re.sub(r"[^a-z]", "", name.lower())
-
-
-def find_non_records(lookups: Sequence[QueryLookup], lookup_fields: Sequence[str]) -> list[int]:
-    """Return the indexes of the lookups whose objects are unlike the records that others returned.
-
-    A set of keys is that of a record if most objects with these keys contain the value of one of
-    their operation's `lookup_fields`. A majority is required because an id may match by chance, as
-    in `{"code": 404}`. If there are records, an object with other keys and none of its operation's
-    values is not one.
-    """
-    objects = [
-        (index, lookup.fields, lookup.answer.value)
-        for index, lookup in enumerate(lookups)
-        if isinstance(lookup.answer.value, dict)
-        and lookup.answer.value
-        and not lookup.answer.path_missing
-    ]
-    votes: Counter[frozenset[str]] = Counter()
-    for _, fields, found in objects:
-        looked_up = [fields.get(name) for name in lookup_fields]
-        votes[frozenset(found)] += 1 if _contains_any(found, looked_up) else -1
-    record_keys = {keys for keys, balance in votes.items() if balance > 0}
-    return [
-        index
-        for index, fields, found in objects
-        if record_keys
-        and frozenset(found) not in record_keys
-        and not _contains_any(found, fields.values())
-    ]
-
-
-def _contains_any(record: dict[str, Any], values: Iterable[Any]) -> bool:
-    """Return whether an object has one of `values` as a member, at any depth."""
-    wanted = set(map(equality_key, values))
-    return any(equality_key(unwrap_single(value)) in wanted for _, value in _walk_paths(record, ""))
-
-
-def _is_blank(value: Any) -> bool:
-    """Return whether a value is falsy, or nested lists and objects that hold nothing else."""
-    if isinstance(value, (dict, list)):
-        return all(map(_is_blank, value.values() if isinstance(value, dict) else value))
-    return not value
-
-
 def shape_error(
     query: ServiceRequest,
     answer: QueryAnswer,
@@ -209,7 +92,7 @@ def shape_error(
     """Return an "undecided" assessment for a query result that has the wrong shape.
 
     For example, the query returned a list, but the plan expects a number. The assessment's message
-    describes the mismatch, and advises how to fix the plan.
+    describes the mismatch, and its remedy says how to fix the plan.
 
     Args:
         query: The query that returned the result.
@@ -233,7 +116,8 @@ def shape_error(
         problem += f", but the plan expects {expected}"
     return undecided(
         FindingCode.PROPERTY_SHAPE_MISMATCH,
-        f"{problem}; {advice}",
+        problem,
+        f"In the property's query, {advice}.",
         if_shape_known=if_shape_known,
     )
 
@@ -314,21 +198,15 @@ def _walk_paths(value: Any, path: str, depth: int = 0) -> Iterator[tuple[str, An
         return
     if isinstance(value, dict):
         for name in [*value][:_MAX_SEARCHED_KEYS]:
-            yield from _walk_paths(value[name], _append_key(path, name), depth + 1)
+            yield from _walk_paths(value[name], append_key(path, name), depth + 1)
         yield f"keys({path or '@'})", [*value]
     elif isinstance(value, list) and value:
         projection = path if "[*]" in path else f"{path}[*]"
         if isinstance(value[0], dict):
             for name in [*value[0]][:_MAX_SEARCHED_KEYS]:
                 column = [item[name] for item in value if isinstance(item, dict) and name in item]
-                yield from _walk_paths(column, _append_key(projection, name), depth + 1)
+                yield from _walk_paths(column, append_key(projection, name), depth + 1)
         elif isinstance(value[0], list):
             for index in range(min(len(value[0]), _MAX_SEARCHED_KEYS)):
                 column = [row[index] for row in value if isinstance(row, list) and index < len(row)]
                 yield f"{projection}[{index}]", column
-
-
-def _append_key(path: str, name: str) -> str:
-    """Append the key `name` to the JMESPath expression `path`, quoting it if needed."""
-    key = name if name.isidentifier() and name.isascii() else json.dumps(name)
-    return f"{path}.{key}" if path else key

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from difflib import get_close_matches
 from enum import StrEnum
-from math import inf
+from math import ceil, inf
 from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -396,11 +396,21 @@ class QueryProperty(Struct, frozen=True):
         For example, a property that contains `{order.id}` needs the field "id". An acknowledged
         operation can be compared with the query result only if it has all these fields.
         """
-        expected = [field for _, _, field in _find_references(self.expect) if self.for_each]
-        return tuple(filter(None, (self.counted_field, *self.lookup_fields, *expected)))
+        return tuple(filter(None, (self.counted_field, *self.lookup_fields, *self.expected_fields)))
+
+    @property
+    def expected_fields(self) -> tuple[str, ...]:
+        """The names of the operation fields with which a lookup compares its result."""
+        return tuple(field for _, _, field in _find_references(self.expect) if self.for_each)
 
 
 Property = QueryProperty | PythonProperty
+
+
+def format_duration_setting(prop: Property, key: str, duration: Nanos) -> str:
+    """Return the YAML key or the Python argument that sets at least `duration`, in minutes."""
+    minutes = f"{max(1, ceil(duration / (60 * SECOND)))}m"
+    return f"{key}: {minutes}" if isinstance(prop, QueryProperty) else f'{key}="{minutes}"'
 
 
 def parse_properties(

@@ -10,17 +10,17 @@ from collections import Counter
 from math import inf
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.properties.assessment import (
     Assessment,
     AssessmentStatus,
-    failed_query,
     undecided,
 )
 from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase
-from weaklink.harness.properties.syntax import Property, PropertyKind
+from weaklink.harness.properties.syntax import Property, PropertyKind, format_duration_setting
 from weaklink.harness.properties.watch_periods import progress_timeout
 
 MAX_WITHIN_FACTOR = 20  # Progress extends the wait to at most this multiple of `within`.
@@ -81,6 +81,7 @@ class PropertyMonitor:
         """
         is_needed = (
             self._last is None
+            or assessment.is_unserved  # Only the checker knows the faults.
             or (assessment.has_shape and not self._is_shape_known)
             or (assessment.compared > 0 and not self.compared)
         )
@@ -112,11 +113,11 @@ class PropertyMonitor:
         """
         if self._last and self._last.assessment.status is AssessmentStatus.FAILED:
             which = "the last query" if self.evaluated else "every query"
-            return PropertyConclusion(
-                failed_query(f"{which} failed: {self._last.assessment.message}")
-            )
+            last = self._last.assessment
+            return PropertyConclusion(replace(last, message=f"{which} failed: {last.message}"))
         reason = "the run ended before the last query" if self._last else "the query never ran"
-        return PropertyConclusion(undecided(FindingCode.PROPERTY_NOT_EVALUATED, reason))
+        remedy = "Run the plan again, and let it finish. If an error ended it, correct that first."
+        return PropertyConclusion(undecided(FindingCode.PROPERTY_NOT_EVALUATED, reason, remedy))
 
 
 class AlwaysMonitor(PropertyMonitor):
@@ -126,24 +127,14 @@ class AlwaysMonitor(PropertyMonitor):
         super().__init__(prop)
         self._problems: list[PropertyConclusion] = []
         self._problem_counts = Counter[tuple[FindingCode | None, FindingCode | None]]()
-        self._consecutive_failures = 0
-        self._has_final_failed = False
 
     def _advance(self, evaluation: Evaluation, assessment: Assessment) -> bool:
         """Process one evaluation of an `always` property's query.
 
-        Returns whether the evaluation must be recorded in the history. Only failed queries and
-        wrong or undecided results are recorded. If the same kind of problem repeats, it is recorded
-        less and less often.
+        Returns whether to record a wrong or undecided result in the history. If the same kind of
+        problem repeats, it is recorded less and less often.
         """
-        if assessment.status is AssessmentStatus.FAILED:
-            if evaluation.phase is EvaluationPhase.FINAL:
-                is_first, self._has_final_failed = not self._has_final_failed, True
-                return is_first
-            self._consecutive_failures += 1
-            return self._consecutive_failures.bit_count() == 1
-        self._consecutive_failures = 0
-        if assessment.status is AssessmentStatus.HOLDS:
+        if assessment.status in (AssessmentStatus.HOLDS, AssessmentStatus.FAILED):
             return False
         # One record is not enough: an operation that was in progress may later capture a value
         # that explains the result.
@@ -307,8 +298,10 @@ class EventuallyMonitor(PropertyMonitor):
             if assessment.status is AssessmentStatus.WRONG and self._relapses < 2:
                 message = (
                     f"the result was still improving after {format_duration(waited)}: "
-                    f"{assessment.message}; increase `within`, or lower `rate`"
+                    f"{assessment.message}"
                 )
-                assessment = undecided(FindingCode.PROPERTY_STILL_CONVERGING, message)
+                setting = format_duration_setting(self._property, "within", waited)
+                remedy = f"Set `{setting}` in `eventually`, or lower the plan's `rate`."
+                assessment = undecided(FindingCode.PROPERTY_STILL_CONVERGING, message, remedy)
             self.conclusion = PropertyConclusion(assessment, evaluation)
         return is_progress or self.conclusion is not None

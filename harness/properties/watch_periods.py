@@ -60,6 +60,8 @@ def may_be_late(prop: Property, assessment: Assessment) -> bool:
     result = assessment.resolve(is_shape_known=True)
     reads_stub = isinstance(prop, QueryProperty) and isinstance(prop.query, StubQuery)
     is_permanent = reads_stub and result.code in _SURPLUS_CODES
+    if result.status is AssessmentStatus.UNDECIDED:  # A 404 or a KeyError may mean "not yet".
+        return result.code is FindingCode.PROPERTY_QUERY_FAILED
     return result.status is AssessmentStatus.WRONG and not is_permanent
 
 

@@ -184,7 +184,7 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
         return FailureAttribution(
             HARNESS, "A checker crashed. Please report it, unless it is a custom checker."
         )
-    if outcome.has_code(FindingCode.PROPERTY_SHAPE_MISMATCH):
+    if outcome.has_code(FindingCode.PROPERTY_SHAPE_MISMATCH, FindingCode.PROPERTY_AMBIGUOUS_RESULT):
         return FailureAttribution(
             PLAN, "The property's expectation does not fit the result of its query."
         )

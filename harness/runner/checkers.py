@@ -61,7 +61,10 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
             is_python=plan.has_user_class,
         )
     is_live = not built.plan.driver.deterministic
-    checkers |= {prop.name: PropertyChecker(prop, is_live=is_live) for prop in built.properties}
+    checkers |= {
+        prop.name: PropertyChecker(prop, plan.recovery_time, is_live=is_live)
+        for prop in built.properties
+    }
     kinds = [fault_kind(fault.name) for fault in plan.nemesis]
     checkers["faults-applied"] = FaultsAppliedChecker(
         kinds, required=plan.thresholds.all_faults_applied, requires_overlap=True

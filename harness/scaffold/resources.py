@@ -319,11 +319,7 @@ class _ResourceFinder:
 
 
 def _expect_identifier(read: Endpoint, noun: str, identifier: str) -> Request:
-    """Return the expectation that a record has the identifier from its path, if a field holds it.
-
-    `not_empty` recognizes a record by the operation's values. Those include only the number in an
-    identifier such as `group{serial=unique}`.
-    """
+    """Return the expectation that a record has the identifier from its path in a field."""
     parameter = to_snake_case(read.path_parameters[-1])
     kind = "integer" if PATH_PARAMETER.fullmatch(identifier) else "string"
     for name in (parameter, parameter.removeprefix(f"{noun}_")):

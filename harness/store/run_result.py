@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.state_coverage import CoveragePoint
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
-from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.checker import (
     CheckResult,
@@ -97,11 +97,8 @@ class CheckOutcome(Struct, frozen=True):
         """The command-line exit code for this check's outcome.
 
         The code is 0 for the expected verdict, 1 for an unexpected verdict, and 2 for an unknown
-        verdict. It is 255 if a property in the plan expects a different shape of data than its
-        query returned.
+        verdict.
         """
-        if self.has_code(FindingCode.PROPERTY_SHAPE_MISMATCH):
-            return EXIT_ERROR
         if self.verdict == Verdict.UNKNOWN:
             return EXIT_UNKNOWN
         return EXIT_OK if self.verdict == self.expected else EXIT_FAILED

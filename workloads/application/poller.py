@@ -16,10 +16,10 @@ from weaklink.harness.contracts.application import RunClock
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.external_system import (
     NodeAddresses,
-    format_client_error,
 )
 from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.history.op import Op, observation
+from weaklink.harness.properties.absence import make_control_fields, needs_control
 from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
 from weaklink.harness.properties.evaluations import (
     Evaluation,
@@ -47,7 +47,7 @@ from weaklink.harness.properties.timing import (
     backoff_interval,
 )
 from weaklink.harness.properties.watch_periods import progress_timeout
-from weaklink.workloads.application.queries import QueryExecutor
+from weaklink.workloads.application.queries import QueryExecutor, describe_query_error
 
 if TYPE_CHECKING:
     from weaklink.workloads.application.users.runtime import PythonRuntime
@@ -166,14 +166,15 @@ class PropertyPoller:
                 assessment = self._assess(prop, evaluation)
                 verdict = _SMOKE_VERDICTS.get(assessment.status, Verdict.UNKNOWN)
                 is_final = verdict is Verdict.VALID or prop.kind is PropertyKind.ALWAYS
-                message = assessment.message
+                message, remedy = assessment.message, assessment.remedy
                 if verdict is Verdict.VALID and (
                     gap := find_missing_evidence(
                         prop, evaluation, self.operations, assessment.compared
                     )
                 ):  # A worker may still produce something to compare.
-                    verdict, message, is_final = Verdict.UNKNOWN, gap.message, False
-                result = [prop.name, verdict.value, message]
+                    verdict, is_final = Verdict.UNKNOWN, False
+                    message, remedy = gap.message, gap.remedy
+                result = [prop.name, verdict.value, f"{message}. {remedy}" if remedy else message]
                 self._on_observation(observation(SMOKE_RESULT_F, result))
                 may_improve = verdict is Verdict.INVALID or assessment.if_shape_known
                 timeout, elapsed = progress_timeout(prop, assessment), self._clock.now() - started
@@ -322,7 +323,10 @@ class PropertyPoller:
         required = prop.required_fields
         complete = [f for f in acknowledged if all(f.get(name) is not None for name in required)]
         lookups = await asyncio.gather(*map(look_up, complete))
-        return Evaluation(phase, asked, self._clock.now(), lookups=tuple(lookups))
+        control = None
+        if complete and needs_control(prop):
+            control = await look_up(make_control_fields(prop, complete))
+        return Evaluation(phase, asked, self._clock.now(), lookups=tuple(lookups), control=control)
 
     async def _run_query(self, prop: Property, fields: Mapping[str, Any]) -> QueryAnswer:
         """Send a property's query to the system once, and return the answer.
@@ -343,5 +347,11 @@ class PropertyPoller:
         except PathNotFoundError as error:
             return QueryAnswer(error.document, path_missing=True)
         except Exception as error:  # A client library can raise anything.
-            return QueryAnswer(error=format_client_error(error))
-        return QueryAnswer(result.value, result.is_text, result.not_found)
+            return describe_query_error(error)
+        return QueryAnswer(
+            result.value,
+            result.is_text,
+            result.not_found,
+            outline=result.outline,
+            suspected_error=result.suspected_error,
+        )

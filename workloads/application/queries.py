@@ -6,9 +6,9 @@ from collections.abc import Collection, Mapping
 from contextlib import closing
 from typing import Any
 
+import httpx
 from msgspec.structs import replace
 
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, suggest_spelling
 from weaklink.harness.base.json_path import (
     PathNotFoundError,
@@ -23,12 +23,13 @@ from weaklink.harness.base.options import (
 from weaklink.harness.client.http import (
     NO_CONTENT,
 )
-from weaklink.harness.client.http_query import fetch_pages
+from weaklink.harness.client.http_query import QueryError, fetch_pages
 from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.op_templates import (
     OperationTemplate,
 )
 from weaklink.harness.client.outcome import (
+    DeclaredFailureError,
     DefiniteFailureError,
     IndeterminateError,
     describe_failure,
@@ -40,18 +41,22 @@ from weaklink.harness.client.request_rendering import (
 from weaklink.harness.client.requests import (
     EXIT_STATUS,
     ChainedQuery,
+    QueryFailure,
     QueryResult,
     RequestKind,
     ServiceRequest,
     StubQuery,
 )
 from weaklink.harness.client.response import (
+    CAPTURE_FAILED,
     NOT_FOUND_CODE,
     DeclaredOutcome,
     ServiceResponse,
     classify_response,
 )
+from weaklink.harness.client.response_lists import outline_list
 from weaklink.harness.client.service_connection import (
+    is_served_redis_error,
     make_redis_client,
     parse_output,
     run_on_target,
@@ -67,11 +72,16 @@ from weaklink.harness.client.services import MultiServiceSystem, QueryableStub, 
 from weaklink.harness.client.sql import IdleSqlSessions, SqlRequestExecutor
 from weaklink.harness.contracts.external_system import (
     NodeAddresses,
+    format_client_error,
 )
+from weaklink.harness.history.operation_report import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
+from weaklink.harness.properties.evaluations import QueryAnswer
 from weaklink.workloads.application.headers import add_default_headers, omit_login_headers
 from weaklink.workloads.application.login import LoginStep, SessionKeeper
 
 MAX_IDLE_SQL_SESSIONS = 16  # A Python property may build a different statement for each query.
+_SERVED_CODES = (CAPTURE_FAILED, ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR)
+_DATA_SQLSTATES = ("21", "22")  # Such as a subquery with several rows, or a division by zero.
 
 
 class QueryExecutor:
@@ -225,9 +235,31 @@ async def send_query(
                 raise
         return await send(await sessions.get_session([*preceding, query]))
     except (DefiniteFailureError, IndeterminateError) as error:
-        has_message = error.args[1:] and not str(error.args[0]).startswith("status-")
-        message = error.args[-1] if has_message else describe_failure(error)
-        raise InfrastructureError(message, code=ErrorCode.INVALID_RESPONSE) from error
+        raise _to_query_error(error) from error
+
+
+def _to_query_error(error: DefiniteFailureError | IndeterminateError) -> QueryError:
+    code = str(error.args[0])
+    if code.startswith("status-"):
+        return QueryError.from_status(describe_failure(error), int(code.removeprefix("status-")))
+    message = error.args[-1] if error.args[1:] else describe_failure(error)
+    if isinstance(error, DeclaredFailureError):
+        return QueryError(message, QueryFailure.DECLARED)
+    if code in _SERVED_CODES:
+        return QueryError(message, QueryFailure.SERVED)
+    return QueryError(message, QueryFailure.TIMEOUT if code == "timeout" else QueryFailure.UNSERVED)
+
+
+def describe_query_error(error: Exception) -> QueryAnswer:
+    """Return the answer of a query that raised `error`."""
+    answer = QueryAnswer(error=format_client_error(error))
+    if isinstance(error, QueryError):
+        return replace(answer, failure=error.failure, status=error.status)
+    if isinstance(error, TimeoutError | httpx.TimeoutException):
+        return replace(answer, failure=QueryFailure.TIMEOUT)
+    if str(getattr(error.__cause__, "sqlstate", "")).startswith(_DATA_SQLSTATES):
+        return replace(answer, failure=QueryFailure.SERVED)
+    return answer
 
 
 async def _send_http_query(
@@ -242,9 +274,12 @@ async def _send_http_query(
     `placeholders` has the values to substitute into the query. `path` selects a header or a part of
     the body.
     """
-    response = await fetch_pages(query, target.node, placeholders, path, session)
-    if response is None:
+    pages = await fetch_pages(query, target.node, placeholders, path, session)
+    if pages is None:
         return QueryResult(None, not_found=True)
+    response = pages.response
+    if pages.suspected_error:
+        return QueryResult(response.body, suspected_error=pages.suspected_error)
     if (header := response.select_header(path)) is not None:
         return QueryResult(header, is_text=True)
     if response.status == NO_CONTENT:
@@ -255,7 +290,8 @@ async def _send_http_query(
         if response.status in query.not_found_on:
             return QueryResult(None, not_found=True)
         raise
-    return QueryResult(value, response.is_text)
+    outline = None if pages.is_complete else outline_list(response, path)
+    return QueryResult(value, response.is_text, outline=outline)
 
 
 async def _send_other_query(
@@ -319,6 +355,10 @@ async def _send_redis_query(command: list[Any], target: RequestTarget) -> tuple[
             command = [*command[:position], cursor, *command[position + 1 :]]
             _, (cursor, more) = await client.execute(command)
             found += more
+    except (DefiniteFailureError, IndeterminateError) as error:
+        if is_served_redis_error(*error.args):
+            raise QueryError(error.args[1], QueryFailure.SERVED) from error
+        raise
     finally:
         await client.close()
     options = {str(arg).upper() for arg in command[position + 1 :]}

@@ -33,6 +33,7 @@ from weaklink.harness.client.requests import QueryResult, ServiceRequest
 from weaklink.harness.history.history import encode_jsonl_line, load_line_by_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.properties import (
+    absence,
     counting,
     evidence,
     expectations,
@@ -293,7 +294,7 @@ MUTANTS = {
     ),
     "a lookup that finds nothing is a loss": Mutant(
         expectations._assess_lookup,
-        'wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "not found")',
+        'wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "not found", is_shortfall=True)',
         "HOLDS",
         "loses",
     ),
@@ -301,10 +302,10 @@ MUTANTS = {
         expectations._assess_lookup, "return assessment", "return HOLDS", "reuses ids"
     ),
     "a lookup that never finds anything proves nothing": Mutant(
-        PropertyChecker.check, "_is_never_found(prop, evaluations)", "False", "correct"
+        evidence._question_url, "!= {True}", "is not None", "correct"
     ),
     "a not-found message is not a record": Mutant(
-        result_shapes.is_absence_message, "not has_data(value)", "False", "correct"
+        absence.question_absence, "control and is_control_found", "False", "correct"
     ),
     "a pass needs compared values": Mutant(
         evidence._find_missing_query_evidence, "not name or compared", "True", "rejects all"

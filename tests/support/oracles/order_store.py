@@ -45,6 +45,8 @@ def predict_outcomes(scenario: Scenario, queries: Sequence[QueryTimes]) -> set[s
     """
     if scenario.mistake == "empty on a misspelled URL":
         return {"unknown property-nothing-compared"}
+    if scenario.mistake == "undeclared not-found body":
+        return {"unknown property-ambiguous-result"}
     if scenario.mistake:
         return {"unknown property-shape-mismatch"}
     if scenario.behavior == "query breaks":

@@ -81,7 +81,7 @@ def classify_operation(
     is_rejected_read = (outcome.is_read or is_read_only) and outcome.code != SUSPECTED_ERROR
     if outcome.code and not (outcome.is_served and is_rejected_read):
         return outcome
-    if not outcome.code and (code := _find_outage_code(error, requests, uses_other_clients)):
+    if not outcome.code and (code := find_outage_code(error, requests, uses_other_clients)):
         return replace(outcome, code=code, detail=detail, is_served=False)
     return replace(outcome, code=UNEXPLAINED_EXCEPTION, detail=detail)
 
@@ -102,7 +102,7 @@ def _apply_declaration(error: Rejected | Indeterminate, outcome: RequestOutcome)
     )
 
 
-def _find_outage_code(error: BaseException, requests: RequestLog, uses_other_clients: bool) -> str:
+def find_outage_code(error: BaseException, requests: RequestLog, uses_other_clients: bool) -> str:
     """Return the error code if an exception stands for a request that was not served, or ""."""
     if isinstance(error, TimeoutError | httpx.TimeoutException):
         return "timeout"

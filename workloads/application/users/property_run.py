@@ -12,15 +12,18 @@ from typing import Any, NamedTuple, TypeVar
 
 import httpx
 from msgspec import to_builtins
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import suggest_spelling, truncate_middle
 from weaklink.harness.base.literal_braces import protect_braces
 from weaklink.harness.base.options import OptionErrors, convert_options
-from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.client.request_outcome import RequestOutcome
+from weaklink.harness.client.requests import QueryFailure, ServiceRequest
 from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.harness.contracts.stub_calls import StubCall, StubCalls
 from weaklink.harness.history.history import Call
+from weaklink.harness.history.operation_report import SUSPECTED_ERROR
 from weaklink.harness.properties.evaluations import QueryAnswer
 from weaklink.harness.properties.functions import (
     EvaluationContext,
@@ -31,8 +34,8 @@ from weaklink.harness.properties.functions import (
 from weaklink.harness.properties.operations import get_fields
 from weaklink.harness.properties.syntax import Occurrence, PythonProperty
 from weaklink.harness.properties.values import format_query_value, unwrap_single
-from weaklink.workloads.application.queries import QueryExecutor
-from weaklink.workloads.application.users.api import ApiMisuseError, User
+from weaklink.workloads.application.queries import QueryExecutor, describe_query_error
+from weaklink.workloads.application.users.api import ApiMisuseError, Indeterminate, Rejected, User
 from weaklink.workloads.application.users.assertions import HOOKS
 from weaklink.workloads.application.users.client import UserClientFactory, describe_start_failure
 from weaklink.workloads.application.users.json_values import (
@@ -42,6 +45,7 @@ from weaklink.workloads.application.users.json_values import (
 )
 from weaklink.workloads.application.users.outcomes import (
     describe_user_exception,
+    find_outage_code,
     is_certainly_bug,
     is_failed_check,
     make_code_error,
@@ -96,7 +100,8 @@ class PropertyRun:
         self._loop = asyncio.get_running_loop()
         self._observed: list[str] = []
         self._comparisons: list[ValueComparison] = []
-        self._query_error = ""
+        self._has_revealed_urls = False
+        self._query_error: QueryAnswer | None = None
 
     def acknowledged(self, operation: str) -> list[OperationRecord]:
         """Return the operations that succeeded before this evaluation began.
@@ -164,6 +169,7 @@ class PropertyRun:
             service: The service. By default, the workload's service.
         """
         self._observed.append(f"another client of {service or 'the service'}")
+        self._has_revealed_urls = True
         return self._target.urls.resolve(service)
 
     def sql(
@@ -349,8 +355,9 @@ class PropertyRun:
         try:
             value = self._wait(send)
         except Exception as error:
-            self._query_error = f"{truncate_middle(text, 80)}: {str(error) or 'timed out'}"
-            raise PropertyQueryError(self._query_error) from error
+            message = f"{truncate_middle(text, 80)}: {str(error) or 'timed out'}"
+            self._query_error = replace(describe_query_error(error), error=message)
+            raise PropertyQueryError(message) from error
         self._observed.append(truncate_middle(f"{text}: {format_query_value(value)}"))
         return value
 
@@ -375,7 +382,7 @@ class PropertyRun:
                 raise
             result = CallResult(error=error)
         if failure := describe_start_failure(result, session.activity):
-            self._query_error = failure
+            self._query_error = QueryAnswer(error=failure)
             raise PropertyQueryError(failure)
         session.is_started = True
         HOOKS.passed = passed  # Those of `on_start` are no evidence for the property.
@@ -391,13 +398,25 @@ class PropertyEvaluator:
         self._property, self._function, self._target = prop, function, target
         self._session: UserSession | None = None
         self._session_count = 0
+        self._has_revealed_urls = False  # The function may keep a client between evaluations.
 
     async def evaluate(self, context: EvaluationContext) -> QueryAnswer:
-        """Call the function once, and return a `FunctionReport` as JSON data, or an error.
+        """Call the function, and return a `FunctionReport` as JSON data, or an error.
+
+        A login or a connection may have expired since the last evaluation. The function is then
+        called again, with a new user.
 
         Raises:
             WorkloadCodeError: If the function has a bug.
         """
+        is_reused = self._session is not None
+        answer, needs_new_user = await self._call_function(context)
+        if is_reused and needs_new_user:
+            answer, _ = await self._call_function(context)
+        return answer
+
+    async def _call_function(self, context: EvaluationContext) -> tuple[QueryAnswer, bool]:
+        """Return the answer of one call, and whether its user lost a login or a connection."""
         if self._session is None:
             population, self._session_count = self._target.users.population, self._session_count + 1
             self._session = UserSession(population, self._target.urls, 0, REQUEST_TIMEOUT_S)
@@ -411,23 +430,32 @@ class PropertyEvaluator:
             if activity.is_abandoned:
                 self.close()
         self._raise_if_bug(result)
-        problems = (exchange.find_problem() for exchange in activity.requests.exchanges[:])
-        outage = next((problem for problem in problems if problem and problem.is_outage), None)
-        is_library_error = result.error and not isinstance(result.error, AssertionError)
-        if (
-            (outage and outage.needs_login)
-            or (run._query_error and not session.is_started)
-            or (
-                is_library_error and not (outage or run._query_error)
-            )  # Its connection may be dead.
-        ):
+        problems = [*filter(None, (it.find_problem() for it in activity.requests.exchanges[:]))]
+        self._has_revealed_urls |= run._has_revealed_urls
+        kind = self._classify_exception(activity, result.error)
+        failure = run._query_error or _find_request_failure(problems)
+        if isinstance(result.error, Rejected | Indeterminate):
+            failure = QueryAnswer(error=describe_user_exception(result.error), failure=kind)
+        elif activity.is_abandoned and not failure:
+            failure = QueryAnswer(error=str(result.error), failure=QueryFailure.TIMEOUT)
+        is_library_error = kind is not QueryFailure.SERVED and not failure
+        needs_new_user = is_library_error or any(it.needs_login for it in problems)
+        if needs_new_user or (run._query_error and not session.is_started):
             self.close()
-        if outage or run._query_error:  # The function may have taken the error for data.
-            reason = f"{outage.code}: {outage.detail}" if outage else ""
-            return QueryAnswer(error=run._query_error or reason)
-        if activity.is_abandoned:
-            return QueryAnswer(error=str(result.error))
-        return QueryAnswer(to_builtins(_build_report(run, activity, result)))
+        if failure:  # The function may have taken the error for data.
+            return failure, needs_new_user
+        report = _build_report(run, activity, result, kind)
+        # Another call must not replace a comparison that may show a violation.
+        return QueryAnswer(to_builtins(report)), needs_new_user and not report.comparisons
+
+    def _classify_exception(self, activity: Activity, error: BaseException | None) -> QueryFailure:
+        if error is None or is_failed_check(error):
+            return QueryFailure.SERVED
+        if isinstance(error, Rejected | Indeterminate):
+            return QueryFailure.DECLARED if isinstance(error, Rejected) else QueryFailure.UNSERVED
+        has_clients = self._has_revealed_urls or self._target.users.population.uses_other_clients
+        code = find_outage_code(error, activity.requests, has_clients)
+        return _classify_outage(code) if code else QueryFailure.SERVED
 
     def _raise_if_bug(self, result: CallResult) -> None:
         where = f"the property {self._property.name}"
@@ -453,7 +481,23 @@ def _evaluation_timeout_s(within: Nanos) -> float:
     return max(MIN_EVALUATION_TIMEOUT_S, within / SECOND)
 
 
-def _build_report(run: PropertyRun, activity: Activity, result: CallResult) -> FunctionReport:
+def _classify_outage(code: str) -> QueryFailure:
+    return QueryFailure.TIMEOUT if code == "timeout" else QueryFailure.UNSERVED
+
+
+def _find_request_failure(problems: list[RequestOutcome]) -> QueryAnswer | None:
+    """Return the answer for a function whose request was not served or may be an error, or None."""
+    for problem in problems:
+        if not problem.is_served:
+            error = f"{problem.code}: {problem.detail}"
+            return QueryAnswer(error=error, failure=_classify_outage(problem.code))
+    suspect = next((it for it in problems if it.code == SUSPECTED_ERROR), None)
+    return QueryAnswer(suspect.detail, suspected_error=suspect.condition) if suspect else None
+
+
+def _build_report(
+    run: PropertyRun, activity: Activity, result: CallResult, error_kind: QueryFailure
+) -> FunctionReport:
     responses = [
         f"{exchange.describe()}: {exchange.response.status_code}"
         for exchange in activity.requests.exchanges
@@ -475,7 +519,8 @@ def _build_report(run: PropertyRun, activity: Activity, result: CallResult) -> F
         error = describe_user_exception(result.error)
         error += f"; after {problem.code}: {problem.detail}" if problem else ""
     observed = [*dict.fromkeys((*run._observed, *responses))][:MAX_RECORDED_OBSERVATIONS]
-    return FunctionReport(observed, run._comparisons, result.passed_assertions, failure, error)
+    report = FunctionReport(observed, run._comparisons, result.passed_assertions, failure)
+    return replace(report, error=error, error_kind=error_kind) if error else report
 
 
 def _find_local_operations(error: BaseException) -> list[int]:

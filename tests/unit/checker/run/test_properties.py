@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from random import Random
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from tests.support.builders import histories
+from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import default_budget
 from weaklink.checker.run.properties import PropertyChecker
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.exit_codes import EXIT_ERROR
+from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.history.history import History
@@ -114,7 +117,7 @@ def test_order_pending_at_query_time_may_be_absent() -> None:
     assert check_property(ALWAYS_PROPERTY, *orders, query_result(9, [[1]])).verdict == "invalid"
 
 
-def test_failed_query_is_ignored_unless_it_is_the_last() -> None:
+def test_failed_query_is_excused_at_startup_but_not_at_the_end() -> None:
     orders = order_ops(0, 1, 1, ok)
     failed_query = query_result(4, None, error="connection refused")
     assert (
@@ -163,14 +166,14 @@ def test_operation_without_the_field_prevents_a_pass() -> None:
     assert every.has_code("property-shape-mismatch")
 
 
-def test_shape_error_gives_the_status_error() -> None:
+def test_shape_error_is_unknown_so_that_it_hides_no_violation() -> None:
     orders = order_ops(0, 1, 1, ok)
     result = check_property(EVENTUALLY_PROPERTY, *orders, query_result(9, [[1, "paid"]]))
-    assert compare_with_expected("p", result, {"p": "invalid"}).exit_code == EXIT_ERROR
+    assert compare_with_expected("p", result, {"p": "invalid"}).exit_code == EXIT_UNKNOWN
 
 
 def test_lookups_are_checked() -> None:
-    query = {"get": "/{order.id}", "expect": "{order.id}"}
+    query = {"get": "/{order.id}", "expect": "{order.id}", "not_found_on": 404}
     spec, orders = {"name": "each order is there", "eventually": query}, order_ops(0, 1, 1, ok)
     assert (
         check_property(
@@ -184,46 +187,65 @@ def test_lookups_are_checked() -> None:
     assert result.findings[0].identity == {"found": "nothing"}
 
 
-@pytest.mark.parametrize(("fault_at_ms", "verdict"), [(500, "valid"), (20_000, "unknown")])
-def test_failed_queries_of_always_count_only_without_a_fault(
-    fault_at_ms: int, verdict: str
-) -> None:
+def test_failed_queries_are_excused_as_documented(seeds: Seeds) -> None:
     faults = histories.build_history(
-        histories.fault_op(fault_at_ms, "kill", fault="kill", state="installed", targets=["n1"]),
-        histories.fault_op(fault_at_ms + 1000, "start", fault="kill", state="healed"),
+        histories.fault_op(8200, "kill", fault="kill", state="installed", targets=["n1"]),
+        histories.fault_op(10_200, "start", fault="kill", state="healed"),
     )
-    failures = [
-        query_result(2 * n + 1, None, phase="poll", error="500", evaluated=n, failed=n)
-        for n in range(1, 6)
-    ]
-    final = query_result(30, None, phase="final", result=[], evaluated=6, failed=5)
-    spec = {"name": "each order is there", "always": {"sql": "select", "expect": "empty"}}
-    assert check_property(spec, *faults.ops, *failures, final).verdict == verdict
+    (prop,) = parse_properties([{"name": "p", "always": {"get": "/", "expect": 0}}], None)
+    verdicts = Counter[bool]()
+    for seed in seeds(150):
+        rng = Random(seed)
+        is_live, recovery_s = rng.random() < 0.5, rng.choice([None, 2, 8])
+        kind, first = rng.choice(["unserved", "timeout", "served", "declared"]), rng.randint(2, 20)
+        failing = range(first, first + rng.choice([1, 1, 2, 4]))
+        evaluations = [
+            query_result(
+                at,
+                None,
+                sent_at=at,
+                property="p",
+                phase="final" if at == 25 else "poll",
+                **({"error": "x", "failure": kind} if at in failing else {"result": 0}),
+            )
+            for at in range(1, 26)
+        ]
+        window = range(9, 11 + (recovery_s or 5))
+        outside = [at for at in failing if at not in window]
+        is_excused = kind == "declared" or (
+            kind != "served"
+            and (
+                len(outside) <= (is_live and kind == "timeout")
+                or (recovery_s is None and first in window)
+            )
+        )
+        checker = PropertyChecker(prop, recovery_s and recovery_s * SECOND, is_live=is_live)
+        result = checker.check(build_history(*faults.ops, *evaluations), default_budget())
+        assert result.verdict == ("valid" if is_excused else "unknown")
+        assert all(finding.remedy for finding in result.findings)
+        verdicts[is_excused] += 1
+    assert min(verdicts[True], verdicts[False]) > 30
 
 
 NOT_FOUND = {"result": None, "not_found": True}
 
 
 @pytest.mark.parametrize(
-    ("options", "answers", "verdict", "has_warning"),
+    ("options", "answers", "verdict"),
     [
-        ({"expect": "empty"}, [NOT_FOUND], "unknown", False),
-        ({"expect": "empty", "not_found_on": 404}, [NOT_FOUND], "valid", True),
-        ({"expect": "empty", "get": "/orders/{order.id}"}, [NOT_FOUND], "valid", True),
-        ({"expect": "empty", "get": "/oders/{order.id}"}, [NOT_FOUND], "unknown", False),
-        ({"expect": "empty", "get": "/drafts/{order.id}"}, [NOT_FOUND], "unknown", False),
-        ({"expect": "empty"}, [{"result": {"id": 1}}, NOT_FOUND], "valid", False),
-        ({"expect": "empty"}, [{"result": []}], "valid", False),
-        ({}, [NOT_FOUND], "invalid", False),
-        ({}, [{"result": {"id": 1, "error": None}}], "valid", False),
-        ({}, [{"result": {"id": 1, "error": "not found"}}], "unknown", False),
-        ({}, [{"result": {"id": 1, "error": "not found", "shard": 3}}], "valid", True),
-        ({}, [{"result": {"id": 1, "error": "introuvable"}}], "valid", True),
-        ({"ok_if": {"path": "id"}}, [{"result": {"id": 1, "error": "not found"}}], "valid", False),
+        ({"expect": "empty"}, [NOT_FOUND], "unknown"),
+        ({"expect": "empty", "not_found_on": 404}, [NOT_FOUND], "valid"),
+        ({"expect": "empty", "get": "/orders/{order.id}"}, [NOT_FOUND], "valid"),
+        ({"expect": "empty", "get": "/oders/{order.id}"}, [NOT_FOUND], "unknown"),
+        ({"expect": "empty", "get": "/drafts/{order.id}"}, [NOT_FOUND], "unknown"),
+        ({"expect": "empty"}, [{"result": {"id": 1}}, NOT_FOUND], "valid"),
+        ({"expect": "empty"}, [{"result": []}], "valid"),
+        ({}, [NOT_FOUND], "invalid"),
+        ({}, [{"result": {"id": 1}}], "unknown"),  # The history has no control lookup.
     ],
 )
 def test_lookups_that_may_have_found_nothing_do_not_pass_silently(
-    options: dict[str, Any], answers: list[Any], verdict: str, has_warning: bool
+    options: dict[str, Any], answers: list[Any], verdict: str
 ) -> None:
     query = {"get": "/{order.id}", "expect": "not_empty", "settle": "1s", **options}
     results = [
@@ -232,4 +254,4 @@ def test_lookups_that_may_have_found_nothing_do_not_pass_silently(
     ]
     spec = {"name": "each order is there", "eventually": query}
     result = check_property(spec, *order_ops(0, 1, 1, ok), *results)
-    assert (result.verdict, "warning" in result.data) == (verdict, has_warning)
+    assert result.verdict == verdict

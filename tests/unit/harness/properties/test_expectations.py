@@ -216,56 +216,22 @@ def test_suggested_path_selects_the_expected_values(document: Any) -> None:
         ("o-{order.id}", ["o-1", "o-1"], "wrong-value"),
         ("empty", [NOT_FOUND, []], "holds"),
         ("empty", [NOT_FOUND, {"id": 2}], "not-empty"),
-        ("not_empty", [{"id": 1, "tags": []}, {"id": 2, "state": "paid"}], "holds"),
-        ("not_empty", [{"state": "new"}, {"state": "paid", "note": "gift"}], "holds"),
-        ("not_empty", [{"id": 1}, {"status": "not_found", "message": "No"}], "shape-mismatch"),
-        ("not_empty", [{"order": {"id": "1"}}, {"detail": "No order 2"}], "shape-mismatch"),
-        ("not_empty", [{"id": 1}, {"status": "not_found"}, NOT_FOUND], "items-missing"),
-        ("empty", [{"id": 1}, {"status": "not_found"}], "not-empty"),
-        ({"equals": {"id": "{order.id}"}}, [{"id": 1}, {"status": "not_found"}], "wrong-value"),
-        # In these two, an id matches another member by chance.
-        ("not_empty", [{"id": 1}, {"code": 2}, {"code": 2}], "shape-mismatch"),
-        ("not_empty", [{"count": 1}, {"count": 1}, {"count": 1, "note": "gift"}], "holds"),
-        ("not_empty", [{"items": [{"id": 1}]}, {"items": []}], "shape-mismatch"),
-        ("not_empty", [{"data": {"order": {"id": 1}}}, {"data": {"order": None}}], "items-missing"),
-        ("not_empty", [{"data": {"order": None}}], "shape-mismatch"),
-        ("not_empty", [{"data": {"order": None}, "cost": 9}], "shape-mismatch"),
-        ("not_empty", [{"id": 1}, {"result": {"orders": []}}], "shape-mismatch"),
-        (
-            "not_empty",
-            [{"found": True, "_id": "1"}, {"found": False, "_id": "2"}],
-            "shape-mismatch",
-        ),
+        ("not_empty", [{"id": 1, "tags": [], "state": "paid"}], "holds"),
         ("not_empty", [{"order": {"state": "paid", "note": None}}], "holds"),
-        ("empty", [{"data": {"order": None}}], "shape-mismatch"),
-        ("not_empty", [{"id": 1, "error": "not found"}], "shape-mismatch"),
-        ("not_empty", [{"id": 1, "found": False}], "shape-mismatch"),
-        ("not_empty", [{"data": {"id": 1, "found": False}}], "shape-mismatch"),
-        ("not_empty", [{"id": 1, "statusCode": 404}], "shape-mismatch"),
-        ("not_empty", [{"id": "1", "errors": [{"code": "NoSuchKey"}]}], "shape-mismatch"),
-        ("not_empty", [text("Order 1 doesn't exist")], "shape-mismatch"),
-        ("empty", [{"id": 1, "error": "not found"}], "shape-mismatch"),
-        ("not_empty", [{"id": 1, "error": "declined"}, {"id": 2, "note": "not found"}], "holds"),
-        ("not_empty", [{"id": 1, "file": "a.txt", "error": "not found"}], "holds"),
+        ("not_empty", [{"id": 1}, {"id": 2, "state": "weg"}], "ambiguous-result"),
+        ("not_empty", [{"id": 1}, {"state": "weg"}, NOT_FOUND], "items-missing"),
+        ("not_empty", [{"items": [], "took": 9}], "ambiguous-result"),
+        ("not_empty", [{"id": 1, "x": False}], "ambiguous-result"),
+        ("not_empty", [{"data": {"order": None}}], "items-missing"),
+        ("empty", [{"data": {"order": None}}], "ambiguous-result"),
+        ({"equals": {"id": "{order.id}"}}, [{"id": 1}, {"state": "weg"}], "wrong-value"),
     ],
 )
 def test_lookups_are_combined(expect: Any, results: list[Any], code: str) -> None:
     lookups = tuple(QueryLookup({"id": n}, as_answer(found)) for n, found in enumerate(results, 1))
     prop = parse_query({"get": "/{order.id}", "expect": expect})
-    evaluation = Evaluation(EvaluationPhase.POLL, 0, 0, lookups=lookups)
-    assert short_code(assess_evaluation(prop, evaluation, OperationLog(), None)) == code
-
-
-@pytest.mark.parametrize(
-    ("found", "code"), [({"item": "pen"}, "holds"), ({"status": "gone"}, "shape-mismatch")]
-)
-def test_object_with_any_value_of_its_operation_is_a_record(found: Any, code: str) -> None:
-    lookups = (
-        QueryLookup({"id": 1, "item": "pen"}, QueryAnswer({"id": 1})),
-        QueryLookup({"id": 2, "item": "pen"}, QueryAnswer(found)),
-    )
-    prop = parse_query({"get": "/{order.id}", "expect": "not_empty"})
-    evaluation = Evaluation(EvaluationPhase.POLL, 0, 0, lookups=lookups)
+    control = QueryLookup({"id": 99}, NOT_FOUND)
+    evaluation = Evaluation(EvaluationPhase.POLL, 0, 0, lookups=lookups, control=control)
     assert short_code(assess_evaluation(prop, evaluation, OperationLog(), None)) == code
 
 
@@ -310,13 +276,8 @@ def test_single_cell_with_a_list_is_that_list(cell: Any, expect: Any, code: str)
     assert short_code(assessment) == code
 
 
-def test_loss_in_a_result_of_a_round_size_has_a_hint() -> None:
-    assert "next_page" in assess([*range(20)], acked=range(30), expect=EACH).hint
-    assert "next_page" not in assess([*range(19)], acked=range(30), expect=EACH).hint
-
-
 @pytest.mark.parametrize(("key", "advice"), [("stok", "stock"), ("price", "to_number")])
 def test_advice_keeps_the_filter_of_a_path(key: str, advice: str) -> None:
     answer = QueryAnswer({"items": [{"stock": 1, "price": "5.00"}]}, path_missing=True)
-    message = assess(answer, value_path=f"items[?{key} < `0`]", expect="empty").message
-    assert advice in message.partition("correct the path")[2]
+    remedy = assess(answer, value_path=f"items[?{key} < `0`]", expect="empty").remedy
+    assert advice in remedy.partition("correct the path")[2]

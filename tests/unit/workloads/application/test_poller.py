@@ -16,7 +16,8 @@ from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import default_budget
 from weaklink.checker.run.properties import PropertyChecker
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.client.requests import QueryResult, ServiceRequest
+from weaklink.harness.client.http_query import QueryError
+from weaklink.harness.client.requests import QueryFailure, QueryResult, ServiceRequest
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.drivers.live import clocks_and_timers
 from weaklink.harness.history.history import History
@@ -26,6 +27,8 @@ from weaklink.harness.properties.watch_periods import apply_default_periods
 from weaklink.workloads.application.poller import PropertyPoller
 
 ERROR = ConnectionError("refused")
+DECLARED = QueryError("busy", QueryFailure.DECLARED)
+SERVED = QueryError("not yet", QueryFailure.SERVED)
 Timeline = Callable[[float], Any]  # The result of a query, or its error, at a time in seconds.
 
 
@@ -107,13 +110,16 @@ def always(**query: Any) -> dict[str, Any]:
     [
         pytest.param(lambda t: 0, "valid", id="holds"),
         pytest.param(lambda t: max(0, 60 - int(t)), "valid", id="slow progress"),
+        pytest.param(lambda t: SERVED if t < 3 else 0, "valid", id="not yet"),
         pytest.param(lambda t: max(3, 60 - int(t)), "property-wrong-value", id="stuck"),
         pytest.param(lambda t: 1 + int(t) % 2, "property-wrong-value", id="oscillates"),
         pytest.param(lambda t: 999 - int(t), "property-still-converging", id="too slow"),
         pytest.param(lambda t: int(t > 25), "property-wrong-value", id="breaks late"),
         pytest.param(lambda t: int(10 < t < 14), "valid", id="breaks briefly"),
         pytest.param(lambda t: int(t % 10 > 6), "property-wrong-value", id="keeps breaking"),
-        pytest.param(lambda t: ERROR if 10 < t < 14 else 0, "valid", id="fails briefly"),
+        pytest.param(
+            lambda t: ERROR if 10 < t < 14 else 0, "property-query-failed", id="fails briefly"
+        ),
         pytest.param(lambda t: ERROR if t > 10 else 0, "property-query-failed", id="fails late"),
         pytest.param(lambda t: ERROR if 4 < t < 7 else 1, "property-wrong-value", id="flaky"),
         pytest.param(lambda t: {"n": 0}, "property-shape-mismatch", id="wrong shape"),
@@ -130,9 +136,14 @@ def test_verdict_of_eventually(timeline: Timeline, code: str) -> None:
         pytest.param(lambda t: int(3 < t < 5), "property-wrong-value", id="during the workload"),
         pytest.param(lambda t: int(20 < t < 22), "property-wrong-value", id="while settling"),
         pytest.param(lambda t: ERROR if t > 3 else 0, "property-query-failed", id="fails late"),
-        pytest.param(lambda t: ERROR if 38 < t < 43 else 0, "valid", id="final query is retried"),
-        pytest.param(lambda t: ERROR if t < 25 else 0, "valid", id="starts slowly"),
-        pytest.param(lambda t: ERROR if int(t) % 9 == 4 else 0, "valid", id="fails occasionally"),
+        pytest.param(
+            lambda t: DECLARED if 38 < t < 43 else 0, "valid", id="final query is retried"
+        ),
+        pytest.param(lambda t: ERROR if t < 4 else 0, "valid", id="starts slowly"),
+        pytest.param(lambda t: ERROR if t < 25 else 0, "property-query-failed", id="starts late"),
+        pytest.param(
+            lambda t: ERROR if int(t) == 4 else 0, "property-query-failed", id="fails once"
+        ),
         pytest.param(lambda t: ERROR if int(t) % 2 else 0, "property-query-failed", id="flaky"),
         pytest.param(lambda t: "NaN" if t < 2 else 0, "property-wrong-value", id="shape is known"),
     ],
@@ -146,7 +157,7 @@ def test_polling_backs_off_and_ends_at_the_deadline() -> None:
     assert 100 <= run.duration_s < 101 and run.records == 2 and run.queries < 30
 
 
-@pytest.mark.parametrize("result", [0, 1, ERROR])
+@pytest.mark.parametrize("result", [0, 1, DECLARED])
 def test_long_run_records_few_evaluations_but_counts_all(result: Any) -> None:
     run = poll(lambda t: result, always(), workload_s=600)
     assert run.records < 15

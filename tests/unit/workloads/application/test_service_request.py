@@ -372,7 +372,10 @@ def test_values_in_a_url_are_quoted_but_a_link_is_not() -> None:
     ("keys", "first"),
     [
         ({}, http(200, {"ids": [1]}, Link='</?page=2>; rel="next"')),
-        ({}, http(200, {"ids": [1], "next": "http://api/?page=2", "has_more": True})),
+        (
+            {"next_page": {"path": "next"}},
+            http(200, {"ids": [1], "next": "http://api/?page=2", "has_more": True}),
+        ),
         ({"next_page": {"path": "at", "parameter": "page"}}, http(200, {"ids": [1], "at": 2})),
     ],
 )
@@ -386,9 +389,9 @@ def test_query_reads_all_pages(keys: Any, first: bytes) -> None:
 
 def test_first_page_is_not_taken_for_the_whole_list() -> None:
     page = http(200, {"ids": [1], "total": 2, "next_cursor": "x"})
-    assert run_query({"get": "/", "value_path": "total"}, page).value == 2
-    with pytest.raises(InfrastructureError):
-        run_query({"get": "/", "value_path": "ids"}, page)
+    assert run_query({"get": "/", "value_path": "total"}, page) == QueryResult(2)
+    assert run_query({"get": "/", "value_path": "ids[0]"}, page) == QueryResult(1)
+    assert run_query({"get": "/", "value_path": "length(ids)"}, page).outline
 
 
 @pytest.mark.parametrize(
@@ -417,8 +420,7 @@ def test_query_counts_pages(key: str, second: int) -> None:
     first = http(200, {"ids": [1, 2], "has_more": True})
     responses = {"/?at=0": first, f"/?at={second}": http(200, {"ids": [3]})}
     assert run_query(query, responses).value == [1, 2, 3]
-    with pytest.raises(InfrastructureError):  # The server ignores the parameter.
-        run_query(query, first)
+    assert run_query(query, first).outline  # The server ignores the parameter.
 
 
 def test_scan_is_followed_without_duplicates() -> None:
@@ -435,8 +437,7 @@ def test_scan_is_followed_without_duplicates() -> None:
 def test_error_envelope_is_neither_a_success_nor_a_result() -> None:
     response = http(200, {"ok": False, "error": "busy"})
     assert run_op({"post": "/"}, response).type == "info"
-    with pytest.raises(InfrastructureError):
-        run_query({"get": "/"}, response)
+    assert run_query({"get": "/"}, response).suspected_error
     assert run_query({"get": "/", "not_found_if": NOT_OK}, response).not_found
 
 

@@ -25,7 +25,7 @@ from weaklink.harness.properties.operations import OperationLog
 from weaklink.harness.properties.syntax import PythonProperty
 from weaklink.workloads.application.login import LoginStep
 from weaklink.workloads.application.queries import QueryExecutor
-from weaklink.workloads.application.users.api import User
+from weaklink.workloads.application.users.api import Indeterminate, User
 from weaklink.workloads.application.users.client import UserClientFactory
 from weaklink.workloads.application.users.property_run import (
     PropertyEvaluator,
@@ -204,13 +204,13 @@ def test_bug_ends_the_run(evaluator: Evaluator, function: Function, message: str
 
 def test_other_exception_is_a_failed_query_with_a_location(evaluator: Evaluator) -> None:
     assessment = evaluator.assess(lambda run: run.stub("pay").calls[0])
-    assert assessment.status is AssessmentStatus.FAILED
+    assert assessment.status is AssessmentStatus.UNDECIDED  # No fault excuses it.
     assert "test_property_functions.py:" in assessment.message
     assert "IndexError" in assessment.message
 
 
 def test_assertion_inside_a_library_is_a_failed_query(evaluator: Evaluator) -> None:
-    assessment = evaluator.assess(lambda run: vars(cookiejar)["split_header_words"]("text"))
+    assessment = evaluator.assess(lambda run: vars(cookiejar)["split_header_words"](run.url()))
     assert assessment.status is AssessmentStatus.FAILED
 
 
@@ -225,6 +225,38 @@ def test_outage_discards_assertions(
 
     monkeypatch.setattr(httpx.HTTPTransport, "handle_request", lambda *_: httpx.Response(status))
     assert evaluator.assess(function).status is expected
+
+
+def test_expired_login_is_renewed_within_the_evaluation(
+    evaluator: Evaluator, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def function(run: PropertyRun) -> None:
+        run.http.get("/orders")
+
+    responses = map(httpx.Response, (200, 401, 200))
+    monkeypatch.setattr(httpx.HTTPTransport, "handle_request", lambda *_: next(responses))
+    assert evaluator.assess(function).status is AssessmentStatus.HOLDS
+
+
+def test_response_that_looks_like_an_error_is_a_question(
+    evaluator: Evaluator, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def ignore(run: PropertyRun) -> None:
+        run.http.get("/orders")
+
+    def accept(run: PropertyRun) -> None:
+        run.user.accept_response(run.http.get("/orders"))
+
+    def give_up(run: PropertyRun) -> None:
+        if run.http.get("/orders").json()["error"]:
+            raise Indeterminate
+
+    monkeypatch.setattr(
+        httpx.HTTPTransport, "handle_request", lambda *_: httpx.Response(200, json={"error": "x"})
+    )
+    assert evaluator.assess(ignore).code == "property-ambiguous-result"
+    assert evaluator.assess(accept).status is AssessmentStatus.HOLDS
+    assert evaluator.assess(give_up).is_unserved
 
 
 def test_misspelled_field_is_no_violation(evaluator: Evaluator) -> None:
