@@ -30,7 +30,7 @@ system:
     d: {put: &d /v1/buckets/b/collections/c/records/d, headers: *me, oneshot: true, depends_on: c}
 workload:
   operations:
-    add: {patch: *d, headers: *me, json: {data: {"{unique}": bought}}}
+    add: {patch: *d, headers: *me, json: {data: {"{unique}": bought}}, unknown_if: {status: 503}}
 properties:
   - name: what was added is in the document
     eventually: {get: *d, headers: *me, value_path: keys(data),

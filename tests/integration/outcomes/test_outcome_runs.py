@@ -117,3 +117,22 @@ def test_guess_does_not_make_a_property_fail(tmp_path: Path) -> None:
     check = "assert len(run.acknowledged('read')) == len(run.http.get('/items').json())"
     result = run(tmp_path, "warn", WRITER + PROPERTY + check)
     assert list_problems(result) == {"operation-assertions": "unknown", "stored": "unknown"}
+
+
+@pytest.mark.real
+def test_idle_database_connections_do_not_fail_after_a_restart(tmp_path: Path) -> None:
+    plan = """
+    system: {services: {db: postgres, cache: redis}}
+    workload: {operations: {query: {sql: select 1}, ping: {redis: [PING]}}}
+    nemesis:
+      - {fault: kill, targets: db, at: 10s, duration: 1s}
+      - {fault: kill, targets: cache, at: 10s, duration: 1s}
+    checkers: [availability]
+    driver: sim
+    concurrency: 10
+    rate: 2
+    time_limit: 30s
+    """
+    (tmp_path / "plan.yaml").write_text(plan)
+    built = build.load_built_plan(tmp_path / "plan.yaml")
+    assert list_problems(run_plan(built, RunOptions(results_dir=tmp_path / "results"))) == {}

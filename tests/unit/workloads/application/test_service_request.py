@@ -12,6 +12,7 @@ from typing import Any
 from uuid import UUID
 
 import pytest
+import yaml
 
 from tests.support.builders.programs import option_errors
 from weaklink.harness.base.errors import InfrastructureError
@@ -25,6 +26,7 @@ from weaklink.harness.client.sql import DRIVERS_BY_SCHEME, IdleSqlSessions
 from weaklink.harness.client.sql_session import SqlColumn, SqlStatementError
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
+from weaklink.harness.history.operation_report import get_operation_report
 from weaklink.systems.services.commands import capture_command
 from weaklink.workloads.application.login import SessionKeeper
 from weaklink.workloads.application.operations import ServiceClient
@@ -445,3 +447,30 @@ def test_decimal_alternatives_and_doubled_braces_are_expanded() -> None:
     body = {"price": "{1.50|1.5}", "job": '{{"id": {unique}}}'}
     value = run_op({"post": "/", "json": body}, http(200)).value
     assert (value["price"], value["job"]) == (1.5, '{"id": 1}')
+
+
+@pytest.mark.parametrize(
+    ("operation", "response", "expected"),
+    [
+        ({"post": "/"}, http(409), ("fail", "status-409", True)),
+        ({"post": "/"}, http(429), ("fail", "status-429", False)),
+        ({"post": "/"}, http(500), ("info", "status-500", False)),
+        ({"post": "/"}, http(200, {"id": 7, "ok": False}), ("info", "suspected-error", True)),
+        ({"post": "/"}, http(303, location="/sign-in?to=1"), ("info", "suspected-error", True)),
+        ({"post": "/", "ok_if": {"path": "id"}}, http(200, {}), ("info", "unconfirmed", True)),
+        ({"get": "/", "capture": {"id": "id"}}, http(200, {}), ("ok", "capture-failed", True)),
+        ({"redis": ["GET", "k"]}, b"$-1\r\n", ("ok", "no-rows", True)),
+        ({"redis": ["SETNX", "k", 1]}, b":0\r\n", ("fail", "refused", True)),
+        ({"redis": ["INCR", "k"]}, b"-ERR item 7 is read only\r\n", ("fail", "error-reply", True)),
+        ({"redis": ["INCR", "k"]}, b"-LOADING please wait\r\n", ("fail", "refused", False)),
+        ({"run": ["false"]}, b"", ("info", "failed", False)),
+    ],
+)
+def test_reported_condition_declares_the_error(
+    operation: dict[str, Any], response: bytes, expected: tuple[str, str, bool]
+) -> None:
+    op = run_op(operation, response)
+    assert (op.type, op.code, op.served) == expected and not op.declared
+    condition = yaml.safe_load(get_operation_report(op).condition)
+    op = run_op(operation | {"fail_if": condition}, response)
+    assert (op.type, op.declared) == ("fail", True)
