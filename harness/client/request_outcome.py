@@ -87,9 +87,10 @@ def apply_declarations(
     except DeclaredFailureError:
         return replace(declared, type=FAIL, code="refused")
     except IndeterminateError as error:
+        code, detail = error.args
         if response.matches_any(template.unknown_if):
-            return RequestOutcome(INFO, *error.args, is_served=False, is_declared=True)
-        return RequestOutcome(INFO, *error.args, condition=_suggest_condition(template, response))
+            return RequestOutcome(INFO, code, detail, is_served=False, is_declared=True)
+        return RequestOutcome(INFO, code, detail, condition=_suggest_condition(template, response))
     if outcome is DeclaredOutcome.NOT_FOUND and (template.capture or not template.get):
         return replace(declared, type=FAIL, code=NOT_FOUND_CODE)
     if outcome is DeclaredOutcome.NOT_FOUND or response.matches_any(template.ok_if):

@@ -140,7 +140,7 @@ class Activity:
         return exchange
 
     def count_assertion(self, trace: AssertionTrace) -> None:
-        """Note an `assert` statement that held."""
+        """Note an `assert` statement that held after the call may have got a response."""
         exchanges = self.requests.exchanges[:]
         if exchanges:
             exchanges[-1].is_asserted = True
@@ -382,9 +382,13 @@ class UserSession:
         future: Future[CallResult] = Future()
         future.set_running_or_notify_cancel()
 
+        def on_pass(trace: AssertionTrace) -> None:
+            if activity.requests.exchanges or self._population.uses_other_clients:
+                activity.count_assertion(trace)
+
         def run() -> None:
             self.activity = activity
-            HOOKS.reset(activity.count_assertion)
+            HOOKS.reset(on_pass)
             try:
                 activity.require_active()
                 result = CallResult(function(), None, HOOKS.passed)

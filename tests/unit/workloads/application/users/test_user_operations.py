@@ -199,6 +199,7 @@ def test_false_assertion_records_whether_its_requests_were_served(
     ("body", "checks"),
     [
         (f"assert {POST}.is_success", 0),
+        (f"assert self.unique() > 0; {POST}", 0),
         (f"code = {POST}.status_code; assert code in (200, 201)", 0),
         (f"if {GET}.is_error: assert 1", 0),
         (f"assert {POST}.json()['stock'] >= 0", 1),
