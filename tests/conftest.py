@@ -87,6 +87,26 @@ def pytest_configure(config: pytest.Config) -> None:
         raise pytest.UsageError("--rewrite is for local use: golden traces are never written in CI")
 
 
+@pytest.fixture(autouse=True, scope="session")
+def require_remedies() -> Iterator[None]:
+    """Fail any test in which a built-in checker gives an unknown verdict without a remedy."""
+    from weaklink.harness.contracts.checker import CheckResult
+    from weaklink.harness.contracts.findings import Finding
+
+    create = CheckResult.unknown
+
+    @functools.wraps(create)
+    def create_checked(finding: Finding, data: dict[str, Any] | None = None) -> CheckResult:
+        is_built_in = sys._getframe(1).f_globals["__name__"].startswith("weaklink.checker.")
+        if is_built_in and not finding.remedy:
+            pytest.fail(f"no remedy for {finding!r}")
+        return create(finding, data)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(CheckResult, "unknown", staticmethod(create_checked))
+        yield
+
+
 @pytest.fixture
 def skip_plots(monkeypatch: pytest.MonkeyPatch) -> None:
     """Write reports without drawing their plots, which takes seconds for each run."""

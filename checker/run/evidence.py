@@ -188,8 +188,7 @@ def _explain_failures(name: str, calls: Sequence[Call], make_optional: str) -> F
     )
     return FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
         f"`{name}` never succeeded: {errors}",
-        remedy=f"Correct the request; --smoke shows it. If it is meant to be rejected, "
-        f"{make_optional}.",
+        remedy=f"Correct the request. If it is meant to be rejected, {make_optional}.",
         operation=name,
         errors={code: len(by_code[code]) for code in codes},
     )

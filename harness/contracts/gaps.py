@@ -60,6 +60,16 @@ class Gap(Struct, frozen=True):
     def __str__(self) -> str:
         return f"{self.message} [{self.code}{', accepted' if self.is_accepted else ''}]"
 
+    @property
+    def advice(self) -> str:
+        """The remedy, followed by how to accept the gap unless it is accepted already."""
+        return self.remedy if self.is_accepted else self.to_finding().remedy
+
+    def format_lines(self) -> list[str]:
+        """Return the paragraph about a gap of a whole search."""
+        heading = f"Not checked: {self}" if self.is_accepted else f"UNKNOWN  {self}"
+        return [heading, *(f"  {line}" for line in self.advice.splitlines())]
+
     def to_finding(self) -> Finding:
         """Return the gap as the reason for an unknown verdict."""
         accept = f"To pass without this check, add `accept_gaps: [{self.code}]` to the plan."

@@ -67,6 +67,9 @@ def format_job_summary(triage: TriageReport, links: GitHubLinks, notes: list[str
     """
     notes = [*notes, *describe_gap_counts(triage.sessions[-1].gaps)]
     parts = [f"## {format_triage_title(triage)}", *(f"> {escape_markdown(note)}" for note in notes)]
+    for name, gaps in triage.search_gaps.items():
+        text = "\n".join(line for gap in gaps for line in gap.format_lines())
+        parts += [f"### Gaps of {escape_markdown(name)}", format_code_block(text)]
     detailed = select_active_groups(triage)[:MAX_DETAILED_GROUPS]
     for group in detailed:
         parts += _format_group_details(group, links)

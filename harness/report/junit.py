@@ -12,6 +12,7 @@ from xml.etree import ElementTree as xml
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED, EXIT_OK
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.report.evidence import describe_evidence
 from weaklink.harness.report.warnings import explain_outcome, order_failures_first
 from weaklink.harness.store.file_ownership import JUNIT_REPORT, check_replaceable
@@ -34,6 +35,12 @@ class JUnitTest(NamedTuple):
     type: str
     message: str
     text: str
+
+
+def make_gap_test(gap: Gap) -> JUnitTest:
+    """Return the test for a gap of a whole search. It is an error unless the gap is accepted."""
+    tag = "skipped" if gap.is_accepted else "error"
+    return JUnitTest(f"gap: {gap.message}", tag, gap.code, str(gap), gap.advice)
 
 
 def write_junit_xml(
@@ -59,7 +66,9 @@ def write_junit_xml(
             root, "testsuite", _count_results(runs, skipped_exit_codes), name=plan
         )
         # The runs of a sweep share one seed, and differ in their titles.
-        shows_titles = len({run.title for run in runs}) > 1 or bool(extra_tests)
+        shows_titles = len({run.title for run in runs}) > 1 or (
+            bool(extra_tests) and len(runs) == 1
+        )
         for run in runs:
             suite.append(case := _build_test_case(run, skipped_exit_codes))
             if shows_titles:

@@ -14,7 +14,7 @@ from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.steps import Step, StepEffect, StepFault
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.report.html.run_page import create_jinja_env, read_stylesheet
-from weaklink.harness.report.junit import JUnitTest
+from weaklink.harness.report.junit import JUnitTest, make_gap_test
 
 SYMBOLS = {
     "passed": ".",
@@ -146,14 +146,9 @@ def format_text(
             lines.append(f"  Failure:   {results_dir / first.directory / 'failure.md'}")
         lines += [f"  Reproduce: {first.reproduce}", ""]
     for gap in gaps:
-        heading = f"Not checked: {gap}" if gap.is_accepted else f"UNKNOWN  {gap}"
-        lines += [heading, *(f"  {line}" for line in _format_remedy(gap).splitlines()), ""]
+        lines += [*gap.format_lines(), ""]
     lines += [*(f"Note: {note}." for note in notes), format_totals(reports, gaps)]
     return "\n".join(lines)
-
-
-def _format_remedy(gap: Gap) -> str:
-    return gap.remedy if gap.is_accepted else gap.to_finding().remedy
 
 
 def list_junit_tests(reports: Sequence[CaseReport], gaps: Sequence[Gap]) -> list[JUnitTest]:
@@ -168,10 +163,7 @@ def list_junit_tests(reports: Sequence[CaseReport], gaps: Sequence[Gap]) -> list
         )
         for it in reports
     ]
-    for gap in gaps:
-        tag = "skipped" if gap.is_accepted else "error"
-        tests.append(JUnitTest(f"gap: {gap.message}", tag, gap.code, str(gap), _format_remedy(gap)))
-    return tests
+    return [*tests, *map(make_gap_test, gaps)]
 
 
 def render_page(

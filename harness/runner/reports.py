@@ -7,6 +7,7 @@ from pathlib import Path
 
 from weaklink.harness import report
 from weaklink.harness.base.log import is_quiet, log_warning
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.report import junit
 from weaklink.harness.runner.repro_command import executable_name
 from weaklink.harness.store.campaign_stats import describe_skipped_runs
@@ -18,13 +19,16 @@ def write_reports(
     results_dir: Path,
     junit_path: Path | None,
     tolerated_exit_codes: Collection[int] = (),
+    gaps: Sequence[Gap] = (),
 ) -> None:
     """Write results/index.html, and the JUnit XML file if `junit_path` is given.
 
-    Runs with one of the `tolerated_exit_codes` are not failures in the JUnit file.
+    Runs with one of the `tolerated_exit_codes` are not failures in the JUnit file. `gaps` are
+    those of the runs as a whole.
     """
     if junit_path is not None:
-        junit.write_junit_xml(junit_path, outcomes, tolerated_exit_codes)
+        tests = [*map(junit.make_gap_test, gaps)] if outcomes else []
+        junit.write_junit_xml(junit_path, outcomes, tolerated_exit_codes, tests)
     if outcomes:
         write_index(results_dir)
         note_skipped_runs(results_dir)

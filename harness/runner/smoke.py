@@ -12,6 +12,7 @@ from pathlib import Path
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.run.operation_assertions import OperationAssertionChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
 from weaklink.harness.base.durations import MS, SECOND
@@ -21,12 +22,14 @@ from weaklink.harness.base.errors import (
     UserError,
     describe_exception,
 )
-from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.log import redacting
 from weaklink.harness.base.request_trace import SMOKE_RESULT_F, TRACE_F
-from weaklink.harness.contracts.checker import Checker, Verdict
+from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver import DriverResult
 from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.findings import FindingCode, list_remedies
+from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
@@ -41,6 +44,7 @@ from weaklink.harness.runner.checkers import build_checkers, list_declared_opera
 from weaklink.harness.runner.components import build_driver
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.store.node_logs import list_nodes_with_logs, read_node_log
+from weaklink.harness.store.run_result import COMPLETENESS_CHECK, EVIDENCE_CHECK
 
 # A workload that chooses its operations at random runs until each has worked, within these limits.
 MAX_RANDOM_OPS, RANDOM_OPS_TIME_LIMIT, RANDOM_OPS_INTERVAL = 200, 10 * SECOND, 25 * MS
@@ -59,6 +63,7 @@ class SmokeStep(Struct, frozen=True):
         value: The value of an operation's completion.
         trace: The requests and responses; see `harness.base.request_trace`.
         dependencies: The names of the operations whose values it uses.
+        remedy: How to resolve the questions that the checkers ask about it.
     """
 
     kind: str
@@ -69,6 +74,7 @@ class SmokeStep(Struct, frozen=True):
     value: object = None
     trace: tuple[str, ...] = ()
     dependencies: tuple[str, ...] = ()
+    remedy: str = ""
 
 
 class SmokeResult(Struct, frozen=True):
@@ -89,7 +95,9 @@ class SmokeResult(Struct, frozen=True):
         """The exit code of the command."""
         if self.error:
             return EXIT_ERROR
-        return EXIT_OK if all(step.is_ok for step in self.steps) else EXIT_FAILED
+        if any(step.outcome == Verdict.INVALID for step in self.steps):
+            return EXIT_FAILED
+        return EXIT_OK if all(step.is_ok for step in self.steps) else EXIT_UNKNOWN
 
 
 def find_steps_to_correct(steps: Sequence[SmokeStep]) -> Iterator[list[SmokeStep]]:
@@ -99,7 +107,7 @@ def find_steps_to_correct(steps: Sequence[SmokeStep]) -> Iterator[list[SmokeStep
     failed check, such as a node's crash, nothing is listed: correct requests may have failed too.
     """
     has_success = any(it.kind == "operation" and it.outcome == "ok" for it in steps)
-    if not has_success or any(it.kind == "check" for it in steps):
+    if not has_success or any(it.kind == "check" and it.outcome == Verdict.INVALID for it in steps):
         return
     remaining = [*steps]
     while cause := next(filter(_needs_correction, remaining), None):
@@ -114,7 +122,7 @@ def find_steps_to_correct(steps: Sequence[SmokeStep]) -> Iterator[list[SmokeStep
 
 
 def _needs_correction(step: SmokeStep) -> bool:
-    return not step.is_ok and step.outcome != Verdict.INVALID
+    return not step.is_ok and step.outcome != Verdict.INVALID and step.kind != "check"
 
 
 def make_smoke_plan(built: BuiltPlan) -> Plan:
@@ -163,7 +171,11 @@ def run_smoke(runnable: Plan | BuiltPlan) -> SmokeResult:
             ending = DriverResult({}, infrastructure_errors=[describe_exception(error)])
         log_tails = _read_log_tails(directory)
     errors = ending.infrastructure_errors
-    steps = [*_list_steps(built, [*map(secrets.redact_op, events)], is_complete=not errors)]
+    redacted = [*map(secrets.redact_op, events)]
+    steps = [*_list_steps(built, redacted, is_complete=not errors)]
+    if not errors:
+        steps = [*_apply_checkers(built, redacted, steps)]
+        steps += _list_gaps(plan, secrets.redact(ending.gaps))
     dependencies = _find_dependencies(built)
     steps = [replace(it, dependencies=dependencies.get((it.kind, it.name), ())) for it in steps]
     steps += [
@@ -220,16 +232,18 @@ def _list_steps(
     built: BuiltPlan, events: Sequence[Op], *, is_complete: bool
 ) -> Iterator[SmokeStep]:
     """Yield the steps that the events of a smoke run show. Each operation appears once."""
-    plan, workload = built.plan, built.workload
+    workload = built.workload
     names = sorted(workload.workload_operations or workload.required_operations)
     declared = list_declared_operations(built, names)
     operations: dict[str, tuple[int, SmokeStep]] = {}
     properties: dict[str, SmokeStep] = {}
     for op, trace in _attach_traces(events):
         if op.f == SMOKE_RESULT_F and not op.is_client:
-            name, verdict, detail = op.value
+            name, verdict, detail, remedy = op.value
             is_valid = verdict == Verdict.VALID
-            properties[name] = SmokeStep("property", name, verdict, is_valid, detail, trace=trace)
+            properties[name] = SmokeStep(
+                "property", name, verdict, is_valid, detail, trace=trace, remedy=remedy
+            )
             continue
         rank, earlier = _rank_completion(op), operations.get(op.f)
         if earlier and earlier[1].detail.startswith("not-sent"):  # It waited for the login.
@@ -254,16 +268,51 @@ def _list_steps(
             is_optional = operation.min_ok_ops == 0
             yield SmokeStep("operation", name, "skipped", is_optional, reason)
     yield from properties.values()
+
+
+def _apply_checkers(
+    built: BuiltPlan, events: Sequence[Op], steps: Sequence[SmokeStep]
+) -> Iterator[SmokeStep]:
+    """Yield `steps` with the questions that the checkers of a full run ask, and further checks."""
     history = History(
         [replace(op, index=i) for i, op in enumerate(e for e in events if not _is_smoke_event(e))]
     )
+    evaluated = {step.name for step in steps if step.kind == "property"}
+    properties = [prop.name for prop in built.properties if prop.name not in evaluated]
+    checks = [*built.workload.checkers]
+    if built.plan.has_custom_operations:
+        checks = [OperationAssertionChecker.name, EVIDENCE_CHECK]
     checkers = build_checkers(built, reports_state=False)
-    for name in (prop.name for prop in built.properties if prop.name not in properties):
-        yield _check_history("property", name, checkers[name], history)
-    for name, checker in workload.checkers.items() if not plan.has_custom_operations else ():
-        step = _check_history("check", name, checker, history)
-        if step.outcome == Verdict.INVALID:  # So few operations may not be enough for a verdict.
-            yield step
+    selected = {name: checkers[name] for name in (*checks, *properties) if name in checkers}
+    results = CheckSuite(selected, history).results
+    # One operation of each type says nothing about thresholds, or about a built-in workload.
+    questions = [
+        (name, finding)
+        for name, result in results.items()
+        if name in checks and result.verdict == Verdict.UNKNOWN and built.plan.has_custom_operations
+        for finding in result.findings
+        if finding.code != FindingCode.TOO_FEW_OPERATIONS
+    ]
+    by_operation = {it.identity.get("operation"): it for _, it in reversed(questions)}
+    for step in steps:
+        question = by_operation.get(step.name) if step.kind == "operation" else None
+        yield replace(step, is_ok=False, remedy=question.remedy) if question else step
+    for name, result in results.items():
+        if name in properties or result.verdict == Verdict.INVALID:
+            yield _convert_result("property" if name in properties else "check", name, result)
+    for name, finding in questions:
+        if "operation" not in finding.identity:
+            yield _convert_result("check", name, CheckResult.unknown(finding))
+
+
+def _list_gaps(plan: Plan, gaps: Iterable[Gap]) -> Iterator[SmokeStep]:
+    """Yield a step for each of the driver's gaps that a full run would have too."""
+    for gap in mark_accepted(gaps, plan.accept_gaps):
+        if gap.code in (GapCode.STUB_ROUTE_MISSING, GapCode.STUB_REQUEST_INVALID):
+            verdict = Verdict.VALID if gap.is_accepted else Verdict.UNKNOWN
+            yield SmokeStep(
+                "check", COMPLETENESS_CHECK, verdict, gap.is_accepted, str(gap), remedy=gap.advice
+            )
 
 
 def _find_dependencies(built: BuiltPlan) -> dict[tuple[str, str], tuple[str, ...]]:
@@ -312,10 +361,10 @@ def _describe_error(error: object) -> str:
     return ": ".join(filter(None, map(str, parts)))
 
 
-def _check_history(kind: str, name: str, checker: Checker, history: History) -> SmokeStep:
-    result = CheckSuite({name: checker}, history).results[name]
-    is_valid = result.verdict == Verdict.VALID
-    return SmokeStep(kind, name, result.verdict, is_valid, result.summary or result.message or "")
+def _convert_result(kind: str, name: str, result: CheckResult) -> SmokeStep:
+    is_valid, detail = result.verdict == Verdict.VALID, result.summary or result.message or ""
+    remedy = "\n".join(list_remedies(result.findings, detail))
+    return SmokeStep(kind, name, result.verdict, is_valid, detail, remedy=remedy)
 
 
 def _read_log_tails(directory: Path) -> dict[str, list[str]]:

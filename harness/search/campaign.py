@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import math
 import secrets
+import sys
 import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from datetime import datetime
 from functools import partial
-from itertools import chain, product
+from itertools import chain, islice, product
 from pathlib import Path
 from typing import Generic, TypeVar
 
@@ -84,6 +85,14 @@ class CampaignOptions(Struct, frozen=True):
     max_time: Nanos
     executor: ExecutorConfig
     junit_path: Path | None = None
+
+    def select_required_plans(self, plan_count: int, first: int = 0) -> set[int]:
+        """Return the indexes of the plans that this shard must run, in a rotation from `first`.
+
+        A campaign without time only repeats one run, so it requires none.
+        """
+        turns = islice(self.executor.select_shard(range(sys.maxsize)), plan_count)
+        return {(first + turn) % plan_count for turn in turns} if self.max_time else set()
 
     def choose_first_seed(self) -> int:
         """Return the seed of the overrides, or a random seed if they have none."""
@@ -191,6 +200,7 @@ class Campaign(Generic[R]):
                     self._results_dir,
                     self._options.junit_path,
                     tolerated_exit_codes=self._tolerated_exit_codes(),
+                    gaps=gaps,
                 )
 
     def _run_batches(self) -> Iterator[SearchEvent]:
@@ -404,6 +414,8 @@ class Campaign(Generic[R]):
     def _build_result(self) -> CampaignResult:
         tolerated = self._tolerated_exit_codes()
         exit_codes = [run.exit_code for run in self._outcomes if run.exit_code not in tolerated]
+        gaps = self._source.list_gaps()
+        exit_codes += [EXIT_UNKNOWN for gap in gaps if not gap.is_accepted]
         return CampaignResult(
             exit_code=combine_exit_codes(exit_codes or [EXIT_UNKNOWN]),
             runs=self._outcomes,
@@ -413,6 +425,7 @@ class Campaign(Generic[R]):
             triage=self._load_triage() if self._outcomes else None,
             state_coverage=self._coverage,
             assertion_coverage=self._stats.assertion_coverage,
+            gaps=gaps,
         )
 
     def _load_triage(self) -> TriageReport:
@@ -424,7 +437,8 @@ class Campaign(Generic[R]):
     def _tolerated_exit_codes(self) -> tuple[int, ...]:
         """Return the nonzero exit codes that single runs may have without failing the command.
 
-        `fuzz` tolerates runs with an unknown verdict, unless every run is unknown.
+        `fuzz` tolerates runs with an unknown verdict, unless every run is unknown. Its gaps
+        cover the unknown runs that must not be tolerated.
         """
         may_be_unknown = EXIT_UNKNOWN in self._source.retention.passing_exit_codes
         has_verdict = any(outcome.exit_code != EXIT_UNKNOWN for outcome in self._outcomes)

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from weaklink.harness.analysis.state_coverage import CoveragePoint
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.tunables import SettingValue
@@ -40,6 +41,7 @@ class CampaignResult(Struct, frozen=True):
         triage: All failures in the results directory, or None if nothing ran.
         state_coverage: The index of the first run to reach each combination of roles and fault.
         assertion_coverage: The coverage of each of the nodes' assertions, over all runs.
+        gaps: What the campaign as a whole should have checked, but did not.
     """
 
     exit_code: int
@@ -50,10 +52,11 @@ class CampaignResult(Struct, frozen=True):
     triage: TriageReport | None
     state_coverage: Mapping[CoveragePoint, int]
     assertion_coverage: Mapping[str, AssertionCoverage]
+    gaps: Sequence[Gap] = ()
 
     @property
     def passed(self) -> bool:
-        """Whether at least one run passed, and there are no `failures`."""
+        """Whether at least one run passed, without `failures` or unaccepted `gaps`."""
         return self.exit_code == EXIT_OK
 
     @property
@@ -67,6 +70,7 @@ class CampaignResult(Struct, frozen=True):
             lines.append(f"  Reproduce: {run.reproduce}")
         for reason in self.unknown_reasons:
             lines += [f"unknown verdict: {reason.message}", *_indent(reason.remedy)]
+        lines += [line for gap in self.gaps for line in gap.format_lines()]
         return "\n".join(lines)
 
     def __bool__(self) -> bool:

@@ -7,11 +7,13 @@ from itertools import count
 
 from msgspec.structs import replace
 
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
+from weaklink.harness.search.campaign_gaps import find_plans_not_run
 from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
 from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent
@@ -36,6 +38,7 @@ class _ChaosSource(CaseSource[CampaignResult]):
         self.overrides = options.overrides
         self._first_seed = options.choose_first_seed()
         self._indices = options.executor.select_shard(count())
+        self._not_run = options.select_required_plans(len(self.plans))
 
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         yield CampaignStarted(pluralize(len(self.plans), "plan"), self._first_seed)
@@ -45,7 +48,11 @@ class _ChaosSource(CaseSource[CampaignResult]):
         )
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
+        self._not_run = {index for index in self._not_run if self.plans[index].path != plan.path}
         return RunAssessment(result)
+
+    def list_gaps(self) -> Sequence[Gap]:
+        return [*find_plans_not_run(self.plans, self._not_run)]
 
     def finish(self, campaign: CampaignResult) -> CampaignResult:
         return campaign

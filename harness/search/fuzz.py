@@ -12,6 +12,7 @@ from weaklink.harness.base.errors import UserError, WeaklinkError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.formatting import pluralize, sanitize_line
@@ -24,6 +25,7 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
+from weaklink.harness.search.campaign_gaps import BasePlanVerdicts, find_plans_not_run
 from weaklink.harness.search.campaign_result import CampaignResult, RandomizedSettings
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
 from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent, SearchNotice
@@ -44,7 +46,7 @@ def fuzz_search(names: Sequence[str], options: CampaignOptions) -> Search[Campai
     """Create a search that runs randomly generated plans.
 
     `names` are the base plans, or systems whose plans are all used as base plans. Unknown runs are
-    counted, but fail the campaign only if every run is unknown.
+    counted, but keep the campaign from passing only if they are a gap; see `BasePlanVerdicts`.
 
     Raises:
         UserError: If a plan or an option is invalid, or every plan expects a failure.
@@ -65,17 +67,32 @@ class _FuzzSource(CaseSource[CampaignResult]):
             # Align the seeds so that no shard skips a kind of plan that the others run.
             self._first_seed -= self._first_seed % (len(self.plans) * KEEP_BASE_PERIOD)
         self._seeds = options.executor.select_shard(count(self._first_seed))
+        self._not_run = options.select_required_plans(len(self.plans), self._first_seed)
+        self._verdicts = [*map(BasePlanVerdicts, self.plans)]
+        self._recording_gaps: list[Gap] = []
 
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         plans = self.plans
         yield from _describe_search_space(plans)
         yield CampaignStarted(f"generated from {pluralize(len(plans), 'plan')}", self._first_seed)
-        steps = _record_application_steps(plans, self._executor)
+        steps, self._recording_gaps = _record_application_steps(plans, self._executor)
         yield (PlannedRun(generate_plan(plans, seed, steps)) for seed in self._seeds)
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
         settings = get_generated_values(plan, self.plans)
-        return RunAssessment(_excuse_rejected_settings(plan, settings, result), settings=settings)
+        result = _excuse_rejected_settings(plan, settings, result)
+        if plan.path is None:  # Otherwise it is the saved plan of an earlier failure.
+            base_index = plan.seed % len(self.plans)
+            self._not_run.discard(base_index)
+            self._verdicts[base_index].add(result)
+        return RunAssessment(result, settings=settings)
+
+    def list_gaps(self) -> Sequence[Gap]:
+        return [
+            *self._recording_gaps,
+            *find_plans_not_run(self.plans, self._not_run),
+            *(gap for verdicts in self._verdicts for gap in verdicts.find_gaps()),
+        ]
 
     def finish(self, campaign: CampaignResult) -> CampaignResult:
         return campaign
@@ -97,12 +114,12 @@ def _describe_search_space(plans: Sequence[Plan]) -> Iterator[SearchNotice]:
 
 def _record_application_steps(
     plans: Sequence[Plan], executor: ExecutorConfig
-) -> dict[str, Sequence[StepEvent]]:
+) -> tuple[dict[str, Sequence[StepEvent]], list[Gap]]:
     """Run each application briefly without faults, and return its steps by the plan's name.
 
     An application has custom operations, and no replicas with roles. The seed is fixed, so that
-    the campaign's seed alone reproduces a generated plan. A plan whose steps cannot be recorded is
-    omitted; its generated runs then show the problem.
+    the campaign's seed alone reproduces a generated plan. A plan whose steps cannot be recorded has
+    a gap instead.
     """
     recordings = {
         plan.name: replace(make_recording_plan(plan), seed=0)
@@ -110,10 +127,18 @@ def _record_application_steps(
         if plan.has_custom_operations and not _has_elections(ResolvedPlan(plan).system)
     }
     if not recordings:
-        return {}
+        return {}, []
     names, jobs = [*recordings], executor.parallelism(plans)
     results = executor.imap_unordered(_record_steps, recordings.values(), jobs, run_timeout)
-    return {names[index]: steps for index, _, steps in results if isinstance(steps, tuple)}
+    steps, gaps = dict[str, Sequence[StepEvent]](), list[Gap]()
+    for index, plan, result in results:
+        if isinstance(result, tuple):
+            steps[names[index]] = result
+            continue
+        message = f"the steps of {names[index]} could not be recorded: {first_clause(str(result))}"
+        remedy = "Run `weaklink sweep` on the plan to see the whole error."
+        gaps += mark_accepted([Gap(GapCode.STEPS_NOT_RECORDED, message, remedy)], plan.accept_gaps)
+    return steps, gaps
 
 
 def _has_elections(system: System) -> bool:

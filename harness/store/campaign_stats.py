@@ -114,7 +114,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         directories: The run directories that the campaign kept.
         assertion_coverage: The combined coverage of each of the nodes' assertions.
         gaps: The number of runs with each kind of gap, whether or not it was accepted.
-        search_gaps: The gaps of each sweep as a whole, by its name and shard.
+        search_gaps: The gaps of each search as a whole, by its name and shard.
     """
 
     started: AwareDatetime

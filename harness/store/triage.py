@@ -140,7 +140,7 @@ class TriageReport(Struct, frozen=True):
         runs: The runs that have a directory, oldest first.
         uncovered_assertions: The nodes' assertions that were never reached, or never true, in the
             latest session.
-        search_gaps: The gaps of each sweep in the latest session, by its name.
+        search_gaps: The gaps of each search in the latest session, by its name.
     """
 
     groups: tuple[FailureGroup, ...]

@@ -158,7 +158,7 @@ class PropertyPoller:
                 (prop.for_each or prop.counted_operation) if isinstance(prop, QueryProperty) else ""
             )
             if name and not any(call.is_ok for call in self.operations.calls(name)):
-                result = [prop.name, Verdict.UNKNOWN.value, f"no `{name}` operation succeeded"]
+                result = [prop.name, Verdict.UNKNOWN.value, f"no `{name}` operation succeeded", ""]
                 self._on_observation(observation(SMOKE_RESULT_F, result))
                 continue
             while True:
@@ -174,7 +174,7 @@ class PropertyPoller:
                 ):  # A worker may still produce something to compare.
                     verdict, is_final = Verdict.UNKNOWN, False
                     message, remedy = gap.message, gap.remedy
-                result = [prop.name, verdict.value, f"{message}. {remedy}" if remedy else message]
+                result = [prop.name, verdict.value, message, remedy]
                 self._on_observation(observation(SMOKE_RESULT_F, result))
                 may_improve = verdict is Verdict.INVALID or assessment.if_shape_known
                 timeout, elapsed = progress_timeout(prop, assessment), self._clock.now() - started

@@ -12,7 +12,7 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.layout import format_block, format_exit_counts, format_fields
-from weaklink.harness.cli.terminal import echo_progress
+from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.campaign_result import (
@@ -79,6 +79,8 @@ def _print_result(result: CampaignResult) -> None:
     paragraphs += _format_state_coverage(result.state_coverage, len(result.runs))
     paragraphs += summary.format_uncovered_assertions(result.assertion_coverage)
     summary.print_totals(result.runs, paragraphs)
+    for gap in result.gaps:
+        echo("\n".join(gap.format_lines()), color="yellow")
 
 
 def _format_failure_groups(

@@ -60,6 +60,7 @@ def _print_result(plan: Plan, result: SmokeResult) -> None:
     for step in result.steps:
         if not step.is_ok:
             echo(f"  {step.kind} {step.name}: {_format_outcome(step)}")
+            print_indented([f"  {line}" for line in step.remedy.splitlines()])
     if result.error:
         hint = result.error.fields.get("hint", "")
         print_indented([f"{result.error.message} [{result.error.code}]", *hint.splitlines()])

@@ -126,7 +126,7 @@ def format_triage_title(triage: TriageReport) -> str:
     if parts:
         return f"Nothing new: {', '.join(parts)}"
     if gaps := sum(not gap.is_accepted for it in triage.search_gaps.values() for gap in it):
-        return f"Nothing failed, but the sweeps have {pluralize(gaps, 'gap')}"
+        return f"Nothing failed, but the searches have {pluralize(gaps, 'gap')}"
     last_session = triage.sessions[-1]
     return "Nothing failed" if last_session.passed else "No run passed"
 

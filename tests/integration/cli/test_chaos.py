@@ -152,7 +152,7 @@ def test_fuzz_exits_2_when_its_only_run_is_unknown(capsys: Output) -> None:
     command = ["fuzz", "slow.yaml", "--max-time", "0s", "--seed", "0", "--junit-xml", "c.xml"]
     assert main(command) == 2
     assert "unknown verdict in 1 run: stats: no operation succeeded" in capsys.readouterr().out
-    assert xml.parse("c.xml").getroot().get("errors") == "1"
+    assert xml.parse("c.xml").getroot().get("errors") == "2"  # The run, and the campaign's gap.
 
 
 def test_run_finished_out_of_order_is_reported_after_interrupt(

@@ -118,3 +118,17 @@ def test_flag_adds_to_gaps_that_plan_accepts(declared: str) -> None:
 def test_misspelled_code_is_rejected(command: str, capsys: Output) -> None:
     assert main([command, "plan.yaml", "--accept-gap", "case-not-run"]) == 254
     assert "cases-not-run" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", ["chaos", "fuzz"])
+def test_campaign_without_time_for_a_plan_does_not_pass(
+    command: str, in_process_runs: None
+) -> None:
+    Path("other.yaml").write_text(PLAN)
+    arguments = [command, "plan.yaml", "other.yaml", "--max-time=1ns", "--seed=0", *ACCEPT]
+    assert main([*arguments, "--junit-xml", "junit.xml"]) == 2
+    main(["github"])
+    for name in ("junit.xml", "summary.md", "results/index.html"):
+        assert GapCode.PLANS_NOT_RUN in Path(name).read_text(), name
+    assert main([*arguments, "--accept-gap", "plans-not-run"]) == 0
+    assert main([*arguments, "--shard", "1/2"]) == 0

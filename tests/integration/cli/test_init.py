@@ -98,7 +98,7 @@ COOKIE = {"type": "apiKey", "in": "cookie", "name": "sid"}
 API_KEY = {"type": "apiKey", "in": "header", "name": "X-API-Key"}
 
 
-@pytest.mark.parametrize(("password", "exit_code"), [("sesame", 0), ("wrong", 1)])
+@pytest.mark.parametrize(("password", "exit_code"), [("sesame", 0), ("wrong", 2)])
 def test_smoke_run_needs_only_the_credentials(
     password: str, exit_code: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

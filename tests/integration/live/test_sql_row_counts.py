@@ -29,4 +29,4 @@ def test_row_count_rejects_only_operations_that_should_change_rows(database: str
     plan = {"system": {"services": services}, "workload": {"operations": operations}}
     built = load_built_plan({**plan, "driver": "live"})
     steps = run_in_user_namespace(run_smoke, make_smoke_plan(built)).steps
-    assert [step.is_ok for step in steps] == [True, True, False]
+    assert [step.is_ok for step in steps if step.kind == "operation"] == [True, True, False]

@@ -64,7 +64,7 @@ def test_smoke_run_skips_an_operation_whose_dependency_failed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     operations = {"pay": {"post": "/{order.id}"}, "order": {**ORDER, "json": {"id": "{unique}"}}}
-    assert run(tmp_path, {"operations": operations}, "--smoke") == 1
+    assert run(tmp_path, {"operations": operations}, "--smoke") == 2
     output = capsys.readouterr().out
     assert "operation order: fail (no effect): status-401" in output
     assert "operation pay: skipped: it needs the values of `order`" in output

@@ -136,6 +136,6 @@ def test_smoke_run_explains_a_failed_login(run_shop: RunShop, driver: str) -> No
     run = run_shop(driver, "--smoke", "--json", password="another")
     result = json.loads(next(line for line in run.output.splitlines() if line.startswith("{")))
     operation = result["steps"][0]
-    assert (run.exit_code, operation["outcome"]) == (1, "fail")
+    assert (run.exit_code, operation["outcome"]) == (2, "fail")
     assert "the login failed: status-401" in operation["detail"]
     assert result["log_tails"]["api1"]

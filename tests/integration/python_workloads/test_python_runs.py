@@ -141,6 +141,26 @@ def test_smoke_run_does_not_pass_a_lookup_whose_capture_failed(tmp_path: Path) -
     assert "have no `id`" in found.detail
 
 
+def test_smoke_run_asks_all_questions_and_passes_with_their_answers(tmp_path: Path) -> None:
+    operations: dict[str, Any] = {"visit": {"get": "/login"}}
+    operations |= {name: {"get": "/orders", "min_ok_ops": 0} for name in ("list", "again")}
+    result = smoke(tmp_path, workload={"operations": operations})
+
+    remedies = {step.name: step.remedy for step in result.steps if not step.is_ok}
+    assert (result.exit_code, [*remedies]) == (2, ["list", "again", "evidence"])
+    answers = {
+        name: yaml.safe_load(next(part for part in remedy.split("`")[1::2] if ": " in part))
+        for name, remedy in remedies.items()
+    }
+    answered = {name: request | answers.get(name, {}) for name, request in operations.items()}
+    assert smoke(tmp_path, workload={"operations": answered}, **answers["evidence"]).exit_code == 0
+
+
+def test_smoke_run_fails_on_a_false_assertion(tmp_path: Path) -> None:
+    code = SHOPPER.replace('self.http.get(f"/orders/{order.id}")', "assert not order.id")
+    assert smoke(tmp_path, code).exit_code == 1
+
+
 def test_replicas_of_a_single_program_are_not_silently_ignored(tmp_path: Path) -> None:
     with pytest.raises(PlanError, match=r"system\.replicas: .* set `nodes`"):
         build_shop(tmp_path, system={"command": [*SERVER, "none"], "replicas": 1})

@@ -8,7 +8,7 @@ import re
 import pytest
 
 from tests.support.paths import ROOT
-from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.findings import DEFAULT_REMEDIES, Finding, FindingCode
 from weaklink.harness.contracts.gaps import GapCode
 
 SOURCES = {
@@ -46,6 +46,32 @@ def test_reference_lists_each_code_with_its_identifying_fields() -> None:
     rows = re.findall(r"^\| `([a-z-]+)` \|([^|]*)\| \S", section, re.MULTILINE)
     documented = [(code, tuple(re.findall(r"`(\w+)`", fields))) for code, fields in rows]
     assert documented == [(code.value, code.identifying_fields) for code in FindingCode]
+
+
+def find_unknowns_without_remedy(source: str) -> list[int]:
+    """Return the lines of findings without a remedy, in functions that report no violation."""
+    return [
+        call.lineno
+        for function in ast.walk(ast.parse(source))
+        if isinstance(function, ast.FunctionDef)
+        for call in ast.walk(function)
+        if isinstance(call, ast.Call) and getattr(call.func, "attr", "") == "finding"
+        if (code := re.fullmatch(r"FindingCode\.(\w+)\.finding", ast.unparse(call.func)))
+        if FindingCode[code[1]] not in {*DEFAULT_REMEDIES, FindingCode.CUSTOM}
+        if not any(keyword.arg == "remedy" for keyword in call.keywords)
+        if not re.search(r"\.invalid\(|INVALID|Violation\(|LogExcerpt\(", ast.unparse(function))
+    ]
+
+
+def test_findings_of_unknown_verdicts_have_remedies() -> None:
+    sample = "def f(): return CheckResult.unknown(FindingCode.LONG_FORK.finding('why'))"
+    assert find_unknowns_without_remedy(sample) == [1]
+    offenders = {
+        str(path): lines
+        for path, source in SOURCES.items()
+        if ".finding(" in source and (lines := find_unknowns_without_remedy(source))
+    }
+    assert offenders == {}
 
 
 def test_reference_lists_each_gap() -> None:

@@ -1,0 +1,81 @@
+"""Find what `chaos` or `fuzz` as a whole should have checked, but did not."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+
+from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
+from weaklink.harness.history.formatting import join_truncated, pluralize
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.store.run_result import RunResult
+
+# Random faults can leave a correct system with too little evidence, or too hard a history.
+_EXPECTED_OF_RANDOM_PLANS = frozenset(
+    {
+        FindingCode.TIME_LIMIT,
+        FindingCode.MEMORY_LIMIT,
+        FindingCode.SEARCH_LIMIT,
+        FindingCode.AMBIGUOUS_HISTORY,
+        FindingCode.INCOMPLETE_HISTORY,
+        FindingCode.MISSING_FIELD,
+        FindingCode.TOO_FEW_OPERATIONS,
+        FindingCode.NO_SUCCESSFUL_OPERATIONS,
+        FindingCode.OPERATION_NEVER_INVOKED,
+        FindingCode.NOTHING_CHECKED,
+        FindingCode.NO_FINAL_READ,
+        FindingCode.RECOVERY_NOT_OBSERVED,
+        FindingCode.REPLICA_BEHIND,
+        FindingCode.REPLICA_STATE_MISSING,
+        FindingCode.PROPERTY_NOTHING_COMPARED,
+        GapCode.CHECK_SKIPPED,
+        GapCode.RECOVERY_NOT_CHECKED,
+        GapCode.STUB_NOT_CALLED,
+    }
+)
+
+
+def find_plans_not_run(plans: Sequence[Plan], indexes: Collection[int]) -> Iterator[Gap]:
+    """Yield a gap for the plans at `indexes`, which is accepted only if they all accept it."""
+    if missed := [plans[index] for index in sorted(indexes)]:
+        names = join_truncated([plan.name for plan in missed])
+        yield Gap(
+            GapCode.PLANS_NOT_RUN,
+            f"{pluralize(len(missed), 'plan')} of {len(plans):,} never ran: {names}",
+            "Increase --max-time or --jobs, or name fewer plans.",
+            is_accepted=all(GapCode.PLANS_NOT_RUN in plan.accept_gaps for plan in missed),
+        )
+
+
+class BasePlanVerdicts:
+    """Decides whether the unknown runs that `fuzz` generated from `base` are a gap."""
+
+    def __init__(self, base: Plan) -> None:
+        self._base = base
+        self._has_verdict = False
+        self._unknown: RunResult | None = None
+        self._suspicious: RunResult | None = None
+
+    def add(self, run: RunResult) -> None:
+        """Note the result of a generated run."""
+        if run.exit_code != EXIT_UNKNOWN:
+            self._has_verdict = True
+            return
+        self._unknown = self._unknown or run
+        codes = {finding.code for check in run.results.values() for finding in check.findings}
+        # An unknown run has an error only if the program rejected its random settings.
+        if not run.error and not codes <= _EXPECTED_OF_RANDOM_PLANS:
+            self._suspicious = self._suspicious or run
+
+    def find_gaps(self) -> Sequence[Gap]:
+        """Return a gap if no run had a verdict, or if one may have shown a bug."""
+        if run := self._suspicious:
+            message = f"a run of {self._base.name} was unknown, and may have shown a bug"
+        elif (run := self._unknown) and not self._has_verdict:
+            message = f"every run of {self._base.name} was unknown"
+        else:
+            return ()
+        remedy = f"Resolve the unknown verdict of this run:\n{run.reproduce}"
+        gap = Gap(GapCode.RUNS_WITHOUT_VERDICT, message, remedy)
+        return mark_accepted([gap], self._base.accept_gaps)
