@@ -152,12 +152,12 @@ def _find_abandoned_lock(calls: Sequence[Call], holds: Sequence[LockHold]) -> Fi
         f"{format_process(indeterminate[-1])} got no response to its "
         f"{indeterminate[-1].invoke.f}, and may hold the lock forever"
     )
-    message = (
-        f"no client acquired the lock after {format_duration(last_granted)}: {reason}. Give the "
-        "lock an expiry time if possible"
-    )
+    message = f"no client acquired the lock after {format_duration(last_granted)}: {reason}"
     return FindingCode.LOCK_ABANDONED.finding(
-        message, time_ns=last_granted, index=indeterminate[-1].invoke.index
+        message,
+        remedy="Give the lock an expiry time, so that a lost response cannot block it.",
+        time_ns=last_granted,
+        index=indeterminate[-1].invoke.index,
     )
 
 
