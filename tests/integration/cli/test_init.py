@@ -39,7 +39,8 @@ class Handler(BaseHTTPRequestHandler):
             notes.append({"id": len(notes), "title": json.loads(body)["title"]})
             status, value = 201, notes[-1]
         else:
-            status, value = 200, notes[int(self.path.removeprefix("/notes/"))]
+            value = {f"/notes/{note['id']}": note for note in notes}.get(self.path)
+            status = 200 if value else 404
         self.send_response(status)
         self.end_headers()
         self.wfile.write(json.dumps(value).encode())
