@@ -21,13 +21,13 @@ from weaklink.harness.analysis.fault_windows import (
     was_served,
 )
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.client.response import CAPTURE_FAILED
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, OK, Op
 from weaklink.harness.history.operation_report import (
+    CAPTURE_FAILED,
     ERROR_REPLY,
     NO_ROWS,
     SUSPECTED_ERROR,

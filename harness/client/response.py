@@ -24,7 +24,6 @@ from weaklink.harness.client.request_rendering import (
 )
 from weaklink.harness.client.requests import CONDITION_KEYS, HttpRequest, ResponseCondition
 
-CAPTURE_FAILED = "capture-failed"  # The error code of an `ok` completion that lacks a field.
 NOT_FOUND_CODE = "absent"  # The error code of a custom operation that found nothing to act on.
 _HEADER_REFERENCE = re.compile(r'(?<![\w.])headers\."?([\w-]+)')
 _COOKIE_REFERENCE = re.compile(r'(?<![\w.])cookies\.(?:"([^"]+)"|([\w-]+))')

@@ -50,7 +50,6 @@ from weaklink.harness.client.requests import (
     ServiceRequest,
 )
 from weaklink.harness.client.response import (
-    CAPTURE_FAILED,
     NOT_FOUND_CODE,
     CaptureProblem,
     ServiceResponse,
@@ -67,7 +66,11 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.system import check_node
 from weaklink.harness.history.op import FAIL, INFO, OK, Op, invoke
-from weaklink.harness.history.operation_report import SUSPECTED_ERROR, get_operation_report
+from weaklink.harness.history.operation_report import (
+    CAPTURE_FAILED,
+    SUSPECTED_ERROR,
+    get_operation_report,
+)
 
 RequestT = TypeVar("RequestT", bound=ServiceRequest)
 TargetResolver = Callable[[ServiceRequest], RequestTarget]

@@ -9,6 +9,7 @@ from weaklink.harness.history.op import Op
 # The error code of a success that looks like an error. Only the plan can say which it is.
 SUSPECTED_ERROR = "suspected-error"
 NO_ROWS = "no-rows"  # The error code of a statement that changed or found nothing.
+CAPTURE_FAILED = "capture-failed"  # The error code of an `ok` completion that lacks a field.
 ERROR_REPLY = "error-reply"  # The error code of a Redis error that does not describe the server.
 
 

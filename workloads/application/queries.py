@@ -48,7 +48,6 @@ from weaklink.harness.client.requests import (
     StubQuery,
 )
 from weaklink.harness.client.response import (
-    CAPTURE_FAILED,
     NOT_FOUND_CODE,
     DeclaredOutcome,
     ServiceResponse,
@@ -74,7 +73,12 @@ from weaklink.harness.contracts.external_system import (
     NodeAddresses,
     format_client_error,
 )
-from weaklink.harness.history.operation_report import ERROR_REPLY, NO_ROWS, SUSPECTED_ERROR
+from weaklink.harness.history.operation_report import (
+    CAPTURE_FAILED,
+    ERROR_REPLY,
+    NO_ROWS,
+    SUSPECTED_ERROR,
+)
 from weaklink.harness.properties.evaluations import QueryAnswer
 from weaklink.workloads.application.headers import add_default_headers, omit_login_headers
 from weaklink.workloads.application.login import LoginStep, SessionKeeper
