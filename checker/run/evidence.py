@@ -20,7 +20,7 @@ from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import ASSERTION_F
-from weaklink.harness.history.operation_report import get_operation_report
+from weaklink.harness.history.operation_report import INCOMPARABLE, get_operation_report
 from weaklink.harness.plan.schema import Thresholds
 from weaklink.harness.properties.python_declarations import ASSERTION_FAILED
 
@@ -35,11 +35,13 @@ class DeclaredOperation(Struct, frozen=True):
         dependencies: The operations that must succeed before it can be invoked.
         is_read: Whether it counts towards `thresholds.reads_per_node`. If no operation is a read,
             all of them count.
+        expectation_count: How many of its requests have `expect`.
     """
 
     min_ok_ops: int | None = None
     dependencies: frozenset[str] = frozenset()
     is_read: bool = False
+    expectation_count: int = 0
 
 
 class EvidenceChecker:
@@ -171,7 +173,8 @@ class EvidenceChecker:
 def _has_assertions(history: History) -> bool:
     """Return whether a node or an operation evaluated an assertion about a result."""
     return bool(history.observations(ASSERTION_F)) or any(
-        call.last_op.code == ASSERTION_FAILED or get_operation_report(call.last_op).checks
+        call.last_op.code in (ASSERTION_FAILED, INCOMPARABLE)
+        or get_operation_report(call.last_op).checks
         for call in history.calls
     )
 

@@ -6,7 +6,7 @@ The rules are under "Outcomes of operations" in docs/reference/services.md.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Any
 
@@ -23,12 +23,14 @@ from weaklink.harness.analysis.fault_windows import (
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, OK, Op
 from weaklink.harness.history.operation_report import (
     CAPTURE_FAILED,
     ERROR_REPLY,
+    INCOMPARABLE,
     NO_ROWS,
     SUSPECTED_ERROR,
     get_operation_report,
@@ -39,6 +41,7 @@ _SUMMARIES = {
     FindingCode.OPERATION_NOT_SERVED: "had a request that was not served, without a fault",
     FindingCode.OPERATION_EXCEPTION_UNEXPLAINED: "raised an exception that no fault explains",
     FindingCode.OPERATION_RESPONSE_UNCLASSIFIED: "got a response that the plan does not classify",
+    FindingCode.OPERATION_SHAPE_MISMATCH: "got a response that `expect` cannot compare",
     FindingCode.OPERATION_FOUND_NOTHING: "did not find what it asked for",
 }
 
@@ -99,7 +102,21 @@ class OperationAssertionChecker:
         if findings:
             message = "; ".join(finding.message for finding in findings)
             return CheckResult(Verdict.UNKNOWN, message, data, findings=findings)
-        return CheckResult(Verdict.VALID, None, data)
+        return CheckResult(Verdict.VALID, None, data, gaps=(*self._find_gaps(calls),))
+
+    def _find_gaps(self, calls: Sequence[Call]) -> Iterator[Gap]:
+        """Yield a gap for each operation that never got as far as its last `expect`."""
+        for name, operation in self._operations.items():
+            checks = (
+                get_operation_report(it.last_op).checks for it in calls if it.invoke.f == name
+            )
+            if operation.expectation_count and operation.expectation_count not in checks:
+                yield Gap(
+                    GapCode.EXPECT_NOT_EVALUATED,
+                    f"an `expect` of `{name}` was never evaluated",
+                    "Increase --time-limit or the operation's `weight`. To check the body of a "
+                    "rejection, declare its status on that request, as in `ok_on: 409`.",
+                )
 
     def _find_problem(self, op: Op, *, has_checks: bool) -> FindingCode | None:
         """Return what to report about a completion unless it is excused, or None if it is expected.
@@ -108,6 +125,8 @@ class OperationAssertionChecker:
         """
         if op.code == ASSERTION_FAILED:
             return FindingCode.OPERATION_ASSERTION_FAILED
+        if op.code == INCOMPARABLE:
+            return FindingCode.OPERATION_SHAPE_MISMATCH
         if op.declared or (op.type == OK and not op.code):
             return None
         report = get_operation_report(op)

@@ -14,6 +14,8 @@ _SEE_LOGS = "Look for the cause in the logs of the nodes."
 
 def suggest_remedy(code: FindingCode, op: Op, *, is_python: bool) -> str:
     """Return how to resolve the finding with `code` about the completion `op`."""
+    if remedy := get_operation_report(op).remedy:
+        return remedy
     if op.code == "timeout":
         line = (
             f'`@weaklink.operation(timeout="30s")` on `{op.f}`'

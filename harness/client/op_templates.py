@@ -18,7 +18,7 @@ from base64 import b64encode
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct
 from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.errors import suggest_spelling
@@ -60,22 +60,19 @@ class OperationOptions(ServiceRequest):
         weight: How often the operation is chosen, relative to the others.
         min_ok_ops: How often the operation must succeed, instead of `thresholds.min_ok_ops`. Use 0
             if it is rare, or meant to be rejected.
+        expect: What the response, or its part at `value_path`, must be: `empty`, `not_empty`, a
+            value, `{equals: VALUE}` or a range such as `{min: 0}`. It may contain placeholders.
     """
 
+    expect: Any = UNSET  # `properties.response_expectations` validates and evaluates it.
     weight: Annotated[float, Meta(gt=0)] = 1.0
     min_ok_ops: Annotated[int, Meta(ge=0)] | None = None
     key_order: KeyOrder = ()  # Values are named and generated in the order of the keys.
 
     def find_errors(self) -> Iterator[OptionError]:
-        """Yield the errors in the definition of a custom operation.
-
-        Besides the usual checks of a request, this rejects the keys `next_page` and `expect`. Those
-        keys apply only to the query of a property.
-        """
+        """Yield the errors of the request, which may not have `next_page`."""
         yield from super().find_errors()
         yield from self.reject_keys(("next_page",), "applies only to the query of a property")
-        message = "does not apply to an operation; classify its response with `ok_if` or `fail_if`"
-        yield from self.reject_keys(("expect",), message)
 
 
 OperationRequests = OperationOptions | Annotated[list[OperationOptions], Meta(min_length=1)]
@@ -104,6 +101,9 @@ class OperationsOptions(WorkloadOptions):
                 yield from _reject_frequency(path, request, message)
         for path, request in _pair_with_paths((LOGIN,), self.login) if self.login else ():
             yield from _reject_frequency(path, request, "does not apply to the login step")
+            if request.expect is not UNSET:
+                message = "does not apply to the login step; use `ok_if` or `fail_if`"
+                yield OptionError((*path, "expect"), message, OptionCode.CONFLICT)
         if self.login and LOGIN in self.operations:
             message = "`{login.NAME}` refers to the login step; give this operation another name"
             yield OptionError(("operations", LOGIN), message, OptionCode.CONFLICT)
@@ -152,6 +152,11 @@ class OperationTemplate(Struct, frozen=True):
     def min_ok_ops(self) -> int | None:
         """How often the operation must succeed, if the plan says so."""
         return self.requests[0].min_ok_ops
+
+    @property
+    def expectation_count(self) -> int:
+        """The number of requests that have `expect`."""
+        return sum(request.expect is not UNSET for request in self.requests)
 
     @property
     def is_deletion(self) -> bool:
@@ -303,16 +308,18 @@ def _parse_operation(
     listed = written if isinstance(written, list) else [written]
     # A later request could not tell a generated value from a captured one with the same name.
     reserved = {field for options in listed[:-1] for field in options.capture}
-    for options in listed:
+    for position, options in _pair_with_paths(("operations", name), written):
         keys = options.key_order or options.__struct_fields__
         request = {key: getattr(options, key) for key in keys}
         request = rename_login_references(request) if has_login else request
+        expect = request.pop("expect", UNSET)
         field_names = _name_fields([path for path, text in find_strings(request) if "{" in text])
         taken = dict.fromkeys(sorted({*reserved, *composed_fields}), "") | expressions
         named = {
             key: _name_placeholders(value, taken, (key,), field_names)
             for key, value in request.items()
         }
+        named["expect"] = _name_expected_values((*position, "expect"), expect, taken)
         expressions = {field: expression for field, expression in taken.items() if expression}
         # Generated values in the keys of a mapping change the paths, but not their order.
         strings = zip(find_strings(request), find_strings(named), strict=False)
@@ -324,11 +331,25 @@ def _parse_operation(
             and (used := {name for name, _ in _NAMED_PLACEHOLDER.findall(text)})
             and used <= expressions.keys()
         }
-        if options.value_path:
+        if options.value_path and options.expect is UNSET:
             named["capture"] = {RESULT_FIELD: named["value_path"], **named.get("capture", {})}
         requests.append(replace(options, **named))
     is_list = isinstance(written, list)
     return OperationTemplate(name, tuple(requests), expressions, composed_fields, is_list)
+
+
+def _name_expected_values(path: OptionPath, expect: Any, expressions: dict[str, str]) -> Any:
+    """Apply `_name_placeholders` to an `expect`, or raise OptionError if it generates a value."""
+    sent = {*expressions}
+    named = _name_placeholders(expect, expressions, (), {})
+    for name, expression in expressions.items():
+        if name not in sent and not is_field_reference(expression):
+            message = (
+                f"{{{expression}}} would generate a value that no request sent; expect a field of "
+                "an operation, or a range such as {min: 1, max: 5}"
+            )
+            raise OptionError(path, message)
+    return named
 
 
 def find_strings(data: Any, path: KeyPath = ()) -> Iterator[tuple[KeyPath, str]]:

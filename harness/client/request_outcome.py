@@ -55,6 +55,8 @@ class RequestOutcome(Struct, frozen=True):
         is_read: As in `OperationReport`.
         status: As in `OperationReport`.
         condition: As in `OperationReport`.
+        remedy: As in `OperationReport`.
+        is_checked: Whether the request has an `expect` that held.
     """
 
     type: str = OK
@@ -66,6 +68,8 @@ class RequestOutcome(Struct, frozen=True):
     is_read: bool = False
     status: int = 0
     condition: str = ""
+    remedy: str = ""
+    is_checked: bool = False
 
     @property
     def is_outage(self) -> bool:
@@ -146,7 +150,9 @@ def classify_http_response(
         if redirect := _classify_login_redirect(raw, login_paths):
             outcome = replace(outcome, needs_login=True) if outcome.is_declared else redirect
         elif outcome.type == OK and not outcome.is_declared:
-            if condition := find_error_condition(template, parsed, is_read=is_read):
+            if condition := find_error_condition(
+                template, parsed, template.value_path, is_read=is_read
+            ):
                 detail = f"status {status} with {parsed.excerpt()}"
                 outcome = RequestOutcome(INFO, SUSPECTED_ERROR, detail, condition=condition)
     detail = outcome.detail and f"{describe_request(raw.request)}: {outcome.detail}"
@@ -245,7 +251,7 @@ def complete_operation(
     """
     has_expired = reuses_login and outcome.needs_login and not outcome.is_served
     report = OperationReport(
-        checks, outcome.is_read, outcome.status, outcome.condition, has_expired
+        checks, outcome.is_read, outcome.status, outcome.condition, has_expired, outcome.remedy
     )
     return replace(
         op,

@@ -39,6 +39,7 @@ class ServiceResponse(Struct, frozen=True):
         headers: The HTTP headers, whose names are not case-sensitive.
         first_row: For SQL, the columns of the first row of each statement.
         cookies: For HTTP, the client's cookies after this response.
+        rows: For SQL, the last rows as lists. None if no statement is a query or has RETURNING.
     """
 
     body: Any
@@ -47,6 +48,7 @@ class ServiceResponse(Struct, frozen=True):
     headers: Mapping[str, str] = {}
     first_row: Mapping[str, Any] = {}
     cookies: Mapping[str, str] = {}
+    rows: list[list[Any]] | None = None
 
     def select(self, path: str) -> Any:
         """Return the value at a path, which may name a header, a cookie or a column.

@@ -74,6 +74,10 @@ from weaklink.harness.history.operation_report import (
 
 RequestT = TypeVar("RequestT", bound=ServiceRequest)
 TargetResolver = Callable[[ServiceRequest], RequestTarget]
+# Revises the outcome of a request, given its response and its placeholders.
+ResponseCheck = Callable[
+    [ServiceRequest, RequestOutcome, ServiceResponse | None, Mapping[str, Any]], RequestOutcome
+]
 
 
 def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iterator[OptionError]:
@@ -86,6 +90,7 @@ def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iter
         yield from check_http_requests((), request, known_names)
     else:
         yield from check_paths((), request, known_names)
+        yield from check_placeholders(("expect",), request.expect, known_names)
     if isinstance(request.next_page, NextPage) and (
         error := find_path_error(request.next_page.path)
     ):
@@ -165,19 +170,24 @@ class RequestSender:
         session: HttpSession,
         *,
         captures_secrets: bool = False,
+        check: ResponseCheck | None = None,
     ) -> Op:
         """Send the requests of `op` in order until one fails, and return its completion.
 
         The value of an `ok` completion is a mapping of the generated and the captured fields. With
         `captures_secrets`, each captured value is redacted, even if a later request fails.
+        `check` evaluates the `expect` of each request.
         """
         connections = [self._get_connection(op.f, *item) for item in enumerate(requests)]
-        fields, outcomes = dict(op.value), list[RequestOutcome]()
+        fields, outcomes, checks = dict(op.value), list[RequestOutcome](), 0
         reuses_login, session.is_used = session.has_login and session.is_used, True
         for connection in connections:
             request, is_last = connection.request, connection is connections[-1]
             placeholders = {**self._placeholders, **session.placeholders, **fields}
             outcome, response = await connection.send(placeholders, session)
+            if check:
+                outcome = check(request, outcome, response, placeholders)
+            checks += outcome.is_checked
             if response and _may_continue(outcome):
                 captured, problem = capture_fields(request, response, placeholders)
                 fields |= captured
@@ -195,7 +205,7 @@ class RequestSender:
         nodes = [it.target.node.name for it in connections if not it.request.run]
         value = fields if _may_continue(outcome) else op.value
         op = replace(op, value=value, node=nodes[-1] if nodes else op.node)
-        return complete_operation(op, outcome, reuses_login=reuses_login)
+        return complete_operation(op, outcome, checks=checks, reuses_login=reuses_login)
 
     def _get_connection(self, name: str, index: int, request: ServiceRequest) -> ServiceConnection:
         if (name, index) not in self._connections:

@@ -378,7 +378,8 @@ class SqlRequestExecutor:
         Raises:
             SqlPreconditionError: If the operation is rejected.
         """
-        rows, objects, first_row = list[list[Any]](), list[dict[str, Any]](), dict[str, Any]()
+        rows: list[list[Any]] | None = None
+        objects, first_row = list[dict[str, Any]](), dict[str, Any]()
         for number, statement in enumerate(self._statements, 1):
             fetched = await statement.execute(session, placeholders)
             is_unchanged = _changed_no_row(statement, session, fetched)
@@ -399,7 +400,7 @@ class SqlRequestExecutor:
                 rows = [list(map(_convert_cell, session.columns, row)) for row in fetched]
                 objects = [dict(zip(names, row, strict=True)) for row in rows]
                 first_row |= objects[0] if objects else {}
-        return rows, ServiceResponse(objects, first_row=first_row)
+        return rows or [], ServiceResponse(objects, first_row=first_row, rows=rows)
 
     # The methods that `SqlClient` calls.
 

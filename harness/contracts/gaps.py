@@ -22,6 +22,7 @@ class GapCode(StrEnum):
     CHECK_SKIPPED = "check-skipped"
     RUN_NOT_FINISHED = "run-not-finished"
     READS_NOT_CHECKED = "reads-not-checked"
+    EXPECT_NOT_EVALUATED = "expect-not-evaluated"
     STUB_ROUTE_MISSING = "stub-route-missing"
     STUB_REQUEST_INVALID = "stub-request-invalid"
     STUB_NOT_CALLED = "stub-not-called"

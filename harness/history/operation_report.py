@@ -8,6 +8,7 @@ from weaklink.harness.history.op import Op
 
 # The error code of a success that looks like an error. Only the plan can say which it is.
 SUSPECTED_ERROR = "suspected-error"
+INCOMPARABLE = "incomparable"  # The error code of a response that `expect` cannot compare.
 NO_ROWS = "no-rows"  # The error code of a statement that changed or found nothing.
 CAPTURE_FAILED = "capture-failed"  # The error code of an `ok` completion that lacks a field.
 ERROR_REPLY = "error-reply"  # The error code of a Redis error that does not describe the server.
@@ -23,6 +24,7 @@ class OperationReport(Struct, frozen=True, omit_defaults=True):
         condition: A value of `fail_if` that matches the response, in YAML. Empty without one.
         session_expired: Whether the server refused a session that an earlier login had opened. The
             next operation logs in again.
+        remedy: For `INCOMPARABLE`, how to change the request.
     """
 
     checks: int = 0
@@ -30,6 +32,7 @@ class OperationReport(Struct, frozen=True, omit_defaults=True):
     status: int = 0
     condition: str = ""
     session_expired: bool = False
+    remedy: str = ""
 
 
 def get_operation_report(completion: Op) -> OperationReport:

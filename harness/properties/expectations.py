@@ -39,6 +39,7 @@ from weaklink.harness.properties.syntax import (
     ExpectEqual,
     ExpectRange,
     Property,
+    PropertyKind,
     PythonProperty,
     QueryProperty,
 )
@@ -96,6 +97,14 @@ def assess_evaluation(
     assessment = assess(prop, answer, states, baseline)
     initial = baseline.outline if baseline else None
     return question_partial_list(prop, assessment, answer.outline, initial)
+
+
+def assess_response(
+    request: ServiceRequest, answer: QueryAnswer, expect: Expectation
+) -> Assessment:
+    """Compare the result of an operation's request with a value, a range or an `Emptiness`."""
+    prop = QueryProperty("", PropertyKind.ALWAYS, request, expect)
+    return _assess_answer(request, _normalize_answer(prop, answer), expect)
 
 
 def _normalize_answer(prop: QueryProperty, answer: QueryAnswer) -> QueryAnswer:

@@ -117,7 +117,7 @@ def shape_error(
     return undecided(
         FindingCode.PROPERTY_SHAPE_MISMATCH,
         problem,
-        f"In the property's query, {advice}.",
+        f"In that request, {advice}.",
         if_shape_known=if_shape_known,
     )
 

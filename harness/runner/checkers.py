@@ -113,7 +113,9 @@ def list_declared_operations(
         return {name: DeclaredOperation(is_read=name in READ_OPS) for name in names}
     reads = find_custom_read_ops(plan.workload.options["operations"])
     return {
-        name: DeclaredOperation(template.min_ok_ops, template.dependencies, name in reads)
+        name: DeclaredOperation(
+            template.min_ok_ops, template.dependencies, name in reads, template.expectation_count
+        )
         for name, template in parse_custom_operations(plan.workload.options).items()
     }
 

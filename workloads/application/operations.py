@@ -39,6 +39,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail
+from weaklink.harness.properties.response_expectations import check_response, validate_expectation
 from weaklink.workloads.application.headers import (
     add_default_headers,
     omit_login_headers,
@@ -90,6 +91,7 @@ def _route_template(
     for index, request in enumerate(template.requests):
         with collect_errors(errors, *([index] if template.is_list else [])):
             resolved.append(resolve_request(system, request, known_names, login))
+            validate_expectation(request)
         known_names += request.capture
     raise_errors(errors)
     return tuple(add_default_headers(request, headers) for request in resolved)
@@ -158,7 +160,7 @@ class ServiceClient:
                 session = await self._sessions.get_session(requests, self._login_wait_s)
             except DefiniteFailureError as error:
                 return fail(op, [*error.args], served=False)
-            return await self._sender.perform(op, requests, session)
+            return await self._sender.perform(op, requests, session, check=check_response)
 
     async def close(self) -> None:
         """Close all connections."""

@@ -1,4 +1,4 @@
-"""Real servers report a row count of 0 for statements that succeed."""
+"""Outcomes that depend on the rows and row counts that real servers report."""
 
 from __future__ import annotations
 
@@ -30,3 +30,29 @@ def test_row_count_rejects_only_operations_that_should_change_rows(database: str
     built = load_built_plan({**plan, "driver": "live"})
     steps = run_in_user_namespace(run_smoke, make_smoke_plan(built)).steps
     assert [step.is_ok for step in steps if step.kind == "operation"] == [True, True, False]
+
+
+@pytest.mark.real
+@pytest.mark.live
+@pytest.mark.parametrize(
+    "database",
+    [pytest.param(it, marks=pytest.mark.needs(f"system: {it}")) for it in ("postgres", "galera")],
+)
+def test_expect_compares_the_rows_of_a_statement(database: str) -> None:
+    tables = {"sql": "create table notes (id int)", "oneshot": True, "depends_on": "db"}
+    missing = "select id from notes where id = 0"
+    cases = [
+        ({"sql": "select 1 as n, 2 as n", "expect": [1, 2]}, ""),
+        ({"sql": "select 1 as a, 2 as b", "value_path": "b", "expect": 2}, ""),
+        ({"sql": missing, "expect": "empty"}, ""),
+        ({"sql": missing, "value_path": "id", "expect": 0}, "assertion-failed"),
+        ({"sql": "delete from notes returning id", "expect": 1}, "assertion-failed"),
+        ({"sql": missing, "on_no_rows": "fail", "expect": 1}, "on-no-rows"),
+        ({"sql": "insert into notes values (1)", "expect": 1}, "incomparable"),
+    ]
+    operations = {f"case{index}": request for index, (request, _) in enumerate(cases)}
+    system = {"services": {"db": database, "tables": tables}}
+    plan = {"system": system, "workload": {"operations": operations}, "driver": "live"}
+    steps = run_in_user_namespace(run_smoke, make_smoke_plan(load_built_plan(plan))).steps
+    codes = [step.detail.partition(":")[0] for step in steps if step.kind == "operation"]
+    assert codes == [code for _, code in cases]

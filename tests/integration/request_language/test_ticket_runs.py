@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.main import main
 
 HERE = Path(__file__).parent
@@ -65,3 +65,28 @@ def test_headers_reach_every_request_and_are_not_saved(monkeypatch: pytest.Monke
     saved = b"".join(it.read_bytes() for it in Path("results").rglob("*") if it.is_file())
     assert b"X-Tenant" in saved
     assert b"maple-" not in saved and b"example-4f9a1c7e" not in saved
+
+
+@pytest.mark.parametrize(
+    ("bug", "status"), [("", EXIT_OK), ("drops", EXIT_FAILED), ("overcharges", EXIT_FAILED)]
+)
+def test_expect_alone_decides_the_verdict(bug: str, status: int) -> None:
+    show = {"get": "/tickets/{buy.id}", "value_path": "price", "expect": "{buy.price}"}
+    workload = {"operations": {"buy": BUY, "show": show}}
+    assert run_shop({"BUG": bug}, workload=workload, nemesis=FAULTS) == status
+    assert main(["check", "results/latest"]) == status
+
+
+def test_remedy_resolves_an_incomparable_response(capsys: pytest.CaptureFixture[str]) -> None:
+    read = {"get": "/tickets/{id}", "expect": "{id}"}
+    workload = {"operations": {"buy": [BUY, read]}}
+    assert run_shop({}, workload=workload) == EXIT_UNKNOWN
+    read |= yaml.safe_load(re.findall(r"`(value_path:[^`]+)`", capsys.readouterr().out)[0])
+    assert run_shop({}, workload=workload) == EXIT_OK
+
+
+def test_expect_that_is_never_evaluated_is_a_gap() -> None:
+    show = {"get": "/tickets/0", "fail_on": 404, "min_ok_ops": 0, "expect": 1}
+    workload = {"operations": {"buy": {**BUY, "value_path": "id", "expect": "{id}"}, "show": show}}
+    assert run_shop({}, workload=workload) == EXIT_UNKNOWN
+    assert run_shop({}, workload=workload, accept_gaps=["expect-not-evaluated"]) == EXIT_OK
