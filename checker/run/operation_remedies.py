@@ -49,7 +49,7 @@ def _suggest_yaml(code: FindingCode, op: Op) -> str:
         remedy += f" If it is a success, add `ok_on: {status}`."
     if condition:
         remedy += f" If it may have had an effect, add `unknown_if: {condition}`."
-    return remedy
+    return f"{remedy} If it is not expected, the system has a bug."
 
 
 def _suggest_python(code: FindingCode, op: Op) -> str:
