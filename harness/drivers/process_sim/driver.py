@@ -274,7 +274,7 @@ class _ControllerSession:
             "intercept http": lambda: simulator.network.intercept_http(self._report_request),
             "track steps": self._track_steps,
             "alias port": simulator.network.alias_port,
-            "passed": lambda: simulator.network.message_count,
+            "passed": lambda: simulator.network.tcp.segment_count,
             "has connected": lambda host: host in simulator.network.connected_hosts,
             "lead": self._route_port,
             "lend port": self._lend_port,

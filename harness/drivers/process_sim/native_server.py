@@ -88,7 +88,7 @@ def check_namespaces(server: str) -> None:
 class _ServerConnection:
     """A real Unix socket connection to the server, on behalf of one simulated client."""
 
-    def __init__(self, server_path: str, client_path: str) -> None:
+    def __init__(self, server_path: str, client_path: str, client_port: int) -> None:
         """Connect to `server_path` from a socket that is temporarily bound to `client_path`."""
         self.socket = socket.socket(socket.AF_UNIX)
         self.socket.bind(client_path)
@@ -98,6 +98,8 @@ class _ServerConnection:
         self.send_buffer = bytearray()
         self.eof_pending = False  # Shut down writing once `send_buffer` is empty.
         self.unacked_bytes = 0
+        self.client_port = client_port
+        self.is_reset = False  # The server has closed it without reading all its input.
 
     def flush(self) -> int:
         """Send buffered client data to the server without blocking, and return the bytes sent."""
@@ -125,6 +127,7 @@ class _ServerConnection:
         except BlockingIOError:
             pass
         except ConnectionResetError:
+            self.is_reset = True
             return bytes(data), True
         self.unacked_bytes += len(data)
         return bytes(data), False
@@ -270,6 +273,9 @@ class NativeServer(GuestProcess):
         if header.binds != self._known_binds:
             self._known_binds = header.binds
             self._announce_listeners()
+        if header.has_options:
+            header.has_options = 0
+            self._announce_options()
         messages, self._outbox = self._outbox, []
         yield "wait", self._wakeups[0].at if self._wakeups else None, messages
 
@@ -281,6 +287,16 @@ class NativeServer(GuestProcess):
                 self._socket_names[int(port)] = name
                 self._outbox.append(("bind", STREAM, int(port), True, False))
                 self._outbox.append(("listen", int(port), BACKLOG))
+
+    def _announce_options(self) -> None:
+        """Pass on the socket options that the server has set, such as those of keepalive."""
+        ids_by_port = {it.client_port: endpoint_id for endpoint_id, it in self._connections.items()}
+        path = Path(self._shim_dir, "options")
+        for line in path.read_text().splitlines():
+            port, level, name, value = map(int, line.split())
+            if port in ids_by_port:
+                self._outbox.append(("socket option", ids_by_port[port], level, name, value))
+        path.unlink()
 
     def _spawn(self, seed: str) -> None:
         """Start the server's real process in new namespaces, with its randomness from `seed`."""
@@ -339,7 +355,7 @@ class NativeServer(GuestProcess):
         name = f"{self._shim_dir}/from/{peer[0]}:{peer[1]}"
         try:
             self._connections[endpoint_id] = _ServerConnection(
-                f"{self._shim_dir}/{self._socket_names[port]}", name
+                f"{self._shim_dir}/{self._socket_names[port]}", name, peer[1]
             )
         except ConnectionRefusedError:  # The server has stopped listening.
             self._outbox.append(("close", endpoint_id, True))
@@ -359,10 +375,11 @@ class NativeServer(GuestProcess):
 
     def _close_connection(self, endpoint_id: int) -> None:
         """Close a client's real connection to the server, and its simulated counterpart."""
-        self._selector.unregister(self._connections[endpoint_id].socket)
-        self._connections.pop(endpoint_id).socket.close()
+        connection = self._connections.pop(endpoint_id)
+        self._selector.unregister(connection.socket)
+        connection.socket.close()
         self._mark_running(is_likely=False)
-        self._outbox.append(("close", endpoint_id, False))
+        self._outbox.append(("close", endpoint_id, connection.is_reset))
 
     def _exchange_data(self) -> None:
         """Relay data between the server and its clients until the server is idle."""

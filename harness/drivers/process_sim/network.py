@@ -1,14 +1,11 @@
-"""The simulated network: reliable, ordered TCP streams, and UDP datagrams.
+"""The simulated network: links, ports, the opening and closing of connections, and datagrams.
 
-Data that a partition blocks is retransmitted with exponential backoff, and arrives in order. Data
-sent to a closed endpoint causes a reset. The tests in tests/integration/process_sim compare this
-behavior with the real kernel's.
+tcp.py carries the data of established connections.
 """
 
 from __future__ import annotations
 
 import errno
-from collections import deque
 from collections.abc import Callable, Hashable
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -24,6 +21,13 @@ from weaklink.harness.drivers.process_sim.host import (
     VirtualHost,
 )
 from weaklink.harness.drivers.process_sim.scheduler import SeededScheduler
+from weaklink.harness.drivers.process_sim.tcp import (
+    USER_TIMEOUT,
+    ZERO_LINGER,
+    TcpEndpoint,
+    TcpTransport,
+    make_reset,
+)
 from weaklink.harness.injection.link_rules import (
     LinkFault,
     LinkFaults,
@@ -34,44 +38,20 @@ from weaklink.harness.injection.link_rules import (
 if TYPE_CHECKING:
     from weaklink.harness.injection.http_interceptor import (
         Forwarding,
-        HttpInterceptor,
         RequestFaults,
     )
-    from weaklink.harness.injection.step_interceptor import StepInterceptor, StepTracker
+    from weaklink.harness.injection.step_interceptor import StepTracker
 
 LOOPBACK = "127.0.0.1"
 # The minimum latency and the maximum jitter between processes on one host.
 LOOPBACK_LATENCY = (20 * US, 40 * US)
-MIN_RETRANSMIT_TIMEOUT, MAX_RETRANSMIT_TIMEOUT = (200 * MS, 120 * SECOND)
-# As in Linux.
-SYN_RETRY_DELAYS_S = (1, 2, 4, 8, 16, 32, 64)
+# Linux's defaults. Since 6.5, it makes a few more attempts in the first seconds.
+FIRST_SYN_RETRY_DELAY, CONNECT_TIMEOUT = SECOND, 127 * SECOND
 TIME_WAIT = 60 * SECOND  # How long a port stays reserved after the server closes first.
-SEGMENT_SPLIT_ODDS = 4  # One in this many back-to-back writes arrives separately.
 WINDOW_UPDATE_BYTES = 1 << 16  # The sender is notified after this many bytes have been read.
 EPHEMERAL_PORTS = range(32768, 61000)
 FIRST_ALIAS_PORT = EPHEMERAL_PORTS.stop
 STREAM, DATAGRAM = "stream", "datagram"
-
-
-class TcpEndpoint:
-    """One end of a connection, with the processes that hold it and the data in flight to it."""
-
-    peer: TcpEndpoint
-
-    def __init__(self, endpoint_id: int, host: VirtualHost, address: tuple[str, Any]) -> None:
-        self.endpoint_id, self.host, self.address = endpoint_id, host, address
-        self.holders: set[int] = set()
-        self.in_flight: deque[tuple[Nanos, GuestMessage]] = deque()
-        self.last_arrival: Nanos = 0  # Of the latest segment. Later ones never arrive earlier.
-        self.last_sent: Nanos = 0  # When that segment was sent.
-        self.retransmit_timeout: Nanos = 0
-        self.awaits_accept = self.is_write_closed = False
-        # Bytes that are delivered but not read, and bytes that are read but not acknowledged.
-        self.unread_bytes = self.unacked_bytes = 0
-        self.listener: BoundPort | None = None  # The port that accepted the connection.
-        self.is_client = False
-        # Both ends have the same one.
-        self.interceptor: HttpInterceptor | StepInterceptor | None = None
 
 
 class SocketNetwork(LinkFaults):
@@ -95,7 +75,7 @@ class SocketNetwork(LinkFaults):
         self.request_faults: RequestFaults | None = None
         self.steps: StepTracker | None = None  # If set, it intercepts instead of `request_faults`.
         self._aliased_ports: dict[int, int] = {}  # By alias.
-        self.message_count = 0
+        self.tcp = TcpTransport(simulator, scheduler, self)
         self.connected_hosts: set[str] = set()  # Those that have connected to another host.
         self.handlers: dict[str, Callable[..., Any]] = {
             "accept": self._accept,
@@ -111,6 +91,7 @@ class SocketNetwork(LinkFaults):
             "port": self._allocate_port,
             "shut": self._shutdown,
             "site": self._set_call_site,
+            "socket option": self._set_option,
             "took": self._acknowledge_read,
         }
 
@@ -134,32 +115,30 @@ class SocketNetwork(LinkFaults):
     def _fault_random(self, source: VirtualHost, target: VirtualHost) -> Callable[[], float]:
         return partial(self._scheduler.choose_fraction, f"fault {source.name} {target.name}")
 
-    def _transit_time(self, endpoint: TcpEndpoint) -> Nanos:
-        """Choose the delay of a segment to `endpoint`, including retransmissions after loss."""
-        source, target = endpoint.peer.host, endpoint.host
-        delay = self._base_delay(source, target, endpoint.endpoint_id)
+    def choose_transit(self, receiver: TcpEndpoint) -> tuple[Nanos, bool]:
+        """Choose the delay of a segment to `receiver`, and whether random loss affects it."""
+        source, target = receiver.peer.host, receiver.host
+        delay = self._base_delay(source, target, receiver.endpoint_id)
         faults = [
             fault
             for fault in self.rules_between(source, target).shaping_faults
             if not _drops_everything(fault)
         ]
-        while faults:
-            delay, copies, _ = apply_link_faults(faults, delay, self._fault_random(source, target))
-            if copies:
-                break
-            delay += MIN_RETRANSMIT_TIMEOUT
-        return delay
+        delay, copies, _ = apply_link_faults(faults, delay, self._fault_random(source, target))
+        return delay, not copies
 
     def rules_between(self, source: VirtualHost, target: VirtualHost) -> LinkRules:
         """Return the active faults on the link from `source` to `target`."""
         return self.rules_for(source.name, target.name)
 
-    def _is_unreachable(self, source: VirtualHost, target: VirtualHost) -> bool:
+    def is_unreachable(self, source: VirtualHost, target: VirtualHost) -> bool:
         """Return whether a packet from `source` to `target` is lost, and count it if so.
 
         It is lost if a fault drops all traffic on that link, or if `target` is down.
         """
         rules = self.rules_between(source, target)
+        if rules.is_healthy:
+            return not target.is_up
         if rules.drop_faults:
             rules.count_dropped()
         for fault in filter(_drops_everything, rules.shaping_faults):
@@ -213,7 +192,7 @@ class SocketNetwork(LinkFaults):
         else:
             client, output = sender.peer, sender.interceptor.on_server_data(data)
         if output.discarded and data:
-            self._send_to(sender, ("taken", sender.endpoint_id, len(data)))
+            self.tcp.send_to(sender, ("taken", sender.endpoint_id, len(data)))
         self._forward(client, output)
 
     def _forward(self, client: TcpEndpoint, output: Forwarding) -> None:
@@ -223,11 +202,13 @@ class SocketNetwork(LinkFaults):
             (client, output.to_client, output.eof_to_client),
         ):
             if data:
-                self._send_to(receiver, ("data", receiver.endpoint_id, data))
+                self.tcp.send_to(receiver, ("data", receiver.endpoint_id, data))
             if is_eof:
-                self._send_to(receiver, ("over", receiver.endpoint_id, not receiver.peer.holders))
+                self.tcp.send_to(
+                    receiver, ("over", receiver.endpoint_id, not receiver.peer.holders)
+                )
         if output.reset_client:
-            self._send_reset(client.peer)
+            self.tcp.send_to(client, make_reset(client))
         if output.delay:
             self._simulator.call_at(self._simulator.now + output.delay, self._end_delay, client)
 
@@ -312,7 +293,7 @@ class SocketNetwork(LinkFaults):
             del host.ports[kind, port]
             for endpoint in bound.accept_queue:
                 endpoint.awaits_accept = False
-                self._send_reset(endpoint)
+                self.tcp.abort(endpoint)
                 self._discard_if_unused(endpoint)
 
     def _listen(self, process: GuestProcess, port: Any, backlog: int) -> None:
@@ -351,91 +332,46 @@ class SocketNetwork(LinkFaults):
             )
         client.holders.add(process.sim_pid)
         self._endpoints[client.endpoint_id], self._endpoints[server.endpoint_id] = client, server
-        when = self._simulator.now + self._transit_time(server)
-        self._simulator.call_at(when, self._send_syn, client, port, 0)
+        delay, is_lost = self.choose_transit(server)
+        self._simulator.call_at(self._simulator.now + delay, self._on_syn, client, 0, is_lost)
 
-    def _send_syn(self, endpoint: TcpEndpoint, port: Any, attempt: int) -> None:
-        """Attempt a connection. Retry later if the link is down or the accept queue is full."""
+    def _retry_syn(self, endpoint: TcpEndpoint, elapsed: Nanos) -> None:
+        if elapsed >= _get_connect_timeout(endpoint):
+            self.tcp.time_out(endpoint)
+        elif endpoint.holders:
+            self._on_syn(endpoint, elapsed, self.choose_transit(endpoint.peer)[1])
+
+    def _on_syn(self, endpoint: TcpEndpoint, elapsed: Nanos, is_lost: bool) -> None:
+        """Attempt a connection. Retry later if the SYN is lost or the accept queue is full.
+
+        `elapsed` is the time since the first attempt.
+        """
         if not endpoint.holders:
             return
-        source, target = endpoint.host, endpoint.peer.host
+        source, target, port = endpoint.host, endpoint.peer.host, endpoint.peer.address[1]
         bound = target.ports.get((STREAM, port))
         is_full = (
             bound is not None
             and bound.backlog is not None
             and len(bound.accept_queue) > bound.backlog
         )
-        if self._is_unreachable(source, target) or self._is_unreachable(target, source) or is_full:
-            if attempt < len(SYN_RETRY_DELAYS_S):
-                when = self._simulator.now + SYN_RETRY_DELAYS_S[attempt] * SECOND
-                self._simulator.call_at(when, self._send_syn, endpoint, port, attempt + 1)
-            else:
-                self._send_to(endpoint, ("fail", endpoint.endpoint_id, errno.ETIMEDOUT))
+        is_cut = self.is_unreachable(source, target) or self.is_unreachable(target, source)
+        if is_lost or is_cut or is_full:
+            delay = min(elapsed + FIRST_SYN_RETRY_DELAY, _get_connect_timeout(endpoint) - elapsed)
+            when = self._simulator.now + delay
+            self._simulator.call_at(when, self._retry_syn, endpoint, elapsed + delay)
             return
         if bound is None or bound.backlog is None:
-            self._send_to(endpoint, ("fail", endpoint.endpoint_id, errno.ECONNREFUSED))
+            self.tcp.send_to(endpoint, ("fail", endpoint.endpoint_id, errno.ECONNREFUSED))
             return
         if target is not source:
             self.connected_hosts.add(source.name)
         endpoint.peer.awaits_accept, endpoint.peer.listener = True, bound
         bound.accept_queue.append(endpoint.peer)
-        self._send_to(endpoint, ("open", endpoint.endpoint_id))
+        self.tcp.establish(endpoint)
         for sim_pid in sorted(set(bound.holders)):
             if process := self._simulator.processes.get(sim_pid):
                 self._simulator.deliver(process, [("knock", port)])
-
-    def _send_to(self, endpoint: TcpEndpoint, event: GuestMessage) -> None:
-        """Send data or a TCP control event over the simulated network to one end of a connection.
-
-        Events that are sent at the same time usually arrive together.
-        """
-        now = self._simulator.now
-        is_same_batch = bool(endpoint.in_flight) and endpoint.last_sent == now
-        if (
-            not is_same_batch
-            or self._scheduler.choose_jitter("apart", SEGMENT_SPLIT_ODDS) == SEGMENT_SPLIT_ODDS - 1
-        ):
-            endpoint.last_arrival, endpoint.last_sent = (
-                max(endpoint.last_arrival, now + self._transit_time(endpoint)),
-                now,
-            )
-        endpoint.in_flight.append((endpoint.last_arrival, event))
-        self.message_count += 1
-        if len(endpoint.in_flight) == 1:
-            self._simulator.call_at(endpoint.last_arrival, self._deliver_stream, endpoint)
-
-    def _deliver_stream(self, endpoint: TcpEndpoint) -> None:
-        """Pass the TCP events that have reached `endpoint` to the processes that hold it.
-
-        If the link is down, try again later with exponential backoff.
-        """
-        now = self._simulator.now
-        if not endpoint.in_flight or endpoint.awaits_accept:
-            return
-        if endpoint.in_flight[0][0] > now:
-            self._simulator.call_at(endpoint.in_flight[0][0], self._deliver_stream, endpoint)
-            return
-        if self._is_unreachable(endpoint.peer.host, endpoint.host):
-            endpoint.retransmit_timeout = min(
-                max(MIN_RETRANSMIT_TIMEOUT, 2 * endpoint.retransmit_timeout), MAX_RETRANSMIT_TIMEOUT
-            )
-            self._simulator.call_at(
-                now + endpoint.retransmit_timeout, self._deliver_stream, endpoint
-            )
-            return
-        endpoint.retransmit_timeout = 0
-        events: list[GuestMessage] = []
-        while endpoint.in_flight and endpoint.in_flight[0][0] <= now:
-            events.append(endpoint.in_flight.popleft()[1])
-        if endpoint.in_flight:
-            self._simulator.call_at(endpoint.in_flight[0][0], self._deliver_stream, endpoint)
-        size = sum(len(event[2]) for event in events if event[0] == "data")
-        endpoint.unread_bytes += size
-        if size and not endpoint.holders:
-            self._send_reset(endpoint)
-        for sim_pid in sorted(endpoint.holders):
-            if process := self._simulator.processes.get(sim_pid):
-                self._simulator.deliver(process, events)
 
     def _accept(self, process: GuestProcess, port: Any) -> tuple[int, Any] | None:
         """Accept a queued connection, and return its endpoint ID and peer address, or None."""
@@ -445,17 +381,22 @@ class SocketNetwork(LinkFaults):
         endpoint = bound.accept_queue.popleft()
         endpoint.awaits_accept = False
         endpoint.holders.add(process.sim_pid)
-        self._simulator.call_at(self._simulator.now, self._deliver_stream, endpoint)
+        self._simulator.call_at(self._simulator.now, self.tcp.wake_holders, endpoint)
         return endpoint.endpoint_id, endpoint.peer.address
 
     def _inherit_endpoint(self, process: GuestProcess, child: int, endpoint_id: int) -> None:
         self._endpoints[endpoint_id].holders.add(child)
 
+    def _set_option(
+        self, process: GuestProcess, endpoint_id: int, level: int, name: int, value: int
+    ) -> None:
+        self.tcp.set_option(self._endpoints[endpoint_id], (level, name), value)
+
     def _send_data(self, process: GuestProcess, endpoint_id: int, data: bytes) -> None:
         """Send data from one end of a TCP connection to the other."""
         endpoint = self._endpoints[endpoint_id]
         if endpoint.interceptor is None:
-            self._send_to(endpoint.peer, ("data", endpoint_id ^ 1, data))
+            self.tcp.send_to(endpoint.peer, ("data", endpoint_id ^ 1, data))
         elif data:
             self._intercept(endpoint, data)
 
@@ -465,7 +406,7 @@ class SocketNetwork(LinkFaults):
         endpoint.unread_bytes -= size
         endpoint.unacked_bytes += size
         if endpoint.unacked_bytes >= WINDOW_UPDATE_BYTES:
-            self._send_to(endpoint.peer, ("taken", endpoint_id ^ 1, endpoint.unacked_bytes))
+            self.tcp.send_to(endpoint.peer, ("taken", endpoint_id ^ 1, endpoint.unacked_bytes))
             endpoint.unacked_bytes = 0
 
     def _shutdown(self, process: GuestProcess, endpoint_id: int, is_closed: bool = False) -> None:
@@ -482,7 +423,7 @@ class SocketNetwork(LinkFaults):
                     endpoint.listener.reuse_addr,
                 )
             if endpoint.interceptor is None:
-                self._send_to(endpoint.peer, ("over", endpoint_id ^ 1, is_closed))
+                self.tcp.send_to(endpoint.peer, ("over", endpoint_id ^ 1, is_closed))
             else:
                 self._intercept(endpoint, b"")
 
@@ -490,15 +431,15 @@ class SocketNetwork(LinkFaults):
         """Close `process`'s handle on one end of a TCP connection.
 
         Several processes may share that end, and the peer is notified only when the last of them
-        closes it. The peer gets a reset if data is unread or `is_reset` is true. Otherwise the peer
-        gets EOF.
+        closes it. The peer gets a reset if data is unread, SO_LINGER is zero, or `is_reset` is
+        true. Otherwise the peer gets EOF.
         """
         endpoint = self._endpoints[endpoint_id]
         endpoint.holders.discard(process.sim_pid)
         if endpoint.holders:
             return
-        if endpoint.unread_bytes or is_reset:
-            self._send_reset(endpoint)
+        if endpoint.unread_bytes or endpoint.options[ZERO_LINGER] or is_reset:
+            self.tcp.abort(endpoint)
         else:
             self._shutdown(process, endpoint_id, True)
         self._discard_if_unused(endpoint)
@@ -507,9 +448,6 @@ class SocketNetwork(LinkFaults):
         """Forget a connection if no process holds either endpoint."""
         if not (endpoint.holders or endpoint.peer.holders or endpoint.peer.awaits_accept):
             del self._endpoints[endpoint.endpoint_id], self._endpoints[endpoint.peer.endpoint_id]
-
-    def _send_reset(self, endpoint: TcpEndpoint) -> None:
-        self._send_to(endpoint.peer, ("fail", endpoint.endpoint_id ^ 1, errno.ECONNRESET))
 
     def close_process_sockets(self, process: GuestProcess) -> None:
         """Close all ports and connections of a process that has exited."""
@@ -538,7 +476,7 @@ class SocketNetwork(LinkFaults):
             is_reply = target_port in EPHEMERAL_PORTS
             if self.steps and host is not sender and not is_reply:
                 self.steps.traffic.add_datagram((sender.name, host.name), target_port, data)
-            if self._is_unreachable(sender, host):
+            if self.is_unreachable(sender, host):
                 continue
             when = self._simulator.now + self._base_delay(sender, host, (sender, host))
             faults = self.rules_between(sender, host).shaping_faults
@@ -557,7 +495,7 @@ class SocketNetwork(LinkFaults):
         self, source: VirtualHost, host: VirtualHost, event: GuestMessage
     ) -> None:
         """Deliver a UDP datagram that has reached `host`, or report its port as unreachable."""
-        if self._is_unreachable(source, host):
+        if self.is_unreachable(source, host):
             return
         bound = host.ports.get((DATAGRAM, event[1]))
         if bound is None:  # Report "port unreachable" to the sender.
@@ -566,6 +504,10 @@ class SocketNetwork(LinkFaults):
         for sim_pid in sorted(set(bound.holders if bound else ())):
             if process := self._simulator.processes.get(sim_pid):
                 self._simulator.deliver(process, [event])
+
+
+def _get_connect_timeout(endpoint: TcpEndpoint) -> Nanos:
+    return min(endpoint.options[USER_TIMEOUT] * MS or CONNECT_TIMEOUT, CONNECT_TIMEOUT)
 
 
 def _drops_everything(fault: LinkFault) -> bool:

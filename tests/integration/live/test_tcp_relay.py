@@ -21,6 +21,7 @@ from weaklink.harness.drivers.live import backend_selection
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.nftables_fabric import ShapingSupport
+from weaklink.harness.drivers.live.network.tcp_relay import RESET_ON_CLOSE, Streams
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
 from weaklink.harness.testing.scenario import InjectActions, RunOp, run_scenario
 
@@ -67,6 +68,11 @@ async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
     writer.close()
 
 
+async def wait_for_effect(fabric: TcpRelayFabric, tag: str) -> None:
+    while not fabric._counts[tag]:  # noqa: ASYNC110 (there is no event to wait for)
+        await asyncio.sleep(0.01)
+
+
 def test_partition_delays_connection_close() -> None:
     async def scenario() -> None:
         accepted: asyncio.Future[asyncio.StreamWriter] = asyncio.get_running_loop().create_future()
@@ -75,8 +81,7 @@ def test_partition_delays_connection_close() -> None:
             node_writer = await accepted
             await fabric.apply_fault(DropLinks("cut", (("n1", CLIENTS),)))
             node_writer.close()
-            while not fabric._counts["cut"]:  # noqa: ASYNC110 (there is no event to wait for)
-                await asyncio.sleep(0.01)
+            await wait_for_effect(fabric, "cut")
             assert not reader.at_eof()
             await fabric.heal_fault("cut")
             assert await reader.read() == b""
@@ -85,7 +90,7 @@ def test_partition_delays_connection_close() -> None:
     asyncio.run(scenario())
 
 
-def test_lost_chunk_closes_its_connection() -> None:
+def test_lost_chunk_is_retransmitted() -> None:
     async def scenario() -> None:
         async with start_relays(echo) as fabric:
             reader, writer = await connect_through_relay(fabric, CLIENTS)
@@ -93,10 +98,79 @@ def test_lost_chunk_closes_its_connection() -> None:
             assert await reader.read(100) == b"heard"
             await fabric.apply_fault(ShapeLinks("loss", ((CLIENTS, "n1"),), loss=1.0))
             writer.write(b"lost")
-            with contextlib.suppress(ConnectionResetError):
-                assert await reader.read(100) == b""
-            assert await fabric.heal_fault("loss") == {"lost": 1}
+            await wait_for_effect(fabric, "loss")
+            assert (await fabric.heal_fault("loss"))["lost"] >= 1
+            assert await reader.read(100) == b"lost"
             writer.close()
+
+    asyncio.run(scenario())
+
+
+@contextlib.asynccontextmanager
+async def connect_nodes() -> AsyncIterator[tuple[TcpRelayFabric, Streams, Streams]]:
+    """Yield the relays, and the streams of n2 and n1 for one connection."""
+    accepted: asyncio.Future[Streams] = asyncio.get_running_loop().create_future()
+    async with start_relays(lambda *streams: accepted.set_result(streams)) as fabric:
+        client, server = await connect_through_relay(fabric, "n2"), await accepted
+        await asyncio.sleep(0.05)  # The kernel's timestamps are coarse.
+        with contextlib.closing(client[1]), contextlib.closing(server[1]):
+            yield fabric, client, server
+
+
+def reset(writer: asyncio.StreamWriter) -> None:
+    writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
+    writer.close()
+
+
+def test_relay_forwards_reset() -> None:
+    async def scenario() -> None:
+        async with connect_nodes() as (_, client, server):
+            reset(server[1])
+            with pytest.raises(ConnectionResetError):
+                await client[0].read(1)
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="requires Linux TCP_INFO")
+@pytest.mark.parametrize("has_keepalive", [False, True])
+@pytest.mark.parametrize(("close", "duration_s"), [(reset, 0), (asyncio.StreamWriter.close, 2.1)])
+def test_partition_leaves_connection_half_open_until_peer_sends(
+    close: Callable[[asyncio.StreamWriter], None], duration_s: float, has_keepalive: bool
+) -> None:
+    async def scenario() -> None:
+        async with connect_nodes() as (fabric, (reader, writer), server):
+            await fabric.apply_fault(DropLinks("cut", (("n1", "n2"), ("n2", "n1"))))
+            close(server[1])
+            await wait_for_effect(fabric, "cut")
+            await asyncio.sleep(duration_s)
+            await fabric.heal_fault("cut")
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(reader.read(1), 0.3)
+            if has_keepalive:
+                sock = writer.get_extra_info("socket")
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1)
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            else:
+                writer.write(b"x")
+            with pytest.raises(ConnectionResetError):
+                await reader.read(1)
+
+    asyncio.run(scenario())
+
+
+def test_one_way_partition_stalls_opposite_direction() -> None:
+    async def scenario() -> None:
+        async with connect_nodes() as (fabric, (_, writer), (reader, _)):
+            await fabric.apply_fault(DropLinks("cut", (("n1", "n2"),)))
+            writer.write(b"1")
+            assert await reader.read(1) == b"1"
+            await asyncio.sleep(0.5)
+            writer.write(b"2")
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(reader.read(1), 0.3)
+            await fabric.heal_fault("cut")
+            assert await reader.read(1) == b"2"
 
     asyncio.run(scenario())
 

@@ -57,7 +57,7 @@ from weaklink.harness.drivers.live.containers.helper import (
     HelperFactory,
     make_bind,
 )
-from weaklink.harness.drivers.live.hosts.namespaces import MAX_RTO_SYSCTL
+from weaklink.harness.drivers.live.hosts.namespaces import select_tcp_sysctls
 from weaklink.harness.history.node_state import NodeId
 
 OUTPUT_TAIL_LINES = 15
@@ -224,10 +224,7 @@ class EngineProject:
             self._run_compose(document, ["build"], f"build the image of {service}")
 
     def _start_holder(self, node: NodeId, identity: NetworkIdentity) -> HelperContainer:
-        rto_path, milliseconds = MAX_RTO_SYSCTL
-        sysctls = HOLDER_SYSCTLS | (
-            {f"net.ipv4.{rto_path.name}": milliseconds} if rto_path.exists() else {}
-        )
+        sysctls = {f"net.ipv4.{name}": value for name, value in select_tcp_sysctls().items()}
         sources = [
             make_bind(root, f"/sources/{index}")
             for index, root in enumerate(self._copy_roots)
@@ -241,7 +238,7 @@ class EngineProject:
                 "NetworkMode": self.name,
                 "CapAdd": ["NET_ADMIN", "NET_RAW"],
                 "ExtraHosts": identity.extra_hosts,
-                "Sysctls": sysctls | dict(identity.sysctls),
+                "Sysctls": sysctls | HOLDER_SYSCTLS | dict(identity.sysctls),
             },
             NetworkingConfig={"EndpointsConfig": {self.name: {"Aliases": identity.aliases}}},
         )

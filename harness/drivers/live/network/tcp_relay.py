@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import socket
 import struct
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Coroutine, Sequence
 from random import Random
 
 from weaklink.harness.contracts.nemesis import (
@@ -26,6 +26,30 @@ RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # The value of SO_LINGER.
 LISTEN_BACKLOG = 128
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+class AbandonedConnectionError(ConnectionError):
+    """The sender of `direction` has given up a connection during a partition, unknown to its peer."""
+
+    def __init__(self, direction: RelayDirection) -> None:
+        super().__init__()
+        self.direction = direction
+
+
+class RelayDirection:
+    """One direction of a relayed connection.
+
+    Attributes:
+        sender: The relay's connection to the source of `link`.
+        receiver: The relay's connection to the target of `link`.
+        unacked_since: The monotonic time when a partition began to block acknowledgments.
+    """
+
+    def __init__(
+        self, link: DirectedLink, sender: asyncio.StreamWriter, receiver: asyncio.StreamWriter
+    ) -> None:
+        self.link, self.sender, self.receiver = link, sender, receiver
+        self.unacked_since = 0.0
 
 
 class TcpRelay:
@@ -141,7 +165,7 @@ class RelayGroup:
                 finally:
                     upstream_writer.transport.abort()
             except InjectedResetError:
-                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
+                _reset(writer)
             finally:
                 writer.transport.abort()  # The closest equivalent of a refused connection.
 
@@ -157,32 +181,42 @@ class RelayGroup:
         if connection := self.interception.create_connection(link, self._rng.random):
             pumps += [connection.read_client(client[0]), connection.read_server(server[0])]
             from_client, from_server = connection.to_server, connection.to_client
+        upstream = RelayDirection(link, client[1], server[1])
+        downstream = RelayDirection((link[1], link[0]), server[1], client[1])
         pumps += [
-            self._forward_stream(link, from_client, server[1]),
-            self._forward_stream((link[1], link[0]), from_server, client[1]),
+            self._forward_stream(upstream, from_client),
+            self._forward_stream(downstream, from_server),
         ]
-        tasks = [asyncio.create_task(pump) for pump in pumps]
         try:
-            await asyncio.gather(*tasks)
-        finally:
-            for task in tasks:
-                task.cancel()
+            await _run_until_failure(pumps)
+        except InjectedResetError:
+            raise
+        except AbandonedConnectionError as error:
+            await self._forward_reset(error.direction, is_lost=True)
+            raise
+        except OSError:
+            await self._forward_reset(upstream if client[1].is_closing() else downstream)
+            raise
         for _, writer in (client, server):  # Send the data that is still buffered.
             writer.close()
             await writer.wait_closed()
 
+    async def _forward_reset(self, direction: RelayDirection, *, is_lost: bool = False) -> None:
+        """Reset a connection whose sender is gone, as soon as the receiver would find out."""
+        _reset(direction.sender)
+        await self._wait_while_half_open(direction, is_lost=is_lost)
+        _reset(direction.receiver)
+
     async def _forward_stream(
-        self,
-        link: DirectedLink,
-        reader: asyncio.StreamReader | InterceptedStream,
-        writer: asyncio.StreamWriter,
+        self, direction: RelayDirection, reader: asyncio.StreamReader | InterceptedStream
     ) -> None:
         """Forward one direction of a connection in order, applying the link's faults."""
+        link, writer = direction.link, direction.receiver
         loop = asyncio.get_running_loop()
         deliver_at = 0.0
         while data := await reader.read(CHUNK_BYTES):
-            await self._wait_until_healed(link)
-            deliver_at = max(deliver_at, loop.time() + self._shape_chunk(link))
+            await self._wait_for_delivery(direction)
+            deliver_at = max(deliver_at, loop.time() + self._sample_delay_s(link))
             self.forwarded_chunks += 1
             if deliver_at > loop.time():
                 loop.call_at(deliver_at, _write_if_open, writer, data)
@@ -190,16 +224,38 @@ class RelayGroup:
                 _write_if_open(writer, data)
                 await writer.drain()
         await asyncio.sleep(max(0.0, deliver_at - loop.time()))
-        await self._wait_until_healed(link)
+        await self._wait_for_delivery(direction)
         with contextlib.suppress(RuntimeError):  # The other end has closed.
             writer.write_eof()
 
     async def _wait_until_healed(self, link: DirectedLink) -> None:
         """Wait until data may pass on `link`."""
 
-    def _shape_chunk(self, link: DirectedLink) -> float:
-        """Return the next chunk's delay in seconds, or raise ConnectionResetError to lose it."""
+    async def _wait_for_delivery(self, direction: RelayDirection) -> None:
+        """Wait until TCP would deliver the next chunk or FIN, or raise AbandonedConnectionError."""
+
+    async def _wait_while_half_open(self, direction: RelayDirection, *, is_lost: bool) -> None:
+        """Wait until a reset would arrive. If the first one `is_lost`, that takes another."""
+
+    def _sample_delay_s(self, link: DirectedLink) -> float:
+        """Return the next chunk's delay in seconds."""
         return 0.0
+
+
+async def _run_until_failure(coroutines: Sequence[Coroutine[None, None, None]]) -> None:
+    tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
+    try:
+        await asyncio.gather(*tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
+
+
+def _reset(writer: asyncio.StreamWriter) -> None:
+    if not writer.is_closing():
+        sock = writer.get_extra_info("socket")
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
+        writer.transport.abort()
 
 
 def _write_if_open(writer: asyncio.StreamWriter, data: bytes) -> None:

@@ -3,8 +3,8 @@
 A relay stands in front of each port of each node, and programs are given the relays' addresses for
 their peers. A relay forwards a byte stream, so it can hold back or delay data and reset
 connections, but cannot duplicate or reorder messages. During a partition, data waits until the link
-heals, as if TCP retransmitted it, and connection attempts get no response. Packet loss resets the
-connection.
+heals, as if TCP retransmitted it, and connection attempts get no response. A partition loses a
+reset, and whatever a closed socket would have stopped retransmitting. Packet loss delays data.
 
 Each node has separate relays to every other node, so a relay knows the source of a connection. If
 nodes identify their peers by address alone, that address must be the same for all. One relay then
@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import time
 from collections import Counter
 from collections.abc import Callable
 
@@ -34,8 +35,21 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
-from weaklink.harness.drivers.live.network.tcp_relay import RelayGroup, TcpRelay
+from weaklink.harness.drivers.live.network.tcp_info import read_tcp_activity
+from weaklink.harness.drivers.live.network.tcp_relay import (
+    AbandonedConnectionError,
+    RelayDirection,
+    RelayGroup,
+    TcpRelay,
+)
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.tcp_settings import (
+    FIRST_TIMEOUT,
+    MIN_RETRANSMIT_DELAY,
+    get_orphan_timeout,
+)
+
+HALF_OPEN_POLL_INTERVAL_S = 0.1
 
 
 class TcpRelayFabric(RelayGroup, NetworkFabric):
@@ -55,6 +69,7 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
         self._counts: dict[str, Counter[str]] = {}
         # `dropped` at each fault's start.
         self._drop_baselines: dict[str, dict[TcpRelay, int]] = {}
+        self._cut_at: dict[DirectedLink, float] = {}  # The start of each link's latest partition.
         self._healed = asyncio.Condition()
 
     def create_relays(
@@ -161,29 +176,60 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
             else:
                 relay.refuse_connections()
 
-    async def _wait_until_healed(self, link: DirectedLink) -> None:
-        """Wait until all partitions that currently cut `link` are healed.
-
-        Each of those partitions counts the held-back data as dropped.
-        """
-        cut_tags = [
+    def _find_partitions(self, link: DirectedLink) -> list[str]:
+        return [
             tag
             for tag, fault in self._active_faults.items()
             if isinstance(fault, DropLinks) and link in fault.links
         ]
-        if not cut_tags:
+
+    async def _wait_until_healed(self, link: DirectedLink) -> None:
+        """Wait until no partition cuts `link`. Each current one counts the data as dropped."""
+        if not (tags := self._find_partitions(link)):
             return
-        for tag in cut_tags:
+        for tag in tags:
             self._counts[tag]["dropped"] += 1
         async with self._healed:
-            await self._healed.wait_for(
-                lambda: not any(tag in self._active_faults for tag in cut_tags)
-            )
+            await self._healed.wait_for(lambda: not self._find_partitions(link))
 
-    def _shape_chunk(self, link: DirectedLink) -> float:
-        if self._should_reset(link):
-            raise ConnectionResetError
-        return self._sample_delay_s(link)
+    async def _wait_for_delivery(self, direction: RelayDirection) -> None:
+        link, started = direction.link, time.monotonic()
+        if self._find_partitions(link):
+            await self._wait_until_healed(link)
+            activity = read_tcp_activity(direction.sender)
+            has_expired = time.monotonic() - started > get_orphan_timeout(link[0]) / SECOND
+            if direction.sender.is_closing() or (has_expired and activity and not activity.is_open):
+                raise AbandonedConnectionError(direction)
+        await self._wait_for_acknowledgment(direction)
+        delay = MIN_RETRANSMIT_DELAY
+        while self._is_lost(link):
+            await asyncio.sleep(delay / SECOND)
+            delay = min(2 * delay, SECOND)
+
+    async def _wait_for_acknowledgment(self, direction: RelayDirection) -> None:
+        """Stall a direction soon after it sends data while the opposite link is cut."""
+        source, target = direction.link
+        if not self._find_partitions((target, source)):
+            return
+        if direction.unacked_since < self._cut_at[target, source]:
+            direction.unacked_since = time.monotonic()
+        elif time.monotonic() - direction.unacked_since > FIRST_TIMEOUT / SECOND:
+            await self._wait_until_healed((target, source))
+
+    async def _wait_while_half_open(self, direction: RelayDirection, *, is_lost: bool) -> None:
+        """After a lost reset, wait until the receiver sends data, a FIN or a keepalive probe."""
+        link = direction.link
+        if not (is_lost or self._find_partitions(link)):
+            return
+        cut_at = self._cut_at[link]
+        await self._wait_until_healed(link)
+        initial = activity = read_tcp_activity(direction.receiver)
+        if initial is None or time.monotonic() - initial.idle_s > cut_at:
+            return  # The receiver would now retransmit what it sent during the partition.
+        while activity and activity.is_open and activity.segments == initial.segments:
+            await asyncio.sleep(HALF_OPEN_POLL_INTERVAL_S)
+            activity = read_tcp_activity(direction.receiver)
+        await self._wait_until_healed(link)
 
     def _sample_delay_s(self, link: DirectedLink) -> float:
         """Return a random delay in seconds for the next data on a link, from its active faults.
@@ -201,12 +247,8 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
                 self._counts[tag]["delayed"] += 1
         return delay / SECOND
 
-    def _should_reset(self, link: DirectedLink) -> bool:
-        """Return whether to reset a connection on `link` now, to simulate packet loss.
-
-        Each active loss fault on the link causes a reset with its loss probability, and counts the
-        reset as "lost".
-        """
+    def _is_lost(self, link: DirectedLink) -> bool:
+        """Choose whether packet loss affects one transmission on `link`, and count it if so."""
         for tag, fault in self._active_faults.items():
             if (
                 isinstance(fault, ShapeLinks)
@@ -224,7 +266,10 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
         return ""
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
-        """Start blocking, delaying or resetting the relayed connections on the action's links."""
+        """Start blocking or delaying the relayed connections on the action's links."""
+        if isinstance(action, DropLinks):
+            new_links = [link for link in action.links if not self._find_partitions(link)]
+            self._cut_at |= dict.fromkeys(new_links, time.monotonic())
         self._active_faults[action.tag], self._counts[action.tag] = action, Counter()
         self._update_relays()
         self._drop_baselines[action.tag] = {relay: relay.dropped for relay in self._relays}

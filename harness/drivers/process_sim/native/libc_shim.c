@@ -52,7 +52,7 @@ int64_t *weaklink_clock, *weaklink_disk; /* Mapped control files, or NULL. */
 enum { CALL_SLEEP, CALL_SYNC, CALL_MSYNC, CALL_KILL_POINT, CALL_FILE_CHANGED, CALL_WAIT_FOR_MUTEX,
        CALL_WAIT_FOR_SHARED_LOCK, CALL_SPIN, CALL_HAS_REAL_CHILDREN,
        CALL_SOCKET, CALL_CONNECT, CALL_SEND, CALL_RECV, CALL_SHUTDOWN, CALL_POLL, CALL_CLOSE,
-       CALL_GETSOCKOPT, CALL_GETSOCKNAME, CALL_GETPEERNAME, CALL_RESOLVE_HOST };
+       CALL_GETSOCKOPT, CALL_SETSOCKOPT, CALL_GETSOCKNAME, CALL_GETPEERNAME, CALL_RESOLVE_HOST };
 long (*weaklink_callback)(int call_id, int fd, const void *data, long size, long extra);
 
 /* The simulator schedules the threads that Python has started. Threads that C code has started
@@ -1259,7 +1259,8 @@ int epoll_wait(int epoll, struct epoll_event *events, int max_events, int ms) {
 int setsockopt(int fd, int level, int name, const void *buf, socklen_t size) {
     int is_server = level == SOL_SOCKET && (name == SO_REUSEADDR || name == SO_REUSEPORT);
     trap_if(is_simulated_socket(fd) && is_server);
-    return is_simulated_socket(fd) ? 0 : syscall(SYS_setsockopt, fd, level, name, buf, size);
+    if (!is_simulated_socket(fd)) return syscall(SYS_setsockopt, fd, level, name, buf, size);
+    return socket_call(CALL_SETSOCKOPT, fd, buf, size, (long)level << 16 | name);
 }
 
 int getsockopt(int fd, int level, int name, void *restrict buf, socklen_t *restrict size) {

@@ -54,6 +54,7 @@ static struct page {
     volatile int64_t steps;     /* Steps until a process is suspended. 0: never. */
     volatile int64_t suspend_ns;      /* The length of that suspension. */
     volatile int64_t binds;     /* The number of TCP sockets that have been bound. */
+    volatile int64_t has_options;     /* The file `options` has new lines. */
     volatile int64_t skips_turns;     /* No simulator grants turns (initial_data.py). */
     volatile int32_t sleeps;    /* A futex: how often a thread has been about to sleep. */
     struct { volatile int64_t pid, wake_at, alarm_at, wants_turn; } slots[SLOT_COUNT];
@@ -502,7 +503,37 @@ int connect(int fd, const struct sockaddr *address, socklen_t size) {
     return syscall(SYS_connect, fd, address, size);
 }
 
+/* Unix sockets have no TCP options. The simulator implements them, so a connection's options are
+ * listed for it, with the client's port. */
+static void report_option(int fd, int level, int option, int value) {
+    struct sockaddr_in peer = {0};
+    socklen_t size = sizeof peer;
+    char list[PATH_MAX + 16];
+    if (getpeername(fd, (struct sockaddr *)&peer, &size) || peer.sin_family != AF_INET) return;
+    snprintf(list, sizeof list, "%s/options", shim_dir);
+    int list_fd = open(list, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
+    if (list_fd < 0) return;
+    dprintf(list_fd, "%d %d %d %d\n", ntohs(peer.sin_port), level, option, value);
+    close(list_fd);
+    page->has_options = 1;
+}
+
 int setsockopt(int fd, int level, int option, const void *value, socklen_t size) {
-    long result = syscall(SYS_setsockopt, fd, level, option, value, size);
-    return page && level == IPPROTO_TCP ? 0 : result; /* Unix sockets have no TCP options. */
+    int is_simulated = level == IPPROTO_TCP || (level == SOL_SOCKET && option == SO_KEEPALIVE);
+    if (!page || !is_simulated) return syscall(SYS_setsockopt, fd, level, option, value, size);
+    if (size == sizeof(int)) report_option(fd, level, option, *(const int *)value);
+    return 0;
+}
+
+/* PostgreSQL sets a TCP option only if it can read the default. */
+int getsockopt(int fd, int level, int option, void *restrict value, socklen_t *restrict size) {
+    if (!page || level != IPPROTO_TCP || *size != sizeof(int))
+        return syscall(SYS_getsockopt, fd, level, option, value, size);
+    switch (option) {
+    case TCP_KEEPIDLE: *(int *)value = 7200; break;
+    case TCP_KEEPINTVL: *(int *)value = 75; break;
+    case TCP_KEEPCNT: *(int *)value = 9; break;
+    default: *(int *)value = 0;
+    }
+    return 0;
 }

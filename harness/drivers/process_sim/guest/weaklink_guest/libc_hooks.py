@@ -184,9 +184,12 @@ def _close(fd: int, data: int, size: int, extra: int) -> None:
 
 def _getsockopt(fd: int, data: int, level: int, name: int) -> int:
     """Handle getsockopt(2) from C code, and return the option's value."""
-    value = _sockets[fd].getsockopt(level, name)
-    assert isinstance(value, int)  # The shim does not forward setsockopt.
-    return value
+    return sockets.decode_option(_sockets[fd].getsockopt(level, name))
+
+
+def _setsockopt(fd: int, data: int, size: int, option: int) -> None:
+    """Handle setsockopt(2) from C code. `option` has the level above the 16 bits of the name."""
+    _sockets[fd].setsockopt(option >> 16, option & 0xFFFF, ctypes.string_at(data, size))
 
 
 def _getsockname(fd: int, data: int, size: int, extra: int) -> None:
@@ -217,7 +220,7 @@ _HANDLERS: "tuple[Callable[..., int | None], ...]" = (  # In the order of the en
     _sleep, _sync, _msync, _on_kill_point, _on_file_changed, _wait_for_mutex,
     _wait_for_shared_lock, _record_spin, _has_real_children,
     _socket, _connect, _send, _recv, _shutdown, _poll, _close,
-    _getsockopt, _getsockname, _getpeername, _resolve_host,
+    _getsockopt, _setsockopt, _getsockname, _getpeername, _resolve_host,
 )  # fmt: skip
 
 

@@ -13,6 +13,7 @@ import os
 import select
 import stat
 import struct
+import sys
 from collections import deque
 
 from weaklink_guest import channel, clock, steps, threads
@@ -124,10 +125,23 @@ class SocketState:
             self.unacked_bytes < BUFFER_SIZE or self.is_write_closed or bool(self.error)
         )
 
+    def report_option(self, option: "tuple[int, int]") -> None:
+        """Tell the simulator the value of an option, if this is a TCP connection."""
+        value = self.options[option]
+        if self.endpoint_id is None or self.family != real.AF_INET or value is None:
+            return
+        number = value == ZERO_LINGER if option == LINGER_OPTION else decode_option(value)
+        channel.outbox.append(("socket option", self.endpoint_id, *option, int(number)))
+
     def take_error(self) -> int:
         """Return the socket's pending errno, or 0 if there is none, and clear it."""
         error, self.error = self.error, 0
         return error
+
+
+def decode_option(value: "int | bytes") -> int:
+    """Return a socket option's value, which may be given as the bytes of a C int."""
+    return value if isinstance(value, int) else int.from_bytes(value[:4], sys.byteorder)
 
 
 def restore_inherited(
@@ -209,7 +223,7 @@ def _on_eof(state: "SocketState", is_closed: bool) -> None:
 def _on_error(state: "SocketState", error: int) -> None:
     """Fail a socket's connection, or its connection attempt, with the errno `error`."""
     if state.is_open or state.is_connecting:
-        state.error = errno.EPIPE if state.has_peer_closed else error
+        state.error = errno.EPIPE if state.has_peer_closed and error == errno.ECONNRESET else error
         state.is_read_closed = state.is_write_closed = True
         state.is_connecting = state.is_open = False
 
@@ -295,9 +309,7 @@ def close(fd: int) -> None:
         return
     if state.endpoint_id is not None:
         endpoints.pop(state.endpoint_id, None)
-        channel.outbox.append(
-            ("close", state.endpoint_id, state.options.get(LINGER_OPTION) == ZERO_LINGER)
-        )
+        channel.outbox.append(("close", state.endpoint_id))
     release_port(state)
 
 
@@ -462,7 +474,9 @@ class Socket:
     def setsockopt(
         self, level: int, option: int, value: "int | bytes | None", size: "int | None" = None
     ) -> None:
-        self._open_state().options[level, option] = value
+        state, key = self._open_state(), (int(level), int(option))
+        state.options[key] = value if value is None or isinstance(value, int) else bytes(value)
+        state.report_option(key)
 
     def getsockopt(self, level: int, option: int, size: "int | None" = None) -> "int | bytes":
         state = self._open_state()
@@ -562,12 +576,11 @@ class Socket:
             if accepted:  # Otherwise another process accepted it first.
                 endpoint_id, peer = accepted
                 peer = tuple(peer)
-                endpoints[endpoint_id] = SocketState(
-                    STREAM, self._family, state.local, peer, endpoint_id
-                )
-                return allocate_fd(endpoints[endpoint_id]), peer[
-                    0
-                ] if self._family == real.AF_UNIX else peer
+                connection = SocketState(STREAM, self._family, state.local, peer, endpoint_id)
+                endpoints[endpoint_id], connection.options = connection, dict(state.options)
+                for option in connection.options:
+                    connection.report_option(option)
+                return allocate_fd(connection), peer[0] if self._family == real.AF_UNIX else peer
 
     def connect(self, address: "Any") -> None:
         state = self._open_state()
@@ -623,6 +636,8 @@ class Socket:
         state.is_connecting, state.is_connect_reported = True, False
         endpoints[state.endpoint_id] = state
         channel.outbox.append(("connect", state.endpoint_id, local, remote))
+        for option in state.options:
+            state.report_option(option)
 
     def connect_ex(self, address: "Any") -> int:
         try:
