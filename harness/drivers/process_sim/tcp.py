@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from weaklink.harness.injection.step_interceptor import StepInterceptor
 
 MAX_RETRANSMIT_DELAY = 120 * SECOND
-UNACKED_TIMEOUT = 925 * SECOND  # From Linux's default of tcp_retries2.
+UNACKED_TIMEOUT = 924_600 * MS  # From Linux's default of tcp_retries2.
 SEGMENT_SPLIT_ODDS = 4  # One in this many back-to-back writes arrives separately.
 
 # Socket options as (level, name). The value of ZERO_LINGER is whether closing sends a reset.

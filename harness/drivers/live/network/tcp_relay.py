@@ -29,7 +29,7 @@ Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class AbandonedConnectionError(ConnectionError):
-    """The sender of `direction` has given up a connection during a partition, unknown to its peer."""
+    """A sender has given up a connection during a partition, unknown to its peer."""
 
     def __init__(self, direction: RelayDirection) -> None:
         super().__init__()

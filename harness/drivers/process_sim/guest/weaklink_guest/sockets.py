@@ -222,7 +222,7 @@ def _on_eof(state: "SocketState", is_closed: bool) -> None:
 
 def _on_error(state: "SocketState", error: int) -> None:
     """Fail a socket's connection, or its connection attempt, with the errno `error`."""
-    if state.is_open or state.is_connecting:
+    if state.is_open or state.is_connecting or error == errno.ETIMEDOUT:
         state.error = errno.EPIPE if state.has_peer_closed and error == errno.ECONNRESET else error
         state.is_read_closed = state.is_write_closed = True
         state.is_connecting = state.is_open = False
