@@ -36,6 +36,7 @@ IO_BOUNDARY = (
     "weaklink.harness.cli.terminal",
     "weaklink.harness.client.http_transport",
     "weaklink.harness.client.outcome",
+    "weaklink.harness.client.keepalive",
     "weaklink.harness.client.redis",
     "weaklink.harness.client.sql_session",
     "weaklink.harness.client.text_protocol",

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 import h11
 import httpx
 
+from weaklink.harness.client.keepalive import connect_with_keepalive
 from weaklink.harness.client.request_rendering import render_text
 from weaklink.harness.contracts.external_system import NodeAddress
 
@@ -145,7 +146,7 @@ class _HttpStream:
         """Connect unless already connected. Raise httpx.ConnectError on failure."""
         if self._writer is None:
             try:
-                self._reader, self._writer = await asyncio.open_connection(host, port)
+                self._reader, self._writer = await connect_with_keepalive(host, port)
             except OSError as error:
                 raise httpx.ConnectError(str(error), request=request) from error
 

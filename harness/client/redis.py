@@ -10,6 +10,7 @@ from typing import Any
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.request_trace import trace_request, trace_response
+from weaklink.harness.client.keepalive import connect_with_keepalive
 from weaklink.harness.client.outcome import (
     DefiniteFailureError,
     IndeterminateError,
@@ -132,7 +133,7 @@ class RedisTemplateClient:
             connection = None
         if connection is None:
             try:
-                streams = await asyncio.open_connection(node.address, node.ports["client"])
+                streams = await connect_with_keepalive(node.address, node.ports["client"])
             except OSError as error:
                 raise DefiniteFailureError("unavailable", format_client_error(error)) from error
             connection = _RespConnection(*streams)

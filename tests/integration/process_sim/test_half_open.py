@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
 import weaklink
 
@@ -54,7 +53,7 @@ def run_worker(
 ) -> str:
     """Kill a node during a partition, and return the verdict of the property."""
     (directory / "worker.py").write_text(source)
-    worker = {"command": [sys.executable, "worker.py", "{db}", argument]}
+    worker = {"command": [sys.executable, str(directory / "worker.py"), "{db}", argument]}
     plan = {
         "system": {"services": {"db": database, "worker": worker}},
         "rate": 2,
@@ -64,8 +63,7 @@ def run_worker(
             {"fault": "kill", "targets": killed, "at": "3s", "duration": "1s"},
         ],
     }
-    (directory / "plan.yaml").write_text(yaml.safe_dump(plan | keys))
-    result = weaklink.run(directory / "plan.yaml", results_dir=directory / "results")
+    result = weaklink.run(plan | keys, results_dir=directory / "results")
     return result.results["each job is done"].verdict
 
 
@@ -112,3 +110,20 @@ def test_postgres_needs_keepalive_to_release_lock_of_dead_worker(
         properties=expect_all_jobs(sql="select id from jobs where is_done"),
     )
     assert verdict == ("valid" if has_keepalive else "invalid")
+
+
+@pytest.mark.needs("system: valkey")
+def test_idle_clients_replace_half_open_connections(tmp_path: Path) -> None:
+    plan = {
+        "system": {"services": {"db": {"valkey": {"settings": {"appendonly": "yes"}}}}},
+        "workload": {"operations": {"job": {"redis": ["RPUSH", "jobs", "{id=unique}"]}}},
+        "properties": expect_all_jobs(redis=["LRANGE", "jobs", 0, -1]),
+        "rate": 1,
+        "time_limit": "60s",
+        "nemesis": [
+            {"fault": "partition", "links": [["clients", "db"]], "at": "20s", "duration": "5s"},
+            {"fault": "kill", "targets": "db", "at": "21s", "duration": "1s"},
+        ],
+    }
+    result = weaklink.run(plan, "driver=sim", "seed=1", results_dir=tmp_path)
+    assert result.exit_code == 0, result.summary
