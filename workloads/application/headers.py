@@ -39,7 +39,7 @@ def _reject_generated_values(headers: Mapping[str, str]) -> Iterator[OptionError
     for name, template in headers.items():
         if generated := GENERATED_PLACEHOLDER.search(template):
             message = (
-                f"{generated[0]} is not available in every request; use a field of "
+                f"{generated[0]} has no value in some requests; use a field of "
                 "`workload.login`, or move this header to the requests that need it"
             )
             yield OptionError(("headers", name), message, OptionCode.CONFLICT)
