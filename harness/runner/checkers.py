@@ -76,7 +76,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
         recovery_time=recovery,
         placement=ClientPlacement(nodes, plan.concurrency),
         allow_late_recovery=plan.recovery_time is None,
-        may_end_early=_may_end_before_recovery(plan),
+        may_end_early=plan.ops is not None and not plan.has_custom_operations,
         has_custom_operations=plan.has_custom_operations,
         is_python=plan.has_user_class,
     )
@@ -87,12 +87,6 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
         else:
             checkers.setdefault(name, import_object(REGISTRY[name])())
     return checkers
-
-
-def _may_end_before_recovery(plan: Plan) -> bool:
-    """Return whether a plan lists all its operations, or expects a violation to stop the run."""
-    lists_all = plan.ops is not None and not plan.has_custom_operations
-    return lists_all or bool(plan.stop_on) or plan.expect.get("invariants") == Verdict.INVALID
 
 
 def list_declared_operations(
