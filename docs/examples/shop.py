@@ -139,7 +139,11 @@ class Shop:
 async def main(command: str, argument: str = "") -> None:
     """Run the program that `command` names."""
     url, timeouts = os.environ["DATABASE_URL"], {"timeout": 2, "command_timeout": 3}
-    database = await asyncpg.create_pool(url, min_size=1, max_size=5, **timeouts)
+    # If a worker dies during a partition, PostgreSQL does not notice, and would keep its locks.
+    limits = {"idle_in_transaction_session_timeout": "5s"}
+    database = await asyncpg.create_pool(
+        url, min_size=1, max_size=5, server_settings=limits, **timeouts
+    )
     queue = redis.asyncio.Redis.from_url(os.environ["REDIS_URL"], decode_responses=True)
     shop = Shop(database, queue)
     if command == "tables":
