@@ -118,6 +118,10 @@ class PartitionNemesis(LinkNemesis):
             return [DropLinks(tag, self._links)]
         grudge, isolated = _build_grudge(op.value["targets"], view, rng)
         links = grudge_to_links(grudge)
+        if not links and self._clients and isolated:
+            self._targets, self._blocked = isolated, {}
+            self._description = f"[{' '.join(isolated)}] | clients"
+            return [DropLinks(tag, client_links(isolated))]
         if not links:
             return []
         all_nodes = (*view.nodes, *view.managers)
@@ -129,18 +133,20 @@ class PartitionNemesis(LinkNemesis):
         return [DropLinks(tag, links)]
 
 
-def cuts_any_link(spec: Any, nodes: Sequence[NodeId], managers: Sequence[NodeId]) -> bool:
-    """Return whether a partition with the target `spec` would cut any link between the nodes.
+def cuts_any_link(
+    spec: Any, nodes: Sequence[NodeId], managers: Sequence[NodeId], *, clients: bool = False
+) -> bool:
+    """Return whether a partition with the target `spec` and the option `clients` cuts any link.
 
     All nodes are assumed to be up, and a role such as `leader` is assumed to select one node.
     """
     all_nodes = frozenset((*nodes, *managers))
     view = ClusterView(tuple(nodes), tuple(managers), all_nodes, frozenset(), {})
     if target.is_symbolic_group(spec):
-        return "all" not in spec and len(spec) < len(all_nodes)
+        return clients or ("all" not in spec and len(spec) < len(all_nodes))
     is_role = spec in (*ROLE_TARGETS, "primaries", TRIGGER_NODE)
-    grudge, _ = _build_grudge("one" if is_role else spec, view, Random(0))
-    return bool(grudge_to_links(grudge))
+    grudge, isolated = _build_grudge("one" if is_role else spec, view, Random(0))
+    return bool(grudge_to_links(grudge) or (clients and isolated))
 
 
 def _build_grudge(

@@ -303,6 +303,7 @@ def _check_targets(
         selector for group in groups for selector in group if not target.is_node_name(selector)
     )
     is_partition = fault.name == "partition" and "links" not in fault.options
+    cuts_clients = bool(fault.options.get("clients"))
     named_paths = [*target.names_with_paths(fault.options.get("targets"), target_path)]
     for index, qualified in enumerate((*alternatives, *selectors)):
         service, selector = target.split_service(qualified)
@@ -332,7 +333,7 @@ def _check_targets(
         elif (
             is_partition
             and index < len(alternatives)
-            and not cuts_any_link(selector, nodes, others)
+            and not cuts_any_link(selector, nodes, others, clients=cuts_clients)
         ):
             message = (
                 f"{selector!r} cuts no link: there is no node on the other side of the partition"
