@@ -1,0 +1,74 @@
+"""A plan that observes a lasting defect never passes, whatever its check and its fault."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+
+import pytest
+
+from tests.integration.verdicts.ticket_plans import CHECKS, DEFECTS, FAULTS, Scenario, run_scenario
+from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.history.history import History
+
+RUNS, CONTROL_RUNS = 200, 57
+QUICK_SEEDS, SLOW_SEEDS = 2, 19
+WORKLOAD = {"rate": 15, "time_limit": "5s"}
+LATEST_ONSET = 60  # The workload buys about 75 tickets if it does nothing else.
+
+
+def list_seeds(count: int) -> list[object]:
+    quick, real = [pytest.mark.quick], [pytest.mark.real]
+    return [
+        pytest.param(seed, marks=quick * (seed < QUICK_SEEDS) + real * (seed >= SLOW_SEEDS))
+        for seed in range(count)
+    ]
+
+
+def pick_check_and_fault(seed: int) -> tuple[str, str]:
+    """Return a different pair for each seed. The two lists have coprime lengths."""
+    return [*CHECKS][seed % len(CHECKS)], [*FAULTS][seed % len(FAULTS)]
+
+
+def is_observed(scenario: Scenario, history: History) -> bool:
+    """Return whether the plan met the defect so often that it cannot be the fault's doing.
+
+    This uses only which tickets the clients asked for, and which purchases were acknowledged.
+    """
+    place = CHECKS[scenario.check].place
+    is_write_defect = scenario.defect in ("stays down", "fails writes")
+    observer = "show" if place in ("operation", "method") and not is_write_defect else "buy"
+    calls = [call for call in history.calls if call.invoke.f == observer]
+    fault_times = [op.time for op in history.ops if op.process == "nemesis"]
+    if scenario.fault != "step" and fault_times:
+        first, last = fault_times[0], fault_times[-1]
+        calls = [c for c in calls if c.is_ok or c.end_time < first or c.invoke.time > last]
+    if observer == "buy" and place != "request" and not is_write_defect:
+        calls = [call for call in calls if call.is_ok]
+    fields = [call.last_op.value or {} for call in calls]
+    tickets = [it.get("id") or it.get("buy_id") or 0 for it in fields]
+    return sum(ticket >= scenario.onset and ticket % 3 == 0 for ticket in tickets) >= 2
+
+
+@pytest.mark.parametrize("seed", list_seeds(RUNS))
+def test_sabotaged_server_never_passes(seed: int, tmp_path: Path) -> None:
+    rng = random.Random(seed)
+    check, fault = pick_check_and_fault(seed)
+    defect = rng.choice(
+        [it for it in DEFECTS if it != "fails reads" or CHECKS[check].reads_records]
+    )
+    onset = rng.randint(3, LATEST_ONSET)
+    while True:
+        scenario = Scenario(check, fault, defect, onset)
+        run, history = run_scenario(scenario, tmp_path, seed=seed, **WORKLOAD)
+        if run.exit_code != EXIT_OK:
+            return
+        assert onset > 1 and not is_observed(scenario, history), scenario
+        onset //= 2
+
+
+@pytest.mark.parametrize("seed", list_seeds(CONTROL_RUNS))
+def test_same_plans_pass_without_sabotage(seed: int, tmp_path: Path) -> None:
+    scenario = Scenario(*pick_check_and_fault(seed))
+    run, _ = run_scenario(scenario, tmp_path, seed=seed, **WORKLOAD)
+    assert run.exit_code == EXIT_OK, (scenario, run.summary)
