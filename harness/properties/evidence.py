@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 
 from weaklink.harness.client.requests import RequestKind
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.properties.evaluations import Evaluation
 from weaklink.harness.properties.functions import decode_report, to_query_property
 from weaklink.harness.properties.operations import OperationLog, get_fields
-from weaklink.harness.properties.syntax import Property, PythonProperty, QueryProperty
+from weaklink.harness.properties.result_shapes import show_value
+from weaklink.harness.properties.syntax import Emptiness, Property, PythonProperty, QueryProperty
+from weaklink.harness.properties.values import equality_key
 
 _CAPTURE_REMEDY = (
     "Correct the path in the operation's `capture`. If such a response is a rejection, add "
@@ -28,7 +30,7 @@ def find_missing_evidence(
     """Return why a property was not really tested, or None. `last` is its deciding evaluation."""
     if not isinstance(prop, PythonProperty):
         missing = _find_missing_query_evidence(prop, log, compared)
-        return missing or _question_url(prop, [*earlier, last], log)
+        return missing or _question_url(prop, [*earlier, last], log) or _question_reuse(prop, log)
     report = decode_report(last.answer)
     for comparison in report.comparisons:
         query = to_query_property(prop, comparison, log)
@@ -69,6 +71,33 @@ def _question_url(
         "every lookup returned 404 or 410, as a misspelled URL would",
         "Check the URL. If it is right, add `not_found_on: 404` to the query.",
     )
+
+
+def _question_reuse(prop: QueryProperty, log: OperationLog) -> Finding | None:
+    """Return a finding if the system gave two operations the value by which a lookup finds them.
+
+    One record then satisfies both lookups, as when a system reuses the ID of a lost record.
+    """
+    if not prop.for_each or prop.distinct or prop.expect is Emptiness.EMPTY:
+        return None
+    seen: set[Hashable] = set()
+    for call in log.calls(prop.for_each):
+        sent = call.invoke.value if isinstance(call.invoke.value, dict) else {}
+        if not call.is_ok or sent.keys() >= {*prop.lookup_fields}:
+            continue
+        values = {name: get_fields(call).get(name) for name in prop.lookup_fields}
+        is_compared = bool(sent) and sent.keys() <= {*prop.required_fields}
+        if equality_key(values) in seen and not is_compared:
+            field = next(iter(sent), "FIELD")
+            return FindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(
+                f"several {prop.for_each} operations received {show_value(values)}, so one record "
+                "satisfies all their lookups",
+                remedy="If each must have its own record, compare what it sent, as with "
+                f'`value_path: {field}, expect: "{{{prop.for_each}.{field}}}"`. If they may share '
+                "one, add `distinct: true` to the query.",
+            )
+        seen.add(equality_key(values))
+    return None
 
 
 def _find_missing_query_evidence(

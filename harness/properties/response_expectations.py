@@ -6,6 +6,7 @@ response" in docs/reference/services.md.
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping
 from typing import Any
@@ -198,6 +199,14 @@ def _assess(
     if is_whole_body and expect is Emptiness.NOT_EMPTY and isinstance(answer.value, str):
         return _ANY_TEXT
     assessment = assess_response(request, answer, expect)
+    if answer.path_missing and assessment.if_shape_known:
+        path, with_default = request.value_path, f"not_null({request.value_path}, '')"
+        remedy = (
+            f"{assessment.remedy} If the path is right, add "
+            f"`fail_if: {{path: {json.dumps(path)}, equals: null}}` to allow such a response, or "
+            f"write `value_path: {json.dumps(with_default)}` to make it a violation."
+        )
+        return replace(assessment, remedy=remedy)
     if assessment.status is not AssessmentStatus.WRONG:
         return assessment
     if is_whole_body and answer.value is None and not request.get:

@@ -160,8 +160,8 @@ class PropertyQuery(StubQuery):
             `{contains_each: "{order.id}"}`. Without it, a `run` command must exit with 0.
         occurs: How often each value of `contains_each` must occur. The default is
             `exactly_once`.
-        distinct: For `contains_each`: operations with the same value share one element, as with
-            upserts, sets and idempotent creates.
+        distinct: For `contains_each` and lookups: operations with the same value share one element,
+            as with upserts, sets and idempotent creates.
         ignore_others: For `contains_each`: the result may contain values that no successful
             operation sent.
         within: An `eventually` property is violated after this time without progress: by default
@@ -193,7 +193,7 @@ class PropertyQuery(StubQuery):
             literal = f"{{equals: {self.expect!r}}}"
             message = f"did you mean {keyword!r}? To expect this exact text, write {literal}"
             yield OptionError(("expect",), message)
-        for key in ("occurs", "distinct", "ignore_others"):
+        for key in ("occurs", "ignore_others"):
             if getattr(self, key) and not isinstance(self.expect, ExpectEach):
                 message = "requires `expect: {contains_each: ...}`"
                 yield OptionError((key,), message, OptionCode.CONFLICT)
@@ -534,6 +534,9 @@ def _check_references(
         for name in earlier.capture.keys() & parsed.lookup_fields:
             message = f"{{{parsed.for_each}.{name}}} has the same name; choose another"
             yield OptionError((kind, index, "capture", name), message, OptionCode.CONFLICT)
+    if parsed.distinct and not (parsed.for_each or isinstance(expect, ExpectEach)):
+        message = "requires `expect: {contains_each: ...}`, or a lookup"
+        yield OptionError((kind, *position, "distinct"), message, OptionCode.CONFLICT)
     path = (kind, *position, "expect")
     if isinstance(expect, ExpectEach) and parsed.for_each:
         message = (

@@ -85,6 +85,15 @@ def test_remedy_resolves_an_incomparable_response(capsys: pytest.CaptureFixture[
     assert run_shop({}, workload=workload) == EXIT_OK
 
 
+def test_remedy_makes_a_missing_member_a_violation(capsys: pytest.CaptureFixture[str]) -> None:
+    read = {"get": "/tickets/{id}", "value_path": "seat", "expect": 1}
+    workload = {"operations": {"buy": [BUY, read]}}
+    assert run_shop({}, workload=workload) == EXIT_UNKNOWN
+    output = " ".join(capsys.readouterr().out.split())
+    read |= yaml.safe_load(re.findall(r"write `(value_path:[^`]+)`", output)[0])
+    assert run_shop({}, workload=workload) == EXIT_FAILED
+
+
 def test_expect_that_is_never_evaluated_is_a_gap() -> None:
     show = {"get": "/tickets/0", "fail_on": 404, "min_ok_ops": 0, "expect": 1}
     workload = {"operations": {"buy": {**BUY, "value_path": "id", "expect": "{id}"}, "show": show}}

@@ -38,9 +38,17 @@ WITH_AND_WITHOUT_LOSS = pytest.mark.parametrize(("lost", "verdict"), [(0, "valid
 
 
 def check(
-    server: Server, query: dict[str, Any], lost: int = 0, kind: str = "eventually", orders: int = 5
+    server: Server,
+    query: dict[str, Any],
+    lost: int = 0,
+    kind: str = "eventually",
+    orders: int = 5,
+    assigns: Callable[[int], int] | None = None,
 ) -> CheckResult:
-    """Check a property after a workload whose order with the ID `lost` was not stored."""
+    """Check a property after a workload whose order with the ID `lost` was not stored.
+
+    With `assigns`, the server chooses the ID of each order from its number.
+    """
     timing = {"within": "0s"} | ({"settle": "0s"} if kind == "eventually" else {})
     (prop,) = parse_properties([{"name": "kept", kind: query | timing}], None)
     selector, lines, stored = VirtualTimeSelector(), list[bytes](), list[int]()
@@ -66,6 +74,8 @@ def check(
             stored.extend({number} - {lost})
             for event in ("invoke", "ok"):
                 fields = {"id": number, "item": "tea"}
+                if assigns:
+                    fields = {"id": assigns(number)} if event == "ok" else {"item": number}
                 record(Op(index=0, time=0, process=0, type=event, f="order", value=fields))
 
     fake: Any = SimpleNamespace(
@@ -222,3 +232,17 @@ def test_single_error_is_not_dropped(response: Any, choice: int, verdict: str) -
 
     answer = suggested_keys(check(server, LISTING, kind="always"), choice)
     assert check(server, LISTING | answer, kind="always").verdict == verdict
+
+
+def test_reused_id_is_a_question() -> None:
+    def server(url: httpx.URL, stored: list[int]) -> Any:
+        number = int(url.path[1:])
+        return {"id": number, "item": number} if number in stored else httpx.Response(404)
+
+    def check_reused(keys: dict[str, Any]) -> CheckResult:
+        return check(server, LOOKUP | keys, assigns=lambda number: min(number, 4))
+
+    assert check(server, LOOKUP, assigns=lambda number: number).verdict == "valid"
+    question = check_reused({})
+    assert check_reused(suggested_keys(question, 0)).verdict == "invalid"
+    assert check_reused(suggested_keys(question, 1)).verdict == "valid"
