@@ -180,6 +180,8 @@ class AvailabilityChecker:
         if self._has_custom_operations and (self._allow_late_recovery or not is_late):
             if rejection := next(analysis.find_lasting_rejections(), None):
                 return _explain_rejection(rejection, is_python=self._is_python)
+            if lasting := next(analysis.find_lasting_errors(), None):
+                return _explain_lasting_errors(*lasting)
             if names := _find_unresolved_errors(history, limit):
                 reason = (
                     f"too few requests followed the errors of `{names[0]}` that a fault excuses"
@@ -207,6 +209,16 @@ class AvailabilityChecker:
         if self._may_end_early:
             return None
         return Gap(GapCode.RECOVERY_NOT_CHECKED, f"recovery was {data['evidence']}", remedy)
+
+
+def _explain_lasting_errors(operation: str, errors: int, requests: int) -> Gap:
+    return Gap(
+        GapCode.ERRORS_NOT_STOPPED,
+        f"`{operation}` had no errors before the faults, but {errors:,} of its {requests:,} "
+        "requests after the recovery time were not served",
+        "A fault has probably done lasting damage. If these errors also occur without faults, let "
+        "the run show that, with `at: 30s` on the first fault and `time_limit: 60s` in the plan.",
+    )
 
 
 def _find_unresolved_errors(history: History, recovery_time: Nanos) -> list[str]:

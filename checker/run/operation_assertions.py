@@ -37,6 +37,7 @@ from weaklink.harness.history.operation_report import (
 )
 from weaklink.harness.properties.python_declarations import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 
+_MIN_QUIET_SHARE = 0.1  # Errors seem to have stopped after this share of the time that they lasted.
 _SUMMARIES = {
     FindingCode.OPERATION_NOT_SERVED: "had a request that was not served, without a fault",
     FindingCode.OPERATION_EXCEPTION_UNEXPLAINED: "raised an exception that no fault explains",
@@ -98,7 +99,9 @@ class OperationAssertionChecker:
             data["failed"] = len(failed)
             return result_from_violations(history, [_explain_assertions(failed)], data)
         groups = group_by(errors, lambda it: (codes[it.invoke.index], it.invoke.f, it.last_op.code))
-        findings = tuple(self._ask(code, group, windows) for (code, *_), group in groups.items())
+        findings = tuple(
+            self._ask(code, group, windows, calls[-1]) for (code, *_), group in groups.items()
+        )
         if findings:
             message = "; ".join(finding.message for finding in findings)
             return CheckResult(Verdict.UNKNOWN, message, data, findings=findings)
@@ -181,7 +184,9 @@ class OperationAssertionChecker:
             and not _persists_for_a_value(timeouts, calls)
         )
 
-    def _ask(self, code: FindingCode, calls: Sequence[Call], windows: FaultWindows) -> Finding:
+    def _ask(
+        self, code: FindingCode, calls: Sequence[Call], windows: FaultWindows, last_call: Call
+    ) -> Finding:
         """Return the finding for operations that have the same name and error code."""
         op = calls[0].last_op
         parts = op.error if isinstance(op.error, list | tuple) else [op.code or op.type]
@@ -190,7 +195,15 @@ class OperationAssertionChecker:
         message = f"`{op.f}` {_SUMMARIES[code]} ({times} at {op.time / SECOND:.1f} s): {error}"
         remedy = suggest_remedy(code, op, is_python=self._is_python)
         delays = [windows.measure_time_since_fault(call.invoke.time) for call in calls]
-        if code is FindingCode.OPERATION_NOT_SERVED and all(delays):
+        follows_faults = code is FindingCode.OPERATION_NOT_SERVED and all(delays)
+        quiet_time = last_call.invoke.time - calls[-1].invoke.time
+        if follows_faults and len(calls) > 1 and quiet_time < _MIN_QUIET_SHARE * delays[-1]:
+            remedy = (
+                "These errors followed a fault, and continued until the end of the run, so the "
+                "system has probably not recovered. Look for the cause in the logs of the nodes. "
+                f"To wait longer, add `recovery_time: {4 * max(delays) // SECOND}s` to the plan."
+            )
+        elif follows_faults:
             remedy += (
                 " If the system needs longer to recover from a fault, add "
                 f"`recovery_time: {max(delays) // SECOND + 2}s` to the plan."

@@ -40,7 +40,7 @@ def _suggest_yaml(code: FindingCode, op: Op) -> str:
             "Otherwise it has lost data, or shows it late."
         )
     remedy = (
-        f"If this response is expected and the operation had no effect, add {rejection} {where}."
+        f"If this response guarantees that the operation had no effect, add {rejection} {where}."
     )
     status = get_operation_report(op).status
     if 300 <= status < 400:
@@ -48,7 +48,9 @@ def _suggest_yaml(code: FindingCode, op: Op) -> str:
     elif status and op.code != "unconfirmed" and code is not FindingCode.OPERATION_NOT_SERVED:
         remedy += f" If it is a success, add `ok_on: {status}`."
     if condition:
-        remedy += f" If it may have had an effect, add `unknown_if: {condition}`."
+        remedy += (
+            f" If it may have had an effect, as after a timeout, add `unknown_if: {condition}`."
+        )
     return f"{remedy} If it is not expected, the system has a bug."
 
 

@@ -203,6 +203,23 @@ class RecoveryAnalysis:
                     if len({reference.value_of(a.invoke) for a in old}) >= MIN_BASELINE_OPS:
                         yield from _find_new_rejection(group, old, fault_free)
 
+    def find_lasting_errors(self) -> Iterator[tuple[str, int, int]]:
+        """Yield `(operation, errors, requests)` for declared errors that a fault may have started.
+
+        The numbers count the requests after the limit. Another checker reports undeclared errors.
+        """
+
+        def count_errors(attempts: Sequence[_Attempt]) -> int:
+            return sum(not a.served and a.completion.declared is True for a in attempts)
+
+        deadline = max([self.faults_end + self._limit, *(d.last_failure for d in self.disruptions)])
+        for f, attempts in group_by(self._attempts, lambda attempt: attempt.invoke.f).items():
+            late = [attempt for attempt in attempts if attempt.invoke.time > deadline]
+            is_new = not count_errors(self._before_faults(attempts))
+            is_ongoing = count_errors(late[2 * len(late) // 3 :]) > 0
+            if is_new and is_ongoing and count_errors(late) >= MIN_BASELINE_OPS:
+                yield f, count_errors(late), len(late)
+
     def _stops_at_fault(self, attempts: Sequence[_Attempt]) -> bool:
         """Return whether `attempts` mostly succeeded right up to a fault, and never after it."""
         successes = [attempt for attempt in attempts if attempt.completion.type == OK]

@@ -27,6 +27,7 @@ class GapCode(StrEnum):
     STUB_REQUEST_INVALID = "stub-request-invalid"
     STUB_NOT_CALLED = "stub-not-called"
     RECOVERY_NOT_CHECKED = "recovery-not-checked"
+    ERRORS_NOT_STOPPED = "errors-not-stopped"
 
     # Campaigns
     PLANS_NOT_RUN = "plans-not-run"

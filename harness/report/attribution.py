@@ -227,6 +227,8 @@ def _explain_system_failure(check_name: str, outcome: CheckOutcome, anomaly: Ano
         return "Clients were not served when the plan requires the system to be available."
     if check_name == "convergence":
         return "The nodes still held different data after all faults were healed."
+    if check_name == "operation-assertions":
+        return "The system's responses violate the assertion, unless the assertion is too strict."
     if outcome.is_property:
         return "The system's responses violate the property, unless the plan's query is wrong."
     if anomaly is not None:

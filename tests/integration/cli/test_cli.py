@@ -543,7 +543,7 @@ def test_junit_distinguishes_failure_from_unknown_verdict(
     capsys: Output, skip_rendering: list[Path]
 ) -> None:
     Path("plans/unknown.yaml").write_text(PLAN + "thresholds: {min_ok_ops: 100000}\n")
-    assert main(["run", "toy", "split", "unknown", "--seed", "1", "--junit-xml", "out/ci.xml"]) == 2
+    assert main(["run", "toy", "split", "unknown", "--seed", "1", "--junit-xml", "out/ci.xml"]) == 1
     root = xml.parse("out/ci.xml").getroot()
     problems = [
         [

@@ -11,6 +11,7 @@ import pytest
 from tests.support.builders.histories import build_history, fault_op
 from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.evidence import DeclaredOperation
 from weaklink.checker.run.operation_assertions import OperationAssertionChecker
 from weaklink.harness.base.durations import SECOND
@@ -100,6 +101,25 @@ def test_suggested_recovery_time_excuses_late_errors() -> None:
     rows = [*KILL, *each_second("..uu.u.u.u.u..")]
     assert "`recovery_time: 9s`" in check(*rows).findings[0].remedy
     assert check(*rows, recovery_time=9 * SECOND).verdict == "valid"
+
+
+def test_errors_until_the_end_are_not_offered_a_declaration() -> None:
+    remedy = check(*KILL, *each_second("..uu.u.u.u.u.u")).findings[0].remedy
+    assert "probably not recovered" in remedy and "fail_if" not in remedy
+
+
+@pytest.mark.parametrize(
+    ("letters", "gaps"),
+    [
+        ("..dd" + 8 * "...d", ["errors-not-stopped"]),
+        (".ddd" + 8 * "...d", []),
+        ("..dd" + 5 * "...d" + 12 * ".", []),
+    ],
+)
+def test_declaration_does_not_hide_errors_that_a_fault_started(letters: str, gaps: Any) -> None:
+    history = build_history(*KILL, *each_second(letters))
+    result = AvailabilityChecker(has_custom_operations=True).check(history, UnlimitedBudget())
+    assert (result.verdict, [gap.code for gap in result.gaps]) == ("valid", gaps)
 
 
 def test_rejected_read_of_an_acknowledged_record_is_unknown() -> None:
