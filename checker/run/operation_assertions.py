@@ -43,6 +43,7 @@ _SUMMARIES = {
     FindingCode.OPERATION_EXCEPTION_UNEXPLAINED: "raised an exception that no fault explains",
     FindingCode.OPERATION_RESPONSE_UNCLASSIFIED: "got a response that the plan does not classify",
     FindingCode.OPERATION_SHAPE_MISMATCH: "got a response that `expect` cannot compare",
+    FindingCode.OPERATION_ASSERTION_UNDECIDED: "went on after an error, and an assertion was false",
     FindingCode.OPERATION_FOUND_NOTHING: "did not find what it asked for",
 }
 
@@ -93,9 +94,15 @@ class OperationAssertionChecker:
         errors = [call for call in calls if call.invoke.index in codes]
         windows = FaultWindows(history, self._recovery_time)
         excuses = self._find_excuses(errors, calls, windows)
+        false = [call for call in errors if call.last_op.code == ASSERTION_FAILED]
+        failed = [call for call in false if call.invoke.index not in excuses]
+        for call in false:
+            if get_operation_report(call.last_op).is_error_handled:
+                codes[call.invoke.index] = FindingCode.OPERATION_ASSERTION_UNDECIDED
+                excuses.pop(call.invoke.index, None)
         errors = [call for call in errors if call.invoke.index not in excuses]
         data = _summarize(checks.total(), excuses.values())
-        if failed := [call for call in errors if call.last_op.code == ASSERTION_FAILED]:
+        if failed:
             data["failed"] = len(failed)
             return result_from_violations(history, [_explain_assertions(failed)], data)
         groups = group_by(errors, lambda it: (codes[it.invoke.index], it.invoke.f, it.last_op.code))
@@ -105,6 +112,8 @@ class OperationAssertionChecker:
         if findings:
             message = "; ".join(finding.message for finding in findings)
             return CheckResult(Verdict.UNKNOWN, message, data, findings=findings)
+        if false and self._is_python:
+            data["warning"] = _describe_excused_assertions(false)
         return CheckResult(Verdict.VALID, None, data, gaps=(*self._find_gaps(calls),))
 
     def _find_gaps(self, calls: Sequence[Call]) -> Iterator[Gap]:
@@ -190,7 +199,7 @@ class OperationAssertionChecker:
         """Return the finding for operations that have the same name and error code."""
         op = calls[0].last_op
         parts = op.error if isinstance(op.error, list | tuple) else [op.code or op.type]
-        error = ": ".join(map(str, parts[op.code == UNEXPLAINED_EXCEPTION :]))
+        error = ": ".join(map(str, parts[op.code in (ASSERTION_FAILED, UNEXPLAINED_EXCEPTION) :]))
         times = "once" if len(calls) == 1 else f"{len(calls):,} times, first"
         message = f"`{op.f}` {_SUMMARIES[code]} ({times} at {op.time / SECOND:.1f} s): {error}"
         remedy = suggest_remedy(code, op, is_python=self._is_python)
@@ -265,6 +274,13 @@ def _summarize(checks: int, excuses: Collection[ErrorExcuse]) -> dict[str, Any]:
     parts = [f"{pluralize(checks, 'assertion')} held"] if checks else []
     parts += [f"{pluralize(count, 'error')} excused by {name}" for name, count in counts.items()]
     return {"checks": checks, "excused": counts, "evidence": "; ".join(parts)}
+
+
+def _describe_excused_assertions(calls: Sequence[Call]) -> str:
+    return (
+        f"excused {pluralize(len(calls), 'false assertion')} after requests that were not served. "
+        f"If those of `{calls[0].invoke.f}` must hold even then, give it `strict=True`"
+    )
 
 
 def _explain_assertions(failed: Sequence[Call]) -> Violation:

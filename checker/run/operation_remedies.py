@@ -56,6 +56,12 @@ def _suggest_yaml(code: FindingCode, op: Op) -> str:
 
 def _suggest_python(code: FindingCode, op: Op) -> str:
     report = get_operation_report(op)
+    if code is FindingCode.OPERATION_ASSERTION_UNDECIDED:
+        return (
+            "If the assertion must hold despite the error, the system has a bug: set "
+            f"`@weaklink.operation(strict=True)` on `{op.f}` to report it. Otherwise "
+            "`raise weaklink.Indeterminate()` instead of going on."
+        )
     if not report.status:
         return (
             f"If this is expected, catch it in `{op.f}`, and `raise weaklink.Rejected()` if the "
@@ -74,6 +80,8 @@ def _suggest_python(code: FindingCode, op: Op) -> str:
         "If this response is expected and the operation had no effect, add "
         f"`{test} raise weaklink.Rejected()` {where}."
     )
+    if report.status in (401, 403, 429):
+        return f"{remedy} If it is what you test, add `{test} self.accept_response(response)`."
     if code is FindingCode.OPERATION_NOT_SERVED:
         return f"{remedy} If it may have had one, add `{test} raise weaklink.Indeterminate()`."
     if code is FindingCode.OPERATION_RESPONSE_UNCLASSIFIED or op.type == OK:

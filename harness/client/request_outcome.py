@@ -57,6 +57,7 @@ class RequestOutcome(Struct, frozen=True):
         condition: As in `OperationReport`.
         remedy: As in `OperationReport`.
         is_checked: Whether the request has an `expect` that held.
+        is_error_handled: As in `OperationReport`.
     """
 
     type: str = OK
@@ -70,6 +71,7 @@ class RequestOutcome(Struct, frozen=True):
     condition: str = ""
     remedy: str = ""
     is_checked: bool = False
+    is_error_handled: bool = False
 
     @property
     def is_outage(self) -> bool:
@@ -251,7 +253,13 @@ def complete_operation(
     """
     has_expired = reuses_login and outcome.needs_login and not outcome.is_served
     report = OperationReport(
-        checks, outcome.is_read, outcome.status, outcome.condition, has_expired, outcome.remedy
+        checks,
+        outcome.is_read,
+        outcome.status,
+        outcome.condition,
+        has_expired,
+        outcome.remedy,
+        outcome.is_error_handled,
     )
     return replace(
         op,

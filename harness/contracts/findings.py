@@ -158,6 +158,7 @@ class FindingCode(StrEnum):
     OPERATION_NOT_SERVED = "operation-not-served", "operation"
     OPERATION_RESPONSE_UNCLASSIFIED = "operation-response-unclassified", "operation"
     OPERATION_SHAPE_MISMATCH = "operation-shape-mismatch", "operation"
+    OPERATION_ASSERTION_UNDECIDED = "operation-assertion-undecided", "operation"
     OPERATION_FOUND_NOTHING = "operation-found-nothing", "operation"
     PROPERTY_QUERY_FAILED = "property-query-failed"
     PROPERTY_NOT_EVALUATED = "property-not-evaluated"

@@ -25,6 +25,8 @@ class OperationReport(Struct, frozen=True, omit_defaults=True):
         session_expired: Whether the server refused a session that an earlier login had opened. The
             next operation logs in again.
         remedy: For `INCOMPARABLE`, how to change the request.
+        is_error_handled: For a false assertion, whether the code knowingly went on after each
+            request that was not served. The assertion may then be meant to hold all the same.
     """
 
     checks: int = 0
@@ -33,6 +35,7 @@ class OperationReport(Struct, frozen=True, omit_defaults=True):
     condition: str = ""
     session_expired: bool = False
     remedy: str = ""
+    is_error_handled: bool = False
 
 
 def get_operation_report(completion: Op) -> OperationReport:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.value_types import is_number
 from weaklink.harness.client.op_templates import COUNT_FIELD, RESULT_FIELD
-from weaklink.harness.client.requests import QueryFailure, ServiceRequest
+from weaklink.harness.client.requests import ListOutline, QueryFailure, ServiceRequest
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.properties import counting
@@ -29,6 +29,7 @@ from weaklink.harness.properties.assessment import (
 from weaklink.harness.properties.evaluations import Evaluation, QueryAnswer
 from weaklink.harness.properties.failed_queries import assess_error
 from weaklink.harness.properties.operations import OperationLog, get_fields, select_field
+from weaklink.harness.properties.partial_lists import question_partial_list
 from weaklink.harness.properties.result_shapes import are_comparable, show_value
 from weaklink.harness.properties.syntax import (
     ExpectEach,
@@ -42,6 +43,10 @@ from weaklink.harness.properties.values import equality_key, parse_like
 _ASSERTION_DISTANCE = 1e12
 _UNUSED_QUERY = ServiceRequest(get="/")
 _SEVERITY = (AssessmentStatus.WRONG, AssessmentStatus.UNDECIDED, AssessmentStatus.FAILED)
+_PAGE_REMEDY = (
+    "Read all pages in the function. If it does, or if the list is complete, call "
+    "`run.user.accept_response(response)` before the comparison."
+)
 _HINTS = {
     counting.DISTINCT_HINT: "if operations with the same value share one, pass `distinct=True`",
     counting.OTHERS_HINT: "if there may be other values, pass `ignore_others=True`",
@@ -60,6 +65,7 @@ class ValueComparison(Struct, frozen=True, omit_defaults=True):
         occurs: How often each value must occur.
         distinct: Whether operations with the same value share one element.
         ignore_others: Whether there may be values that no successful operation sent.
+        outline: The list in an HTTP response that the values came from, if it may be only a page.
     """
 
     operation: str
@@ -69,6 +75,7 @@ class ValueComparison(Struct, frozen=True, omit_defaults=True):
     occurs: Occurrence = Occurrence.EXACTLY_ONCE
     distinct: bool = False
     ignore_others: bool = False
+    outline: ListOutline | None = None
 
 
 class FailedAssertion(Struct, frozen=True):
@@ -144,7 +151,12 @@ def assess_function(
     for comparison in report.comparisons:
         before = next((it for it in initial if _is_same_kind(it, comparison)), None)
         initial = [it for it in initial if it is not before]
-        assessments.append(_assess_comparison(prop, comparison, evaluation, log, before))
+        assessment = _assess_comparison(prop, comparison, evaluation, log, before)
+        if comparison.outline:
+            query = to_query_property(prop, comparison, log)
+            outlines = comparison.outline, before.outline if before else None
+            assessment = question_partial_list(query, assessment, *outlines, remedy=_PAGE_REMEDY)
+        assessments.append(assessment)
     compared = [assessment.compared for assessment in assessments]
     if not compared and report.observed:
         compared = [report.assertions]

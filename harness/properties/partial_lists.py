@@ -23,6 +23,8 @@ def question_partial_list(
     assessment: Assessment,
     outline: ListOutline | None,
     baseline: ListOutline | None = None,
+    *,
+    remedy: str = "",
 ) -> Assessment:
     """Return a question if `assessment` may be due to unread pages, or else `assessment` itself.
 
@@ -31,6 +33,7 @@ def question_partial_list(
         assessment: The assessment of the result, on the assumption that the list is complete.
         outline: The list that the query read, or None if it is known to be complete.
         baseline: The same list before the workload, if it is known.
+        remedy: The advice in the question. By default, it suggests a `next_page`.
     """
     if not (outline and outline.size and _depends_on_further_pages(prop, assessment)):
         return assessment
@@ -45,7 +48,8 @@ def question_partial_list(
     finding = f"; otherwise {assessment.message}" if assessment.message else ""
     question = ambiguous_result(
         f"the list may be only one page ({', '.join(reasons)}){finding}",
-        "If the list is complete, add `next_page: none` to the query. "
+        remedy
+        or "If the list is complete, add `next_page: none` to the query. "
         f"Otherwise add {_suggest_next_page(signs)}.",
     )
     return replace(question, distance=assessment.distance, has_shape=assessment.has_shape)

@@ -34,6 +34,7 @@ class PythonOperation(Struct, frozen=True):
     min_ok_ops: int | None = None
     timeout: Nanos | None = None
     inputs: tuple[str, ...] = ()
+    strict: bool = False
 
     @property
     def dependencies(self) -> frozenset[str]:

@@ -126,6 +126,7 @@ class OperationMark(Struct, frozen=True):
     read_only: bool
     min_ok_ops: int | None
     timeout: Nanos | None
+    strict: bool
 
 
 class PropertyMark(Struct, frozen=True):
@@ -147,6 +148,7 @@ def operation(
     read_only: bool = False,
     min_ok_ops: int | None = None,
     timeout: str | None = None,
+    strict: bool = False,
 ) -> Callable[[F], F]: ...
 def operation(
     function: Any = None,
@@ -156,6 +158,7 @@ def operation(
     read_only: bool = False,
     min_ok_ops: int | None = None,
     timeout: str | None = None,
+    strict: bool = False,
 ) -> Any:
     """Mark a method of a `User` as an operation.
 
@@ -169,6 +172,7 @@ def operation(
             indeterminate.
         min_ok_ops: How often it must succeed. By default, the plan's `thresholds.min_ok_ops`, or 1.
         timeout: Its time limit, such as "10s". By default, the system's `timeout`.
+        strict: Whether its assertions must hold even if a fault made one of its requests fail.
 
     Returns:
         The method, or a decorator for it.
@@ -182,7 +186,7 @@ def operation(
     if min_ok_ops is not None and (not isinstance(min_ok_ops, int) or min_ok_ops < 0):
         raise ValueError(f"min_ok_ops: expected 0 or a positive integer, got {min_ok_ops!r}")
     limit = None if timeout is None else _parse_period("timeout", timeout)
-    mark = OperationMark(weight, bool(read_only), min_ok_ops, limit)
+    mark = OperationMark(weight, bool(read_only), min_ok_ops, limit, bool(strict))
     return _apply_mark(function, "operation(weight=3)", mark)
 
 

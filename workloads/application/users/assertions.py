@@ -133,6 +133,11 @@ class AssertionHooks(threading.local):
         self.failed: AssertionTrace | None = None
         self._running: list[AssertionTrace] = []  # A condition may call a function that asserts.
 
+    @property
+    def is_asserting(self) -> bool:
+        """Whether the condition of a statement, or the message of a false one, is running."""
+        return bool(self._running or self.failed)
+
     def begin(self, source: str, operator: str) -> AssertionTrace:
         """Start to trace a statement."""
         self._running.append(AssertionTrace(source, operator))

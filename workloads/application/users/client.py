@@ -25,9 +25,14 @@ from weaklink.harness.client.request_outcome import (
 )
 from weaklink.harness.contracts.external_system import ClientSettings
 from weaklink.harness.history.op import OK, Op, fail
-from weaklink.harness.properties.python_declarations import UNEXPLAINED_EXCEPTION, PythonOperation
+from weaklink.harness.properties.python_declarations import (
+    ASSERTION_FAILED,
+    UNEXPLAINED_EXCEPTION,
+    PythonOperation,
+)
 from weaklink.workloads.application.sampler import extract_input
 from weaklink.workloads.application.users.api import User
+from weaklink.workloads.application.users.false_assertions import relate_assertion_to_errors
 from weaklink.workloads.application.users.json_values import OperationRecord
 from weaklink.workloads.application.users.outcomes import (
     classify_operation,
@@ -212,6 +217,10 @@ class UserClient:
             uses_other_clients=factory.population.uses_other_clients or activity.is_abandoned,
             assertion=result.describe_assertion(),
         )
+        if outcome.code == ASSERTION_FAILED:
+            outcome = relate_assertion_to_errors(
+                outcome, activity.requests, result, is_strict=operation.strict
+            )
         factory.check_for_bug(op.f, result.error, outcome)
         self._replace_broken_user(outcome, activity)
         checks = activity.result_checks

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Collection
+from typing import Any
 
 import httpx
 from msgspec.structs import replace
 
-from weaklink.harness.base.json_path import parse_body
+from weaklink.harness.base.json_path import list_members, parse_body
 from weaklink.harness.client.request_outcome import (
     SAFE_METHODS,
     RequestOutcome,
@@ -16,15 +17,35 @@ from weaklink.harness.client.request_outcome import (
     classify_transport_error,
     describe_request,
 )
-from weaklink.harness.client.requests import HttpRequest, ResponseCondition
+from weaklink.harness.client.requests import HttpRequest, ListOutline, ResponseCondition
 from weaklink.harness.client.response import ServiceResponse
+from weaklink.harness.client.response_lists import outline_list
 from weaklink.harness.history.op import FAIL, OK
 from weaklink.harness.history.operation_report import SUSPECTED_ERROR
+from weaklink.workloads.application.users.assertions import HOOKS
 
 # The redirects that are not errors. After 301, a client repeats a write as a GET.
 _READ = HttpRequest(get="/", ok_on=(301, 302, 303, 304, 307, 308))
 _WRITE = HttpRequest(post="/", ok_on=(302,))
 _METHOD_PRESERVING_REDIRECTS = (307, 308)
+
+
+class WatchedResponse(httpx.Response):
+    """A response that notes whether the user's code reads its status outside an assertion."""
+
+    _reader: int
+    is_status_read = False
+
+    @classmethod
+    def watch(cls, response: httpx.Response) -> None:
+        """Turn a response into an instance, just before the current thread's code receives it."""
+        response.__class__ = cls
+        vars(response)["_reader"] = threading.get_ident()
+
+    def __getattribute__(self, name: str) -> Any:
+        if name == "status_code" and threading.get_ident() == self._reader:
+            self.is_status_read |= not HOOKS.is_asserting
+        return super().__getattribute__(name)
 
 
 class HttpExchange:
@@ -46,6 +67,13 @@ class HttpExchange:
     def is_write(self) -> bool:
         """Whether the method is one that may change something."""
         return self.request.method not in SAFE_METHODS
+
+    @property
+    def is_noticed(self) -> bool:
+        """Whether code that went on after an error has caught its exception, or read its status."""
+        if isinstance(self.response, WatchedResponse):
+            return self.response.is_status_read
+        return self.response is None
 
     @property
     def identity(self) -> tuple[object, ...]:
@@ -128,6 +156,25 @@ class RequestLog:
             elif not (_is_forwarded(outcome) and later and later[0].is_write):
                 outcomes.append(outcome)
         return outcomes
+
+    def outline_single_page(self, size: int) -> ListOutline | None:
+        """Return the outline of the list that `size` values came from, if it may be only a page.
+
+        The list is in the last response, unless the code has accepted that, or turned pages itself.
+        """
+        if not self.exchanges:
+            return None
+        *earlier, last = self.exchanges[:]
+        if last.response is None or last.is_accepted:
+            return None
+        if any(it.request.url.path == last.request.url.path for it in earlier):
+            return None
+        response = last.parse_response()
+        if "next" in last.response.links:
+            return ListOutline(size, {"headers.link": "rel=next"})
+        members = list_members(response.body).items()
+        paths = (path for path, it in members if isinstance(it, list) and len(it) == size)
+        return next((outline_list(response, path) for path in paths), None)
 
     def find_login_paths(self) -> set[str]:
         """Return the paths of the writes whose responses set a cookie."""

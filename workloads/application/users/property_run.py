@@ -19,7 +19,7 @@ from weaklink.harness.base.errors import suggest_spelling, truncate_middle
 from weaklink.harness.base.literal_braces import protect_braces
 from weaklink.harness.base.options import OptionErrors, convert_options
 from weaklink.harness.client.request_outcome import RequestOutcome
-from weaklink.harness.client.requests import QueryFailure, ServiceRequest
+from weaklink.harness.client.requests import ListOutline, QueryFailure, ServiceRequest
 from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.harness.contracts.stub_calls import StubCall, StubCalls
 from weaklink.harness.history.history import Call
@@ -38,6 +38,7 @@ from weaklink.workloads.application.queries import QueryExecutor, describe_query
 from weaklink.workloads.application.users.api import ApiMisuseError, Indeterminate, Rejected, User
 from weaklink.workloads.application.users.assertions import HOOKS
 from weaklink.workloads.application.users.client import UserClientFactory, describe_start_failure
+from weaklink.workloads.application.users.false_assertions import find_untracked_error_status
 from weaklink.workloads.application.users.json_values import (
     OperationRecord,
     is_opaque_object,
@@ -293,7 +294,8 @@ class PropertyRun:
         """
         self._require_operation(operation)
         number = unwrap_single(to_json_data(count))
-        self._comparisons.append(ValueComparison(operation, count=number or 0))
+        outline = self._outline_page(number) if isinstance(number, int) else None
+        self._comparisons.append(ValueComparison(operation, count=number or 0, outline=outline))
 
     def _compare(
         self, field: str, values: Any, occurs: Occurrence, distinct: bool, ignore_others: bool
@@ -311,9 +313,11 @@ class PropertyRun:
             kind = type(opaque).__name__
             raise ApiMisuseError(f"cannot compare {field} with a {kind}: pass one of its fields")
         elements = [unwrap_single(to_json_data(value)) for value in values]
-        self._comparisons.append(
-            ValueComparison(operation, name, elements, None, occurs, distinct, ignore_others)
-        )
+        options = occurs, distinct, ignore_others, self._outline_page(len(elements))
+        self._comparisons.append(ValueComparison(operation, name, elements, None, *options))
+
+    def _outline_page(self, size: int) -> ListOutline | None:
+        return self._session.activity.requests.outline_single_page(size)
 
     def _require_operation(self, name: str) -> None:
         if name not in (known := self._target.operation_names):
@@ -438,6 +442,10 @@ class PropertyEvaluator:
             failure = QueryAnswer(error=describe_user_exception(result.error), failure=kind)
         elif activity.is_abandoned and not failure:
             failure = QueryAnswer(error=str(result.error), failure=QueryFailure.TIMEOUT)
+        elif is_failed_check(result.error) and (
+            status := find_untracked_error_status(activity.requests, result)
+        ):
+            failure = QueryAnswer(error=f"status {status}", failure=QueryFailure.UNSERVED)
         is_library_error = kind is not QueryFailure.SERVED and not failure
         needs_new_user = is_library_error or any(it.needs_login for it in problems)
         if needs_new_user or (run._query_error and not session.is_started):

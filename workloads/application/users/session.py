@@ -27,7 +27,7 @@ from weaklink.harness.base.captured_secrets import register_http_secrets
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.request_trace import trace_http_request, trace_http_response
 from weaklink.harness.client.http_session import AnyOriginPolicy
-from weaklink.harness.client.request_outcome import SAFE_METHODS
+from weaklink.harness.client.request_outcome import SAFE_METHODS, is_served_status
 from weaklink.harness.history.node_state import NodeId
 from weaklink.workloads.application.users.api import ApiMisuseError, User
 from weaklink.workloads.application.users.assertions import (
@@ -35,7 +35,11 @@ from weaklink.workloads.application.users.assertions import (
     AssertionTrace,
     convert_pytest_failure,
 )
-from weaklink.workloads.application.users.http_tracking import HttpExchange, RequestLog
+from weaklink.workloads.application.users.http_tracking import (
+    HttpExchange,
+    RequestLog,
+    WatchedResponse,
+)
 from weaklink.workloads.application.users.json_values import to_json_data
 from weaklink.workloads.application.users.outcomes import describe_user_exception, is_failed_check
 
@@ -280,7 +284,10 @@ class _TrackingClient(httpx.Client):
         self, request: httpx.Request, *, stream: bool = False, **options: Any
     ) -> httpx.Response:
         self._tracker.is_streaming = stream
-        return super().send(request, stream=stream, **options)
+        response = super().send(request, stream=stream, **options)
+        if not is_served_status(response.status_code):
+            WatchedResponse.watch(response)
+        return response
 
 
 class UserSession:

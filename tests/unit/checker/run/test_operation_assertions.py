@@ -17,7 +17,7 @@ from weaklink.checker.run.operation_assertions import OperationAssertionChecker
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import CheckResult
 
-EXPIRED = {"session_expired": True}
+EXPIRED, HANDLED = {"session_expired": True}, {"is_error_handled": True}
 # One letter for each kind of completion.
 COMPLETIONS: dict[str, tuple[str, dict[str, Any]]] = {
     ".": ("ok", {}),
@@ -30,6 +30,7 @@ COMPLETIONS: dict[str, tuple[str, dict[str, Any]]] = {
     "s": ("info", {"error": "suspected-error", "served": True}),
     "x": ("info", {"error": ["unexplained-exception", "a.py:1"], "served": True}),
     "a": ("info", {"error": ["assertion-failed", "a.py:1"], "served": False}),
+    "h": ("info", {"error": ["assertion-failed", "a.py:1"], "served": False, "report": HANDLED}),
     "A": ("info", {"error": ["assertion-failed", "a.py:1"], "served": True}),
     "e": ("fail", {"error": "status-401", "served": True, "report": EXPIRED}),
     "f": ("fail", {"error": "status-403", "served": True, "report": EXPIRED | {"status": 403}}),
@@ -65,7 +66,7 @@ def check(*rows: list[Any], uses: Iterable[str] = (), **options: Any) -> CheckRe
 def expect_verdict(letters: str, recovery_s: int | None) -> str:
     """Apply the documented rules to one operation per second, with a fault in seconds 2 and 3."""
     window = range(2, 4 + (recovery_s or 5))
-    served = [i for i, letter in enumerate(letters) if letter not in "udta"]
+    served = [i for i, letter in enumerate(letters) if letter not in "udtah"]
     remaining = set()
     for i, letter in enumerate(letters):
         began = max((j + 1 for j in served if j < i), default=0)
@@ -73,8 +74,10 @@ def expect_verdict(letters: str, recovery_s: int | None) -> str:
         is_passing = any(j > i for j in served) and (began == 0 or is_late_recovery)
         if i in served or not (i in window or is_passing):
             remaining.add(letter)
-    if remaining & {*"aA"}:
+    if remaining & {*"aAh"}:
         return "invalid"
+    if "h" in letters:
+        return "unknown"
     return "unknown" if remaining & {*"utsx"} or remaining >= {*"cn"} else "valid"
 
 
@@ -83,7 +86,7 @@ def test_verdict_agrees_with_the_documented_rules(seeds: Seeds) -> None:
         rng, letters = Random(seed), 16 * ["."]
         for _ in range(rng.randint(1, 3)):
             start, length = rng.randrange(14), rng.randint(1, 6)
-            letters[start : start + length] = length * rng.choice("crnuuudttsxaaAe")
+            letters[start : start + length] = length * rng.choice("crnuuudttsxaaAeh")
         recovery_s, text = rng.choice([None, None, 1, 8]), "".join(letters)
         result = check(*KILL, *each_second(text), recovery_time=recovery_s and recovery_s * SECOND)
         assert result.verdict == expect_verdict(text, recovery_s), (text, recovery_s)

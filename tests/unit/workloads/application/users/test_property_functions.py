@@ -259,6 +259,35 @@ def test_response_that_looks_like_an_error_is_a_question(
     assert evaluator.assess(give_up).is_unserved
 
 
+@pytest.mark.parametrize("method", ["assert_exactly_once", "assert_at_most_once"])
+@pytest.mark.parametrize(
+    "page",
+    [
+        {"json": {"ids": [1], "weiter": True}},
+        {"json": {"ids": [1]}, "headers": {"link": '</orders?page=2>; rel="next"'}},
+    ],
+)
+def test_single_page_is_a_question(
+    evaluator: Evaluator, monkeypatch: pytest.MonkeyPatch, method: str, page: dict[str, Any]
+) -> None:
+    def assess(*, accepts: bool) -> Assessment:
+        def function(run: PropertyRun) -> None:
+            response = run.http.get("/orders")
+            if accepts:
+                run.user.accept_response(response)
+            getattr(run, method)("order.id", response.json()["ids"])
+
+        orders = [Order("ok", 1), Order("ok", 2)]
+        return evaluator.assess(function, orders, lambda run: getattr(run, method)("order.id", []))
+
+    monkeypatch.setattr(
+        httpx.HTTPTransport, "handle_request", lambda *_: httpx.Response(200, **page)
+    )
+    assert assess(accepts=False).code == "property-ambiguous-result"
+    loss = "property-items-missing" if method == "assert_exactly_once" else None
+    assert assess(accepts=True).code == loss
+
+
 def test_misspelled_field_is_no_violation(evaluator: Evaluator) -> None:
     assessment = evaluator.assess(
         lambda run: run.assert_exactly_once("order.idd", []), [Order("ok", 1)]

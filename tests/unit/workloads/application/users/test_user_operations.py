@@ -185,7 +185,6 @@ def test_outcome(perform: Perform, body: str, script: list[Any], expected: str) 
         ([503], False),
         ([429], False),
         ([INJECTED], False),
-        ([503, 200], True),
     ],
 )
 def test_false_assertion_records_whether_its_requests_were_served(
@@ -193,6 +192,54 @@ def test_false_assertion_records_whether_its_requests_were_served(
 ) -> None:
     (op,) = perform(len(script) * f"{POST}; " + "assert False", script)
     assert (op.code, op.served) == ("assertion-failed", served)
+
+
+CAUGHT = f"try: {POST}\nexcept Exception: pass\n"
+OTHER_CLIENT = "import httpx; other = httpx.Client(base_url=self.url(), verify=False)\n"
+
+
+@pytest.mark.parametrize(
+    ("body", "script", "default", "strict"),
+    [
+        (f"assert {GET}.is_success", [500], "excused", "violation"),
+        (f"assert {GET}.is_success", [INJECTED], "excused", "excused"),
+        (f"{POST}; assert {GET}.is_success", [503, 404], "excused", "violation"),
+        (f"a = {POST}; {GET}; assert a.is_success, a", [503, 200], "excused", "violation"),
+        (f"assert {POST}.text == {POST}.text", [INJECTED, 201], "excused", "violation"),
+        (f"if {POST}.is_error: assert {GET}.is_error", [502, 200], "question", "violation"),
+        (
+            f"if {POST}.is_error: assert {GET}.text",
+            [502, INJECTED | {"json": None}],
+            "excused",
+            "excused",
+        ),
+        (f"{CAUGHT}assert {GET}.is_error", [RESET, 200], "question", "violation"),
+        (f"{POST}; {POST}; assert {GET}.text", [502, 201, 200], "question", "violation"),
+        (f"{CAUGHT}assert {POST}.text", [RESET, 201], "violation", "violation"),
+        (
+            f"while {POST}.is_error: pass\nassert {GET}.text",
+            [502, 201, 200],
+            "violation",
+            "violation",
+        ),
+        (f"{OTHER_CLIENT}a = other.get('/'); assert a.text", [503], "excused", "violation"),
+        (f"{OTHER_CLIENT}assert other.get('/').status_code == 200", [503], "excused", "violation"),
+        (
+            f"{OTHER_CLIENT}assert other.get('/').status_code == 503",
+            [200],
+            "violation",
+            "violation",
+        ),
+    ],
+)
+def test_false_assertion_after_an_error(
+    perform: Perform, body: str, script: list[Any], default: str, strict: str
+) -> None:
+    for options, expected in (("", default), ("strict=True", strict)):
+        (op,) = perform(body, script, options=options)
+        if_unserved = "question" if get_operation_report(op).is_error_handled else "excused"
+        assert op.code == "assertion-failed"
+        assert ("violation" if op.served else if_unserved) == expected
 
 
 @pytest.mark.parametrize(

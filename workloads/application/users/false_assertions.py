@@ -1,0 +1,67 @@
+"""Decide whether a request that was not served can explain a false assertion in Python code.
+
+The rules are under "Outcomes" in docs/reference/python-workloads.md.
+"""
+
+from __future__ import annotations
+
+from traceback import walk_tb
+
+from msgspec.structs import replace
+
+from weaklink.harness.client.request_outcome import RequestOutcome, is_served_status
+from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
+from weaklink.harness.history.op import OK
+from weaklink.workloads.application.users.assertions import is_instrumented
+from weaklink.workloads.application.users.http_tracking import RequestLog
+from weaklink.workloads.application.users.session import CallResult
+
+
+def relate_assertion_to_errors(
+    outcome: RequestOutcome, requests: RequestLog, result: CallResult, *, is_strict: bool
+) -> RequestOutcome:
+    """Return the outcome of a false assertion, with `is_served` and `is_error_handled` decided.
+
+    Args:
+        outcome: The outcome according to the operation's requests.
+        requests: What the operation sent with the user's HTTP client.
+        result: The call that the assertion ended.
+        is_strict: Whether the operation declares that its assertions hold despite errors.
+    """
+    exchanges = requests.exchanges[:]
+    if is_strict:
+        last = exchanges[-1].response if exchanges else None
+        is_injected = last is not None and INJECTED_RESPONSE_HEADER in last.headers
+        return replace(outcome, is_served=not is_injected, needs_login=False)
+    if find_untracked_error_status(requests, result):
+        return replace(outcome, is_served=False)
+    outcomes, handled = [exchange.classify() for exchange in exchanges], []
+    for index, (exchange, error) in enumerate(zip(exchanges, outcomes, strict=True)):
+        later = [*zip(exchanges, outcomes, strict=True)][index + 1 :]
+        is_repeated = any(it.identity == exchange.identity and end.type == OK for it, end in later)
+        if error.is_served or (is_repeated and error.needs_login):
+            continue
+        # If the repetition is the last request, the assertion may compare the two responses.
+        is_retried_write = is_repeated and exchange.is_write
+        is_retried_write &= exchange.response is None or not exchanges[-1].is_write
+        if not (is_retried_write and exchange.is_noticed):
+            handled.append(bool(later) and (is_retried_write or exchange.is_noticed))
+    return replace(outcome, is_served=False, is_error_handled=all(handled)) if handled else outcome
+
+
+def find_untracked_error_status(requests: RequestLog, result: CallResult) -> int:
+    """Return the status of another HTTP client's unserved response at a false assertion, or 0.
+
+    Such a response is in a local variable, or its status is the value that the assertion compares.
+    """
+    assert result.error is not None
+    tracked = [it.response.status_code for it in requests.exchanges[:] if it.response]
+    operands = result.failed_assertion.operands if result.failed_assertion else []
+    statuses = [value for source, value in operands if source.endswith((".status_code", ".status"))]
+    for frame, _ in walk_tb(result.error.__traceback__):
+        for value in frame.f_locals.values() if is_instrumented(frame) else ():
+            members = getattr(value, "__dict__", {})
+            if "headers" in members:
+                statuses.append(members.get("status_code", members.get("status")))
+    untracked = (it for it in statuses if isinstance(it, int) and it < 600 and it not in tracked)
+    return next((status for status in untracked if not is_served_status(status)), 0)
