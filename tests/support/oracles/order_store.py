@@ -81,6 +81,8 @@ def predict_outcomes(scenario: Scenario, queries: Sequence[QueryTimes]) -> set[s
 
 
 def _predict_without_violation(scenario: Scenario, queries: Sequence[QueryTimes]) -> str:
+    if (scenario.behavior, scenario.form) == ("reuses ids", "lookup"):
+        return "unknown property-ambiguous-result"
     if scenario.occurs == "at_most_once":
         known = [r.id for r in scenario.requests if r.outcome != "fail" and _is_known(scenario, r)]
         if not any(row.id in known for q in queries for row in scenario.visible_rows(q.read)):
