@@ -319,13 +319,13 @@ def _explain_rejection(found: LastingRejection, *, is_python: bool) -> Finding:
     """Return the finding that asks whether a lasting rejection is a normal answer."""
     group = found.group
     values = f" for {_describe_old_values(group)}" if group.key else ""
-    return FindingCode.RECOVERY_NOT_OBSERVED.finding(
+    return FindingCode.OPERATION_RESPONSE_UNCLASSIFIED.finding(
         f"since the last fault, `{group.f}` has only been rejected{values} "
         f"({found.attempts:,} x {found.example.code})",
         remedy=suggest_remedy(
             FindingCode.RECOVERY_NOT_OBSERVED, found.example, is_python=is_python
         ),
-        operations=group.f,
+        operation=group.f,
         key=group.key or None,
         time_ns=found.example.time,
     )

@@ -201,7 +201,7 @@ def test_verdict_follows_the_client_and_ignores_the_error_code(
 
 def test_rare_rejection_that_becomes_the_only_answer_is_a_question() -> None:
     result = check_orders(lambda at: at == 950 or at > KILL_MS, error="status-404", served=True)
-    assert result.has_code("recovery-not-observed")
+    assert result.has_code("operation-response-unclassified")
 
 
 @pytest.mark.parametrize(("end", "has_gap"), [(8000, True), (10_000, False)])
