@@ -12,8 +12,9 @@ system:
       environment: {DATABASE_URL: "{db}"}
       files:
         app.py: |
-          import json, os, sys, time, procrastinate as p, psycopg2
+          import asyncio, json, os, sys, time, procrastinate as p, psycopg2
           from http.server import BaseHTTPRequestHandler, HTTPServer
+          asyncio.futures.TimeoutError = asyncio.TimeoutError  # Idle workers need it, as in Python 3.7.
           url = os.environ["DATABASE_URL"]
           is_old = hasattr(p, "PostgresJobStore")
           if is_old:
