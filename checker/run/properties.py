@@ -21,7 +21,7 @@ from weaklink.harness.analysis.fault_windows import (
     FaultWindows,
 )
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
-from weaklink.harness.client.requests import QueryFailure
+from weaklink.harness.client.requests import QueryFailure, RequestKind
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import pluralize
@@ -46,6 +46,8 @@ MAX_OPS_PER_ID = 3  # A value shared by more operations than this does not ident
 MAX_OFFENDING_VALUES = 100  # In the data of a result.
 # The evaluations that were not served, by the number of served ones before them.
 _Outages = dict[int, list[tuple[Evaluation, Assessment]]]
+_Timeline = list[tuple[Nanos, AssessmentStatus]]
+_MIN_EXPIRY_SHARE = 0.25  # Of `settle`. Data that was missing at the second poll has not expired.
 
 
 class PropertyChecker:
@@ -55,14 +57,23 @@ class PropertyChecker:
         prop: The property.
         recovery_time: The plan's `recovery_time` in nanoseconds, or None if it sets none.
         is_live: Whether the run was live. It then watched only briefly, and the result says so.
+        has_own_user: Whether the login generates values, so that queries have a user of their own.
+        has_long_watch: Whether the plan leaves `settle` at the long default of a simulation.
     """
 
     def __init__(
-        self, prop: Property, recovery_time: Nanos | None = None, *, is_live: bool = False
+        self,
+        prop: Property,
+        recovery_time: Nanos | None = None,
+        *,
+        is_live: bool = False,
+        has_own_user: bool = False,
+        has_long_watch: bool = False,
     ) -> None:
         self._recovery_time, self._is_live = recovery_time, is_live
         self.name = prop.name
-        self._property = prop
+        self._property, self._has_own_user = prop, has_own_user
+        self._has_long_watch = has_long_watch and prop.settle > 0 and not prop.sets_settle
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Decide the property from the recorded evaluations of its query."""
@@ -72,7 +83,7 @@ class PropertyChecker:
         monitor = (
             AlwaysMonitor(prop) if prop.kind is PropertyKind.ALWAYS else EventuallyMonitor(prop)
         )
-        baseline, outages = None, _Outages()
+        baseline, outages, timeline = None, _Outages(), _Timeline()
         evaluations = [*filter(None, (decode_evaluation(prop, op) for op in history.ops))]
         for evaluation in evaluations:
             if evaluation.phase is EvaluationPhase.BASELINE:
@@ -80,6 +91,7 @@ class PropertyChecker:
             else:
                 assessment = assess_evaluation(prop, evaluation, log, baseline)
                 monitor.add(evaluation, assessment)
+                timeline.append((evaluation.asked, assessment.status))
                 if assessment.is_unserved:
                     outages.setdefault(monitor.evaluated, []).append((evaluation, assessment))
 
@@ -87,7 +99,12 @@ class PropertyChecker:
         assessment, last = conclusion.assessment, conclusion.evaluation
         data: dict[str, Any] = {"evaluated": monitor.evaluated, "failed_queries": monitor.failed}
         if last and assessment.status is AssessmentStatus.WRONG:
-            if question := find_unclassified_dependency(history, assessment.code):
+            question = find_unclassified_dependency(history, assessment.code)
+            if assessment.is_shortfall or assessment.code is FindingCode.PROPERTY_ITEMS_MISSING:
+                question = self._question_expiry(
+                    history, timeline, assessment
+                ) or self._question_user(log, last, assessment)
+            if question:
                 return CheckResult.unknown(question, data)
             return self._explain_violation(history, last, assessment, data)
         gap = (
@@ -107,6 +124,44 @@ class PropertyChecker:
         if outages and (question := self._question_outages(history, outages, total)):
             return CheckResult.unknown(question, data)
         return CheckResult(Verdict.VALID, None, data | self._summarize_evidence(monitor, last))
+
+    def _question_expiry(
+        self, history: History, timeline: _Timeline, loss: Assessment
+    ) -> Finding | None:
+        """Return a finding if data vanished only late in a watch that the plan did not ask for."""
+        prop = self._property
+        held = [time for time, status in timeline if status is AssessmentStatus.HOLDS]
+        if not (self._has_long_watch and held):
+            return None
+        wrong = [time for time, status in timeline if status is AssessmentStatus.WRONG]
+        if prop.kind is PropertyKind.EVENTUALLY:
+            wrong = [time for time in wrong if time > held[0]]
+        since = max([held[0], *(call.last_op.time for call in history.calls)])
+        if not wrong or wrong[0] - since < _MIN_EXPIRY_SHARE * prop.settle:
+            return None
+        return FindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(
+            f"the property held after the workload, but not {(wrong[0] - since) // SECOND} s "
+            f"later: {loss.message}",
+            remedy="If the data expires by design, add `settle: 2s` to the plan. If it must stay, "
+            f"add `settle: {prop.settle // SECOND}s` to make this a violation.",
+        )
+
+    def _question_user(
+        self, log: OperationLog, last: Evaluation, loss: Assessment
+    ) -> Finding | None:
+        """Return a finding if an HTTP query found nothing, and may have lacked access to it."""
+        prop = self._property
+        if not (self._has_own_user and isinstance(prop, QueryProperty)):
+            return None
+        states = log.classify(prop.for_each or prop.counted_operation, last.asked, last.returned)
+        if prop.query.kind is not RequestKind.HTTP or loss.distance < len(states.acknowledged):
+            return None
+        return FindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(
+            f"the query logged in with other values than the clients, and found none of their "
+            f"data: {loss.message}",
+            remedy="Replace the placeholders in `login` with fixed values, as in `user: ann`, or "
+            "query the database with `sql`.",
+        )
 
     def _question_outages(self, history: History, outages: _Outages, total: int) -> Finding | None:
         """Return a finding unless a fault, the start-up or a stall excuses each unserved query."""

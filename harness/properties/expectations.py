@@ -237,7 +237,7 @@ def _wrong_value(value: Any, expected: str) -> Assessment:
     found = format_query_value(value)
     return wrong_result(
         FindingCode.PROPERTY_WRONG_VALUE,
-        f"found {found}, not {expected}",
+        f"found {found or 'an empty string'}, not {expected}",
         related_values=[value],
         found=found,
     )

@@ -202,9 +202,10 @@ def _assess(
     if answer.path_missing and assessment.if_shape_known:
         path, with_default = request.value_path, f"not_null({request.value_path}, '')"
         remedy = (
-            f"{assessment.remedy} If the path is right, add "
+            "If the path is right, add "
             f"`fail_if: {{path: {json.dumps(path)}, equals: null}}` to allow such a response, or "
-            f"write `value_path: {json.dumps(with_default)}` to make it a violation."
+            f"write `value_path: {json.dumps(with_default)}` to make it a violation. "
+            f"Otherwise correct it. {assessment.remedy}"
         )
         return replace(assessment, remedy=remedy)
     if assessment.status is not AssessmentStatus.WRONG:

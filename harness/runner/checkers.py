@@ -15,7 +15,7 @@ from weaklink.checker.run.properties import PropertyChecker
 from weaklink.checker.run.recovery import ClientPlacement
 from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.client.op_templates import parse_custom_operations
+from weaklink.harness.client.op_templates import parse_custom_operations, parse_login
 from weaklink.harness.contracts.checker import Checker, OnlineChecker, Verdict
 from weaklink.harness.contracts.system import is_import_path, short_name
 from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops
@@ -61,8 +61,15 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
             is_python=plan.has_user_class,
         )
     is_live = not built.plan.driver.deterministic
+    login = parse_login(plan.workload.options) if plan.workload.name == OPERATIONS else None
     checkers |= {
-        prop.name: PropertyChecker(prop, plan.recovery_time, is_live=is_live)
+        prop.name: PropertyChecker(
+            prop,
+            plan.recovery_time,
+            is_live=is_live,
+            has_own_user=bool(login and login.expressions),
+            has_long_watch=not is_live and plan.settle is None,
+        )
         for prop in built.properties
     }
     kinds = [fault_kind(fault.name) for fault in plan.nemesis]

@@ -99,3 +99,40 @@ def test_expect_that_is_never_evaluated_is_a_gap() -> None:
     workload = {"operations": {"buy": {**BUY, "value_path": "id", "expect": "{id}"}, "show": show}}
     assert run_shop({}, workload=workload) == EXIT_UNKNOWN
     assert run_shop({}, workload=workload, accept_gaps=["expect-not-evaluated"]) == EXIT_OK
+
+
+LISTED = {"get": "/tickets", "value_path": "tickets[*].id", "expect": {"contains_each": "{buy.id}"}}
+
+
+@pytest.mark.parametrize("kind", ["always", "eventually"])
+@pytest.mark.parametrize(
+    ("lifetime", "keys", "status"),
+    [
+        ("60", {}, EXIT_UNKNOWN),
+        ("60", {"settle": "2s"}, EXIT_OK),
+        ("60", {"settle": "120s"}, EXIT_FAILED),
+        ("12", {}, EXIT_FAILED),
+    ],
+)
+def test_data_that_may_have_expired(kind: str, lifetime: str, keys: Any, status: int) -> None:
+    plan = {"workload": {"operations": {"buy": BUY}}, "nemesis": FAULTS, "driver": "sim", **keys}
+    properties = [{"name": "listed", kind: LISTED}]
+    assert run_shop({"LIFETIME": lifetime}, **plan, properties=properties) == status
+
+
+@pytest.mark.parametrize(
+    ("user", "defect", "status"),
+    [
+        ("u{unique}", {"LIFETIME": "0"}, EXIT_UNKNOWN),
+        ("u{unique}", {"BUG": "drops"}, EXIT_FAILED),
+        ("ann", {"LIFETIME": "0"}, EXIT_FAILED),
+    ],
+)
+def test_query_that_may_lack_access(user: str, defect: dict[str, str], status: int) -> None:
+    workload = {
+        "login": {"post": "/login", "json": {"user": user}, "capture": {"token": "token"}},
+        "headers": {"Authorization": "{login.token}", "X-Tenant": "shop"},
+        "operations": {"buy": BUY},
+    }
+    plan = {"workload": workload, "properties": [{"name": "listed", "eventually": LISTED}]}
+    assert run_shop({"LOGIN": "shop", **defect}, **plan) == status

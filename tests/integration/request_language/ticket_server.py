@@ -5,15 +5,19 @@ from __future__ import annotations
 import json
 import os
 import sys
+import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
 
 BUG, TOKEN = os.getenv("BUG"), "example-4f9a1c7e"
 prices: dict[int, int] = {}
 takings: list[int] = []
+EXPIRES_AT = time.monotonic() + float(os.getenv("LIFETIME", "inf"))
 
 
 def route(method: str, path: str, body: Any) -> tuple[int, Any]:
+    if time.monotonic() >= EXPIRES_AT:
+        prices.clear()
     if path == "/takings":
         return 200, {"takings": sum(takings)}
     if method == "POST":
