@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 from typing import Any
 
@@ -14,9 +14,11 @@ from weaklink.checker.base.violation import ConsistencyRule, Violation, result_f
 from weaklink.checker.run.operation_remedies import suggest_remedy
 from weaklink.checker.run.recovery import (
     ALL_REQUESTS,
+    MIN_FAILED_ATTEMPTS,
     UNKNOWN_PLACEMENT,
     ClientPlacement,
     Disruption,
+    LastingErrors,
     LastingRejection,
     RecoveryAnalysis,
     RequestGroup,
@@ -38,6 +40,14 @@ _MORE_REQUESTS_REMEDY = (
     "Leave more time before the first fault and after the last, for example with `at: 5s` and "
     "`duration: 1s` on the fault and `time_limit: 60s` in the plan. If an operation is rare, "
     "increase its `weight` or the plan's `rate`."
+)
+_ROLLBACK_REMEDY = (
+    "The new version may be broken. To find out, give the upgrade only a time, such as `at: 5s`, "
+    "so that it is not rolled back. If the version starts slowly, increase the `duration`."
+)
+_BASELINE_REMEDY = (
+    "A fault has probably done lasting damage. If these errors also occur without faults, let "
+    "the run show that, with `at: 30s` on the first fault and `time_limit: 60s` in the plan."
 )
 
 
@@ -178,10 +188,8 @@ class AvailabilityChecker:
         duration = format_duration(round(recovery_ns, -8 if recovery_ns > SECOND else -6))
         is_late = any(found.is_overdue for found in analysis.disruptions)
         if self._has_custom_operations and (self._allow_late_recovery or not is_late):
-            if rejection := next(analysis.find_lasting_rejections(), None):
-                return _explain_rejection(rejection, is_python=self._is_python)
-            if lasting := next(analysis.find_lasting_errors(), None):
-                return _explain_lasting_errors(*lasting)
+            if problem := next(self._find_lasting_damage(analysis), None):
+                return problem
             if names := _find_unresolved_errors(history, limit):
                 reason = (
                     f"too few requests followed the errors of `{names[0]}` that a fault excuses"
@@ -204,6 +212,36 @@ class AvailabilityChecker:
             fields={"time_ns": analysis.faults_end, "duration_ns": recovery_ns, "limit_ns": limit},
         )
 
+    def _find_lasting_damage(
+        self, analysis: RecoveryAnalysis
+    ) -> Iterator[Violation | Finding | Gap]:
+        """Yield the signs that custom operations recovered only in part, the most serious first."""
+        lasting = [*analysis.find_lasting_errors()]
+        for found in () if self._allow_late_recovery else lasting:
+            undeclared = [op for op in found.completions if not op.declared]
+            if min(len(undeclared), found.earlier_attempts) >= MIN_FAILED_ATTEMPTS:
+                message = _describe_new_errors(found, "after the recovery time")
+                rule = ConsistencyRule(FindingCode.RECOVERED_PARTLY, "lasting errors", message)
+                yield Violation(rule, message, fields={"time_ns": undeclared[0].time})
+        for rejection in analysis.find_lasting_rejections():
+            yield _explain_rejection(rejection, is_python=self._is_python)
+        for found in analysis.find_rejections_by_upgrade():
+            op = found.completions[-1]
+            yield FindingCode.OPERATION_RESPONSE_UNCLASSIFIED.finding(
+                _describe_new_errors(found, "after the upgrade"),
+                remedy=suggest_remedy(
+                    FindingCode.RECOVERY_NOT_OBSERVED, op, is_python=self._is_python
+                ),
+                operation=op.f,
+            )
+        for found in analysis.find_errors_until_rollback():
+            message = _describe_new_errors(found, "between the upgrade and its rollback")
+            yield Gap(GapCode.ERRORS_NOT_STOPPED, message, _ROLLBACK_REMEDY)
+        for found in lasting:
+            if found.completions[-1].declared:  # Another checker asks about undeclared errors.
+                message = _describe_new_errors(found, "after the recovery time")
+                yield Gap(GapCode.ERRORS_NOT_STOPPED, message, _BASELINE_REMEDY)
+
     def _report_gap(self, reason: str, remedy: str, data: dict[str, Any]) -> Gap | None:
         data["evidence"] = f"not checked, because {reason}"
         if self._may_end_early:
@@ -211,13 +249,11 @@ class AvailabilityChecker:
         return Gap(GapCode.RECOVERY_NOT_CHECKED, f"recovery was {data['evidence']}", remedy)
 
 
-def _explain_lasting_errors(operation: str, errors: int, requests: int) -> Gap:
-    return Gap(
-        GapCode.ERRORS_NOT_STOPPED,
-        f"`{operation}` had no errors before the faults, but {errors:,} of its {requests:,} "
-        "requests after the recovery time were not served",
-        "A fault has probably done lasting damage. If these errors also occur without faults, let "
-        "the run show that, with `at: 30s` on the first fault and `time_limit: 60s` in the plan.",
+def _describe_new_errors(found: LastingErrors, period: str) -> str:
+    last = found.completions[-1]
+    return (
+        f"{len(found.completions):,} of {found.attempts:,} `{last.f}` operations {period} got an "
+        f"error that none got before the faults, such as {last.code}"
     )
 
 

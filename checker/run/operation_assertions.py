@@ -210,7 +210,7 @@ class OperationAssertionChecker:
             remedy = (
                 "These errors followed a fault, and continued until the end of the run, so the "
                 "system has probably not recovered. Look for the cause in the logs of the nodes. "
-                f"To wait longer, add `recovery_time: {4 * max(delays) // SECOND}s` to the plan."
+                "To make this a violation, set a limit in the plan, such as `recovery_time: 10s`."
             )
         elif follows_faults:
             remedy += (

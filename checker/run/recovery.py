@@ -6,8 +6,9 @@ The rules are defined under "Recovery after faults" in docs/reference/checkers.m
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain, groupby
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, compress, groupby
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
@@ -18,7 +19,11 @@ from weaklink.checker.run.value_references import (
     find_value_references,
     scalar_fields,
 )
-from weaklink.harness.analysis.fault_intervals import FaultInterval, nemesis_events
+from weaklink.harness.analysis.fault_intervals import (
+    FaultInterval,
+    find_upgraded_periods,
+    nemesis_events,
+)
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.served import (
     is_access_denied,
@@ -127,6 +132,20 @@ class LastingRejection(Struct, frozen=True):
     attempts: int
 
 
+class LastingErrors(Struct, frozen=True):
+    """Errors that an operation did not have before the faults, and that did not stop.
+
+    Attributes:
+        completions: The completions with these errors.
+        attempts: The number of the operation's requests in the same period.
+        earlier_attempts: The number of its requests before the faults.
+    """
+
+    completions: Sequence[Op]
+    attempts: int
+    earlier_attempts: int
+
+
 class RecoveryAnalysis:
     """Compares how requests were served before the first fault and after the last one.
 
@@ -158,6 +177,7 @@ class RecoveryAnalysis:
             if (done := call.completion) is not None and was_sent(done)
         ]
         self._references = list(find_value_references(history)) if faults else []
+        self._upgraded_periods = find_upgraded_periods(history)
         # Failures before the first response belong to the start of the system.
         self._serving_since = next((a.invoke.time for a in self._attempts if a.served), 0)
         evidence = [event.evidence for event in nemesis_events(history)]
@@ -203,22 +223,44 @@ class RecoveryAnalysis:
                     if len({reference.value_of(a.invoke) for a in old}) >= MIN_BASELINE_OPS:
                         yield from _find_new_rejection(group, old, fault_free)
 
-    def find_lasting_errors(self) -> Iterator[tuple[str, int, int]]:
-        """Yield `(operation, errors, requests)` for declared errors that a fault may have started.
+    def find_lasting_errors(self) -> Iterator[LastingErrors]:
+        """Yield the errors that began with the faults, and go on after the limit.
 
-        The numbers count the requests after the limit. Another checker reports undeclared errors.
+        Timeouts are left out, because a busy machine causes them too.
         """
-
-        def count_errors(attempts: Sequence[_Attempt]) -> int:
-            return sum(not a.served and a.completion.declared is True for a in attempts)
-
         deadline = max([self.faults_end + self._limit, *(d.last_failure for d in self.disruptions)])
-        for f, attempts in group_by(self._attempts, lambda attempt: attempt.invoke.f).items():
-            late = [attempt for attempt in attempts if attempt.invoke.time > deadline]
-            is_new = not count_errors(self._before_faults(attempts))
-            is_ongoing = count_errors(late[2 * len(late) // 3 :]) > 0
-            if is_new and is_ongoing and count_errors(late) >= MIN_BASELINE_OPS:
-                yield f, count_errors(late), len(late)
+        return self._find_new_errors(
+            [(deadline, sys.maxsize)], lambda a: not a.served and a.completion.code != "timeout"
+        )
+
+    def find_errors_until_rollback(self) -> Iterator[LastingErrors]:
+        """Yield the errors of an upgraded system that only a rollback ended."""
+        periods = [(start, end) for start, end in self._upgraded_periods if end < sys.maxsize]
+        return self._find_new_errors(periods, lambda attempt: not attempt.served)
+
+    def find_rejections_by_upgrade(self) -> Iterator[LastingErrors]:
+        """Yield the undeclared rejections that only the upgraded system gives."""
+        return self._find_new_errors(
+            self._upgraded_periods,
+            lambda a: _is_undeclared_rejection(a.completion) and not is_access_denied(a.completion),
+        )
+
+    def _find_new_errors(
+        self, periods: Sequence[tuple[Nanos, Nanos]], is_error: Callable[[_Attempt], bool]
+    ) -> Iterator[LastingErrors]:
+        """Yield each operation with a new error code in the last third of most of `periods`."""
+        for attempts in group_by(self._attempts, lambda attempt: attempt.invoke.f).values():
+            before = self._before_faults(attempts)
+            known = {str(attempt.completion.code) for attempt in before}
+            errors, total, ongoing = list[Op](), 0, 0
+            for start, end in periods:
+                sent = [a for a in attempts if start < a.invoke.time and a.completion.time < end]
+                are_new = [is_error(a) and str(a.completion.code) not in known for a in sent]
+                errors += [attempt.completion for attempt in compress(sent, are_new)]
+                total += len(sent)
+                ongoing += any(are_new[2 * len(sent) // 3 :])
+            if len(errors) >= MIN_BASELINE_OPS and 2 * ongoing > len(periods):
+                yield LastingErrors(errors, total, len(before))
 
     def _stops_at_fault(self, attempts: Sequence[_Attempt]) -> bool:
         """Return whether `attempts` mostly succeeded right up to a fault, and never after it."""
@@ -491,15 +533,20 @@ def _find_new_rejection(
 ) -> Iterator[LastingRejection]:
     """Yield the undeclared rejection that `fault_free` lacks, if none of `attempts` succeeded."""
     known = {str(attempt.completion.code) for attempt in fault_free}
-    known |= {ASSERTION_FAILED, UNEXPLAINED_EXCEPTION}  # Another checker reports these.
     completions = [attempt.completion for attempt in attempts]
     new = [
         done
         for done in completions
-        if done.served is True and done.declared is not True and str(done.code) not in known
+        if _is_undeclared_rejection(done) and str(done.code) not in known
     ]
     if len(new) >= MIN_BASELINE_OPS and not any(done.type == OK for done in completions):
         yield LastingRejection(group, new[0], len(new))
+
+
+def _is_undeclared_rejection(completion: Op) -> bool:
+    if completion.type == OK or completion.code in (ASSERTION_FAILED, UNEXPLAINED_EXCEPTION):
+        return False  # Another checker reports these.
+    return completion.served is True and completion.declared is not True
 
 
 def _list_keys(invocation: Op) -> list[str]:

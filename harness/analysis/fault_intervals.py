@@ -230,6 +230,27 @@ def find_disturbed_periods(history: History) -> list[tuple[Nanos, Nanos]]:
     return sorted(periods)
 
 
+def find_upgraded_periods(history: History) -> list[tuple[Nanos, Nanos]]:
+    """Return the `(start, end)` of the undisturbed period with which each upgraded version ended.
+
+    `end` is the start of the rollback, or `sys.maxsize` if there was none.
+    """
+    events = [
+        event
+        for event in nemesis_events(history)
+        if event.f in ("upgrade", "roll-back") and event.state != "skipped"
+    ]
+    ends = [b.invoked_at for a, b in pairwise(events) if (a.f, b.f) == ("upgrade", "roll-back")]
+    if events and events[-1].f == "upgrade":
+        ends.append(sys.maxsize)
+    disturbed = find_disturbed_periods(history) if ends else []
+    periods = [
+        (max((until for since, until in disturbed if since < end), default=end), end)
+        for end in ends
+    ]
+    return [(start, end) for start, end in periods if start < end]
+
+
 def _make_fault_interval(event: NemesisEvent, end: Nanos, ended: bool) -> FaultInterval:
     """Build the labeled interval of the fault that `event` started.
 

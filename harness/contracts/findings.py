@@ -131,6 +131,7 @@ class FindingCode(StrEnum):
     KEY_UNAVAILABLE = "key-unavailable", "after_faults"
     SUCCESS_RATE_COLLAPSED = "success-rate-collapsed"
     RECOVERED_LATE = "recovered-late"
+    RECOVERED_PARTLY = "recovered-partly"
     RECOVERY_NOT_OBSERVED = "recovery-not-observed"
     REPLICAS_DIVERGED = "replicas-diverged"
     REPLICA_BEHIND = "replica-behind"

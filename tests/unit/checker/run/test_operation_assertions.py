@@ -125,6 +125,31 @@ def test_declaration_does_not_hide_errors_that_a_fault_started(letters: str, gap
     assert (result.verdict, [gap.code for gap in result.gaps]) == ("valid", gaps)
 
 
+@pytest.mark.parametrize(
+    ("letters", "rollback_ms", "codes"),
+    [
+        ("......uuuu..", 10_000, ["errors-not-stopped"]),
+        ("......u.u.u.u.....", 13_000, ["errors-not-stopped"]),
+        ("......uuu.........", 13_000, []),
+        ("......r.r.r.r.", None, ["operation-response-unclassified"]),
+        ("......r.r.r.r.....", 13_000, ["operation-response-unclassified"]),
+        ("..r...r.r.r.r.", None, []),
+        ("......" + 8 * "...u", None, ["recovered-partly"]),
+        ("..u..." + 8 * "...u", None, []),
+        ("......" + 8 * "...t", None, []),
+    ],
+)
+def test_errors_that_begin_with_an_upgrade(
+    letters: str, rollback_ms: int | None, codes: Any
+) -> None:
+    rows = [fault_op(6000, "upgrade", fault="upgrade", state="installed", targets=["n1"])]
+    if rollback_ms:
+        rows.append(fault_op(rollback_ms, "roll-back", fault="upgrade", state="healed"))
+    checker = AvailabilityChecker(has_custom_operations=True, allow_late_recovery=False)
+    result = checker.check(build_history(*rows, *each_second(letters)), UnlimitedBudget())
+    assert [it.code for it in result.findings] + [it.code for it in result.gaps] == codes
+
+
 def test_rejected_read_of_an_acknowledged_record_is_unknown() -> None:
     assert check(*each_second(".n.")).verdict == "valid"
     assert check(*each_second(".n."), uses=["order"]).findings[0].code == "operation-found-nothing"
