@@ -7,6 +7,7 @@ system: zookeeper
 workload: {name: lock, keys: 5, session: 20s}
 nemesis:
   - {fault: packet, loss: 0.7, at: 4s, duration: 4s, every: 24s}
+thresholds: {min_ok_ops_during_faults: 0}  # So much loss at the leader may stop every client.
 time_limit: 40s
 concurrency: 10
 rate: 45
