@@ -24,7 +24,9 @@ from weaklink.harness.generator.threads import clients, nemesis
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
 
 MIN_OPS_PER_CLIENT = 5  # The mean number of ok operations per client that shows recovery.
-RECENT_OPS = 30  # How many of the latest completions show the current failure rate.
+# How many of the latest completions show the current failure rate. A system that lost everything
+# ends with about this many records, so the number must not be a common page size.
+RECENT_OPS = 33
 FAILURE_RATE_TOLERANCE = 1.5  # By what factor that rate may exceed the one before the faults.
 PROMPT_RESPONSE = SECOND  # A first response within this time does not shift the faults.
 
