@@ -214,6 +214,7 @@ class UserClient:
             result.error,
             activity.requests,
             is_read_only=operation.read_only,
+            is_strict=operation.strict,
             uses_other_clients=factory.population.uses_other_clients or activity.is_abandoned,
             assertion=result.describe_assertion(),
         )

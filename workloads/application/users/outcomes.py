@@ -46,6 +46,7 @@ def classify_operation(
     requests: RequestLog,
     *,
     is_read_only: bool,
+    is_strict: bool,
     uses_other_clients: bool,
     assertion: str = "",
 ) -> RequestOutcome:
@@ -55,6 +56,7 @@ def classify_operation(
         error: The exception that it raised, or None if it returned.
         requests: What it sent with the user's HTTP client.
         is_read_only: Whether it is declared to change nothing.
+        is_strict: Whether its assertions are declared to hold despite errors.
         uses_other_clients: Whether it may have sent something that is not in `requests`.
         assertion: The description of `error`, if that is a failed assertion.
     """
@@ -78,6 +80,9 @@ def classify_operation(
     detail += f"; after {outcome.code}: {outcome.detail}" if outcome.code else ""
     if assertion:
         return replace(outcome, code=ASSERTION_FAILED, detail=detail)
+    if is_strict and outcome.code.startswith("status-5"):
+        # The application's own error kept the assertions from being evaluated.
+        return replace(outcome, code=UNEXPLAINED_EXCEPTION, detail=detail, is_served=True)
     is_rejected_read = (outcome.is_read or is_read_only) and outcome.code != SUSPECTED_ERROR
     if outcome.code and not (outcome.is_served and is_rejected_read):
         return outcome

@@ -243,6 +243,19 @@ def test_false_assertion_after_an_error(
 
 
 @pytest.mark.parametrize(
+    ("response", "expected"),
+    [
+        (500, "info unexplained-exception"),
+        (INJECTED, "fail unavailable"),
+        (REFUSED, "fail unavailable"),
+    ],
+)
+def test_exception_in_a_strict_operation(perform: Perform, response: Any, expected: str) -> None:
+    (op,) = perform(f"{GET}.raise_for_status()", [response], options="strict=True")
+    assert (summarize(op), op.served) == (expected, response == 500)
+
+
+@pytest.mark.parametrize(
     ("body", "checks"),
     [
         (f"assert {POST}.is_success", 0),
