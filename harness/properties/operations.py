@@ -6,10 +6,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.history import Call
-from weaklink.harness.history.op import INVOKE, Op, ProcessId
+from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, Op, ProcessId
 
 Fields = Mapping[str, Any]
 
@@ -36,9 +37,12 @@ class OperationLog:
     def __init__(self) -> None:
         self._calls: dict[str, list[Call]] = {}
         self._pending: dict[ProcessId, tuple[str, int]] = {}
+        self._backup_start: Nanos | None = None
 
     def add(self, op: Op) -> None:
-        """Record an invocation or a completion. Other events are ignored."""
+        """Record an invocation or a completion, and apply the restore of a backup."""
+        if op.process == NEMESIS and op.f in ("backup", "restore"):
+            self._follow_backup(op)
         if not op.is_client:
             return
         if op.type == INVOKE:
@@ -48,6 +52,20 @@ class OperationLog:
         elif op.process in self._pending:
             name, index = self._pending.pop(op.process)
             self._calls[name][index] = Call(self._calls[name][index].invoke, op)
+
+    def _follow_backup(self, op: Op) -> None:
+        """Make the operations indeterminate that a restore may undo."""
+        state = op.value.get("state") if isinstance(op.value, dict) else None
+        if op.f == "backup":
+            if state != "installed":
+                self._backup_start = None if state else op.time
+        elif self._backup_start is not None:
+            for calls in self._calls.values():
+                for index, call in enumerate(calls):
+                    if call.is_ok and call.end_time >= self._backup_start:
+                        calls[index] = Call(call.invoke, replace(call.last_op, type=INFO))
+            if state:
+                self._backup_start = None
 
     def calls(self, name: str) -> list[Call]:
         """Return the operations with this name, in the order of their invocation."""

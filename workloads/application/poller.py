@@ -94,7 +94,7 @@ class PropertyPoller:
         ]
 
     def on_operation(self, op: Op) -> None:
-        """Note a client's invocation or completion."""
+        """Note an invocation or a completion of a client or of the nemesis."""
         self.operations.add(op)
 
     async def query_baselines(self) -> None:

@@ -219,9 +219,9 @@ class _LiveRun:
 
     def _execute_command(self, command: DriverCommand) -> None:
         """Invoke an operation, set the wake-up timer, start a fault, or finish the run."""
+        if self._environment.property_poller and isinstance(command, InvokeCommand | InjectCommand):
+            self._environment.property_poller.on_operation(command.op)
         if isinstance(command, InvokeCommand):
-            if self._environment.property_poller:
-                self._environment.property_poller.on_operation(command.op)
             self._environment.clients.invoke(command)
         elif isinstance(command, WakeCommand):
             self._wake_timers.set("wake", max(0, command.time - self._clock.now()))
