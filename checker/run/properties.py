@@ -47,7 +47,7 @@ MAX_OFFENDING_VALUES = 100  # In the data of a result.
 # The evaluations that were not served, by the number of served ones before them.
 _Outages = dict[int, list[tuple[Evaluation, Assessment]]]
 _Timeline = list[tuple[Nanos, AssessmentStatus]]
-_MIN_EXPIRY_SHARE = 0.25  # Of `settle`. Data that was missing at the second poll has not expired.
+_MIN_EXPIRY = 5 * SECOND  # Data that is found missing sooner after the workload has not expired.
 
 
 class PropertyChecker:
@@ -137,7 +137,7 @@ class PropertyChecker:
         if prop.kind is PropertyKind.EVENTUALLY:
             wrong = [time for time in wrong if time > held[0]]
         since = max([held[0], *(call.last_op.time for call in history.calls)])
-        if not wrong or wrong[0] - since < _MIN_EXPIRY_SHARE * prop.settle:
+        if not wrong or wrong[0] - since < _MIN_EXPIRY:
             return None
         return FindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(
             f"the property held after the workload, but not {(wrong[0] - since) // SECOND} s "

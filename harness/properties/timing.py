@@ -20,7 +20,12 @@ from weaklink.harness.properties.assessment import (
     undecided,
 )
 from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase
-from weaklink.harness.properties.syntax import Property, PropertyKind, format_duration_setting
+from weaklink.harness.properties.syntax import (
+    LIVE_SETTLE,
+    Property,
+    PropertyKind,
+    format_duration_setting,
+)
 from weaklink.harness.properties.watch_periods import progress_timeout
 
 MAX_WITHIN_FACTOR = 20  # Progress extends the wait to at most this multiple of `within`.
@@ -223,6 +228,9 @@ class EventuallyMonitor(PropertyMonitor):
             deadline = self._failing_since + self._property.within
         elif self._holding_since is not None:
             interval, deadline = self._property.settle, self._holding_since + self._property.settle
+            if self._last_asked <= self._holding_since:
+                # An early second poll tells an immediate loss from a later expiry.
+                deadline = min(deadline, self._holding_since + LIVE_SETTLE)
         else:
             interval = now - (self._started or 0)
             deadline = (self._last_progress or 0) + self._timeout

@@ -111,7 +111,8 @@ LISTED = {"get": "/tickets", "value_path": "tickets[*].id", "expect": {"contains
         ("60", {}, EXIT_UNKNOWN),
         ("60", {"settle": "2s"}, EXIT_OK),
         ("60", {"settle": "120s"}, EXIT_FAILED),
-        ("12", {}, EXIT_FAILED),
+        ("20", {}, EXIT_UNKNOWN),
+        ("7", {}, EXIT_FAILED),
     ],
 )
 def test_data_that_may_have_expired(kind: str, lifetime: str, keys: Any, status: int) -> None:

@@ -115,10 +115,10 @@ def always(**query: Any) -> dict[str, Any]:
         pytest.param(lambda t: 1 + int(t) % 2, "property-wrong-value", id="oscillates"),
         pytest.param(lambda t: 999 - int(t), "property-still-converging", id="too slow"),
         pytest.param(lambda t: int(t > 25), "property-wrong-value", id="breaks late"),
-        pytest.param(lambda t: int(10 < t < 14), "valid", id="breaks briefly"),
+        pytest.param(lambda t: int(10 < t < 17), "valid", id="breaks briefly"),
         pytest.param(lambda t: int(t % 10 > 6), "property-wrong-value", id="keeps breaking"),
         pytest.param(
-            lambda t: ERROR if 10 < t < 14 else 0, "property-query-failed", id="fails briefly"
+            lambda t: ERROR if 10 < t < 17 else 0, "property-query-failed", id="fails briefly"
         ),
         pytest.param(lambda t: ERROR if t > 10 else 0, "property-query-failed", id="fails late"),
         pytest.param(lambda t: ERROR if 4 < t < 7 else 1, "property-wrong-value", id="flaky"),
