@@ -43,7 +43,7 @@ _SUMMARIES = {
     FindingCode.OPERATION_EXCEPTION_UNEXPLAINED: "raised an exception that no fault explains",
     FindingCode.OPERATION_RESPONSE_UNCLASSIFIED: "got a response that the plan does not classify",
     FindingCode.OPERATION_SHAPE_MISMATCH: "got a response that `expect` cannot compare",
-    FindingCode.OPERATION_ASSERTION_UNDECIDED: "went on after an error, and an assertion was false",
+    FindingCode.OPERATION_ASSERTION_UNDECIDED: "had a false assertion after a handled error",
     FindingCode.OPERATION_FOUND_NOTHING: "did not find what it asked for",
 }
 
@@ -94,9 +94,9 @@ class OperationAssertionChecker:
         errors = [call for call in calls if call.invoke.index in codes]
         windows = FaultWindows(history, self._recovery_time)
         excuses = self._find_excuses(errors, calls, windows)
-        false = [call for call in errors if call.last_op.code == ASSERTION_FAILED]
-        failed = [call for call in false if call.invoke.index not in excuses]
-        for call in false:
+        false_assertions = [call for call in errors if call.last_op.code == ASSERTION_FAILED]
+        failed = [call for call in false_assertions if call.invoke.index not in excuses]
+        for call in false_assertions:
             if get_operation_report(call.last_op).is_error_handled:
                 codes[call.invoke.index] = FindingCode.OPERATION_ASSERTION_UNDECIDED
                 excuses.pop(call.invoke.index, None)
@@ -112,8 +112,8 @@ class OperationAssertionChecker:
         if findings:
             message = "; ".join(finding.message for finding in findings)
             return CheckResult(Verdict.UNKNOWN, message, data, findings=findings)
-        if false and self._is_python:
-            data["warning"] = _describe_excused_assertions(false)
+        if false_assertions and self._is_python:
+            data["warning"] = _describe_excused_assertions(false_assertions)
         return CheckResult(Verdict.VALID, None, data, gaps=(*self._find_gaps(calls),))
 
     def _find_gaps(self, calls: Sequence[Call]) -> Iterator[Gap]:

@@ -60,7 +60,7 @@ def _suggest_python(code: FindingCode, op: Op) -> str:
         return (
             "If the assertion must hold despite the error, the system has a bug: set "
             f"`@weaklink.operation(strict=True)` on `{op.f}` to report it. Otherwise "
-            "`raise weaklink.Indeterminate()` instead of going on."
+            "`raise weaklink.Indeterminate()` instead of continuing."
         )
     if not report.status:
         return (

@@ -57,7 +57,7 @@ class PropertyChecker:
         prop: The property.
         recovery_time: The plan's `recovery_time` in nanoseconds, or None if it sets none.
         is_live: Whether the run was live. It then watched only briefly, and the result says so.
-        has_own_user: Whether the login generates values, so that queries have a user of their own.
+        has_own_user: Whether the login generates values, so that queries have a separate user.
         has_long_watch: Whether the plan leaves `settle` at the long default of a simulation.
     """
 
@@ -101,9 +101,8 @@ class PropertyChecker:
         if last and assessment.status is AssessmentStatus.WRONG:
             question = find_unclassified_dependency(history, assessment.code)
             if assessment.is_shortfall or assessment.code is FindingCode.PROPERTY_ITEMS_MISSING:
-                question = self._question_expiry(
-                    history, timeline, assessment
-                ) or self._question_user(log, last, assessment)
+                question = question or self._question_expiry(history, timeline, assessment)
+                question = question or self._question_user(log, last, assessment)
             if question:
                 return CheckResult.unknown(question, data)
             return self._explain_violation(history, last, assessment, data)

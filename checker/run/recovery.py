@@ -224,7 +224,7 @@ class RecoveryAnalysis:
                         yield from _find_new_rejection(group, old, fault_free)
 
     def find_lasting_errors(self) -> Iterator[LastingErrors]:
-        """Yield the errors that began with the faults, and go on after the limit.
+        """Yield the errors that began with the faults, and continue after the limit.
 
         Timeouts are left out, because a busy machine causes them too.
         """

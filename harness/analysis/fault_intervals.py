@@ -231,7 +231,7 @@ def find_disturbed_periods(history: History) -> list[tuple[Nanos, Nanos]]:
 
 
 def find_upgraded_periods(history: History) -> list[tuple[Nanos, Nanos]]:
-    """Return the `(start, end)` of the undisturbed period with which each upgraded version ended.
+    """Return the `(start, end)` of the last fault-free period of each upgraded version.
 
     `end` is the start of the rollback, or `sys.maxsize` if there was none.
     """

@@ -25,7 +25,7 @@ class OperationReport(Struct, frozen=True, omit_defaults=True):
         session_expired: Whether the server refused a session that an earlier login had opened. The
             next operation logs in again.
         remedy: For `INCOMPARABLE`, how to change the request.
-        is_error_handled: For a false assertion, whether the code knowingly went on after each
+        is_error_handled: For a false assertion, whether the code knowingly continued after each
             request that was not served. The assertion may then be meant to hold all the same.
     """
 

@@ -38,7 +38,7 @@ class WatchedResponse(httpx.Response):
 
     @classmethod
     def watch(cls, response: httpx.Response) -> None:
-        """Turn a response into an instance, just before the current thread's code receives it."""
+        """Start recording whether the current thread reads the status of `response`."""
         response.__class__ = cls
         vars(response)["_reader"] = threading.get_ident()
 
@@ -70,7 +70,7 @@ class HttpExchange:
 
     @property
     def is_noticed(self) -> bool:
-        """Whether code that went on after an error has caught its exception, or read its status."""
+        """Whether the user's code caught this request's exception, or read its error status."""
         if isinstance(self.response, WatchedResponse):
             return self.response.is_status_read
         return self.response is None
@@ -133,7 +133,7 @@ class RequestLog:
         """Return the outcome of each request, given what the user's code did next.
 
         A request succeeded if a repetition of it did. A rejected read is a result if the code
-        asserted something about it. If the code only went on, the error is kept for the checker.
+        asserted something about it. If the code only continued, the error is kept for the checker.
         """
         results = [(exchange, exchange.classify()) for exchange in self.exchanges[:]]
         last_success = {
@@ -160,7 +160,7 @@ class RequestLog:
     def outline_single_page(self, size: int) -> ListOutline | None:
         """Return the outline of the list that `size` values came from, if it may be only a page.
 
-        The list is in the last response, unless the code has accepted that, or turned pages itself.
+        The list is in the last response, unless the code has accepted that, or read other pages.
         """
         if not self.exchanges:
             return None
