@@ -238,7 +238,7 @@ class AvailabilityChecker:
             message = _describe_new_errors(found, "between the upgrade and its rollback")
             yield Gap(GapCode.ERRORS_NOT_STOPPED, message, _ROLLBACK_REMEDY)
         for found in lasting:
-            if found.completions[-1].declared:  # Another checker asks about undeclared errors.
+            if any(op.declared for op in found.completions):  # Another checker has the others.
                 message = _describe_new_errors(found, "after the recovery time")
                 yield Gap(GapCode.ERRORS_NOT_STOPPED, message, _BASELINE_REMEDY)
 

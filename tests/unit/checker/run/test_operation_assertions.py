@@ -115,6 +115,7 @@ def test_errors_until_the_end_are_not_offered_a_declaration() -> None:
     ("letters", "gaps"),
     [
         ("..dd" + 8 * "...d", ["errors-not-stopped"]),
+        ("..dd" + 8 * "...d" + ".u.", ["errors-not-stopped"]),
         (".ddd" + 8 * "...d", []),
         ("..dd" + 5 * "...d" + 12 * ".", []),
     ],
