@@ -5,6 +5,7 @@ The rules are under "Outcomes" in docs/reference/python-workloads.md.
 
 from __future__ import annotations
 
+import re
 from traceback import walk_tb
 
 from msgspec.structs import replace
@@ -35,6 +36,8 @@ def relate_assertion_to_errors(
         return replace(outcome, is_served=not is_injected, needs_login=False)
     if find_untracked_error_status(requests, result):
         return replace(outcome, is_served=False)
+    if find_untracked_error_status(requests, result, in_any_variable=True):
+        return replace(outcome, is_served=False, is_error_handled=True)
     outcomes, handled = [exchange.classify() for exchange in exchanges], []
     for index, (exchange, error) in enumerate(zip(exchanges, outcomes, strict=True)):
         later = [*zip(exchanges, outcomes, strict=True)][index + 1 :]
@@ -49,19 +52,23 @@ def relate_assertion_to_errors(
     return replace(outcome, is_served=False, is_error_handled=all(handled)) if handled else outcome
 
 
-def find_untracked_error_status(requests: RequestLog, result: CallResult) -> int:
+def find_untracked_error_status(
+    requests: RequestLog, result: CallResult, *, in_any_variable: bool = False
+) -> int:
     """Return the status of another HTTP client's unserved response at a false assertion, or 0.
 
-    Such a response is in a local variable, or its status is the value that the assertion compares.
+    The assertion must compare that status, or name the local variable that has the response. With
+    `in_any_variable`, the other local variables count too.
     """
     assert result.error is not None
     tracked = [it.response.status_code for it in requests.exchanges[:] if it.response]
     operands = result.failed_assertion.operands if result.failed_assertion else []
     statuses = [value for source, value in operands if source.endswith((".status_code", ".status"))]
+    names = re.findall(r"\w+", result.failed_assertion.source) if result.failed_assertion else []
     for frame, _ in walk_tb(result.error.__traceback__):
-        for value in frame.f_locals.values() if is_instrumented(frame) else ():
+        for name, value in frame.f_locals.items() if is_instrumented(frame) else ():
             members = getattr(value, "__dict__", {})
-            if "headers" in members:
+            if "headers" in members and (in_any_variable or name in names):
                 statuses.append(members.get("status_code", members.get("status")))
     untracked = (it for it in statuses if isinstance(it, int) and it < 600 and it not in tracked)
     return next((status for status in untracked if not is_served_status(status)), 0)

@@ -223,6 +223,12 @@ OTHER_CLIENT = "import httpx; other = httpx.Client(base_url=self.url(), verify=F
             "violation",
         ),
         (f"{OTHER_CLIENT}a = other.get('/'); assert a.text", [503], "excused", "violation"),
+        (
+            f"{OTHER_CLIENT}a = other.get('/'); assert {GET}.text",
+            [503, 200],
+            "question",
+            "violation",
+        ),
         (f"{OTHER_CLIENT}assert other.get('/').status_code == 200", [503], "excused", "violation"),
         (
             f"{OTHER_CLIENT}assert other.get('/').status_code == 503",
