@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import stat
 from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
@@ -26,11 +27,19 @@ def ensure_inside(directory: Path, *paths: Path) -> None:
                 f"a symbolic link points outside {directory}, to {real}; refusing to write there"
             )
             raise UserError(f"{path}: {message}", code=ErrorCode.RESULTS_UNREADABLE)
-        if os.path.exists(real) and not (os.path.isfile(real) or os.path.isdir(real)):
+        if _is_special_file(real):
             raise UserError(
                 f"{path}: neither a file nor a directory; refusing to write there",
                 code=ErrorCode.RESULTS_UNWRITABLE,
             )
+
+
+def _is_special_file(path: str) -> bool:
+    try:
+        mode = os.stat(path).st_mode  # One call, because a parallel run may remove the path.
+    except OSError:
+        return False
+    return not (stat.S_ISREG(mode) or stat.S_ISDIR(mode))
 
 
 def sanitize_file_name(text: str) -> str:

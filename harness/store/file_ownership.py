@@ -6,6 +6,7 @@ cache or written by an earlier version therefore stays usable.
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 from collections.abc import Iterator, Sequence
@@ -116,8 +117,8 @@ def check_run_link(link: Path) -> None:
     """Raise ForeignFileError if `link` exists and is not a symbolic link to a run directory."""
     try:
         target = os.readlink(link)
-    except OSError:
-        if os.path.lexists(link) and not link.is_symlink():  # another run may just have made it
+    except OSError as error:
+        if error.errno == errno.EINVAL:  # It exists, but is not a link.
             raise _foreign_file_error(link) from None
         return
     if not RUN_DIRECTORY_NAME.fullmatch(os.path.basename(target.rstrip("/"))):

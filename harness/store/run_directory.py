@@ -524,11 +524,16 @@ def format_directory_name(started: datetime) -> str:
 
 def create_unique_directory(parent: Path, started: datetime) -> Path:
     """Create a directory named after `started`, adding milliseconds until the name is unused."""
-    parent.mkdir(parents=True, exist_ok=True)
     while True:
+        parent.parent.mkdir(parents=True, exist_ok=True)
+        with suppress(FileExistsError):
+            parent.mkdir()
         path = parent / format_directory_name(started)
         try:
-            path.mkdir(parents=True)  # Another process may have just removed the parent.
+            path.mkdir()
+        except FileNotFoundError:
+            if parent.is_symlink():  # Otherwise a parallel run has removed the empty parent.
+                raise
         except FileExistsError:
             started += timedelta(milliseconds=1)
         else:
