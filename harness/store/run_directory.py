@@ -59,6 +59,7 @@ _PLAN_VERSION_COMMENT = "# Results format: "  # For runs that ended before they 
 MAX_BYTES_BY_FILE = {RESULTS_FILE: 1 << 26, HISTORY_FILE: 1 << 31}
 DEFAULT_MAX_BYTES = 1 << 28  # For all other files.
 _FIRST_READ_BYTES = 1 << 16
+_MAX_MKDIR_RETRIES = 100
 
 
 class StoredRun(NamedTuple):
@@ -524,15 +525,16 @@ def format_directory_name(started: datetime) -> str:
 
 def create_unique_directory(parent: Path, started: datetime) -> Path:
     """Create a directory named after `started`, adding milliseconds until the name is unused."""
+    retries_left = _MAX_MKDIR_RETRIES
     while True:
-        parent.parent.mkdir(parents=True, exist_ok=True)
-        with suppress(FileExistsError):
-            parent.mkdir()
+        with suppress(FileExistsError):  # `exist_ok` checks again, which races with a removal.
+            parent.mkdir(parents=True)
         path = parent / format_directory_name(started)
         try:
             path.mkdir()
         except FileNotFoundError:
-            if parent.is_symlink():  # Otherwise a parallel run has removed the empty parent.
+            retries_left -= 1  # A parallel run may have removed the empty parent.
+            if not retries_left:
                 raise
         except FileExistsError:
             started += timedelta(milliseconds=1)
