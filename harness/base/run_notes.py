@@ -12,6 +12,7 @@ class NoteCode(StrEnum):
     """Identifies a kind of note. docs/reference/codes.md describes each of them."""
 
     STOPPED_EARLY = "stopped-early"
+    EVENT_LIMIT_REACHED = "event-limit-reached"
     UNCONFIRMED_VIOLATION = "unconfirmed-violation"
     OPERATION_ALWAYS_FAILED = "operation-always-failed"
     NODE_ALWAYS_FAILED = "node-always-failed"

@@ -242,6 +242,7 @@ class DriverResult(Struct, frozen=True):
         infrastructure_errors: Failures that are not attributed to the nodes.
         notes: Remarks that help the user to interpret the run.
         gaps: What the driver should have observed, but could not.
+        stop_reason: Why the driver abandoned the run before its end, or None if it did not.
     """
 
     node_states: Mapping[NodeId, NodeState]
@@ -251,6 +252,7 @@ class DriverResult(Struct, frozen=True):
     infrastructure_errors: Sequence[ErrorInfo] = ()
     notes: Sequence[RunNote] = ()
     gaps: Sequence[Gap] = ()
+    stop_reason: str | None = None
 
 
 class DriverStatus(Struct, frozen=True):

@@ -22,8 +22,18 @@ from weaklink.harness.generator.base import (
     Pending,
     to_generator,
 )
-from weaklink.harness.history.op import FAIL, INFO, NEMESIS, NODE_REPORT_FS, OK, Op, ProcessId
+from weaklink.harness.history.op import (
+    EVENT_LIMIT_F,
+    FAIL,
+    INFO,
+    NEMESIS,
+    NODE_REPORT_FS,
+    OK,
+    Op,
+    ProcessId,
+)
 
+_GENERATOR_OBSERVATIONS = (*NODE_REPORT_FS, EVENT_LIMIT_F)  # By `f`. Generators see only these.
 _CLIENT_COMPLETION_TYPES = (OK, FAIL, INFO)
 _NEMESIS_COMPLETION_TYPES = (INFO,)
 
@@ -101,7 +111,7 @@ class Interpreter:
             self._record(event)
             self._index += 1
         previous = self._generator
-        if op.f not in NODE_REPORT_FS or not previous.wants_events:
+        if op.f not in _GENERATOR_OBSERVATIONS or not previous.wants_events:
             return ()
         self._generator = previous.update(self._context(now), event)
         return self._next_commands(now) if self._started and self._generator is not previous else ()

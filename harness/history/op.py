@@ -23,6 +23,7 @@ PROPERTY_F = "property"  # The `f` of events that record the result of a propert
 LOGGED_F, ASSERTION_F = "logged", "assertion"  # The `f` of events read from nodes' files.
 DECLARATIONS_F = "declarations"  # The `f` of the event that lists Python operations and properties.
 STUB_CALL_F = "stub-call"  # The `f` of events that record a request to a stub service.
+EVENT_LIMIT_F = "event-limit"  # The `f` of the event that records reaching `max_events`.
 NO_TERM = "no term"  # In a role event: the epoch is not an election term.
 
 ProcessId = int | str
@@ -183,6 +184,7 @@ def observation(f: str, value: Any, **fields: Any) -> Op:
     - `PROPERTY_F`: an evaluation of a property, in the format of docs/reference/properties.md.
     - `DECLARATIONS_F`: see harness/properties/python_declarations.py.
     - `STUB_CALL_F`: a request to a stub service; see harness/contracts/stub_calls.py.
+    - `EVENT_LIMIT_F`: the number of events that the simulator has handled. Generators see it.
     - "logged" and "assertion": see harness/runner/log_monitor.py.
 
     Set `session`, `node` and `position` in `fields` if they are known.

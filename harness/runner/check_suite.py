@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from weaklink.checker.base.budget import TimeBudget, default_budget, with_limit_hint
+from weaklink.checker.base.budget import (
+    DEFAULT_TIME_LIMIT,
+    TimeBudget,
+    default_budget,
+    with_limit_hint,
+)
 from weaklink.checker.base.limited_check import (
     describe_crash,
     describe_omissions,
@@ -35,7 +40,8 @@ class CheckSuite:
     Args:
         checkers: The checkers, by name.
         history: The history to check.
-        shared_budget: The limits for all checkers together. None gives each the default limits.
+        shared_budget: The limits for all checkers together. None gives each its own.
+        time_limit: The CPU time limit of each checker that has its own limits.
 
     Attributes:
         results: The result of each checker so far, by name.
@@ -46,12 +52,13 @@ class CheckSuite:
         checkers: Mapping[str, Checker],
         history: History,
         shared_budget: TimeBudget | None = None,
+        time_limit: Nanos = DEFAULT_TIME_LIMIT,
     ) -> None:
         self.results: dict[str, CheckResult] = {}
         self._shared_budget = shared_budget
         self._suspended: dict[str, tuple[CheckStages, TimeBudget, Nanos]] = {}
         for name, checker in checkers.items():
-            budget = shared_budget or default_budget()
+            budget = shared_budget or default_budget(time_limit)
             stages = iter_check_stages(checker, history, budget)
             try:
                 self.results[name] = reach_verdict(stages, budget)

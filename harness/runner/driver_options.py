@@ -20,7 +20,7 @@ from weaklink.harness.base.options import (
     convert_options,
 )
 from weaklink.harness.contracts.driver import select_driver, select_options
-from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
@@ -55,6 +55,12 @@ DriverOptions = _merge_structs(
     "Options of the drivers. Each driver ignores those of the others.",
     (ProcessSimOptions, SimOptions, LiveOptions),
 )
+
+
+def get_max_events(plan: Plan, system: System) -> int:
+    """Return the plan's `max_events`, or 0 if it has none or its driver ignores that option."""
+    is_applicable = select_driver(plan.driver, system) is DriverKind.SIM
+    return select_options(SimOptions, plan.driver_options).max_events if is_applicable else 0
 
 
 def check_driver_options(plan: Plan, system: System | None) -> Iterator[OptionError]:

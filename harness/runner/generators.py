@@ -14,8 +14,10 @@ from weaklink.harness.client.served import is_served
 from weaklink.harness.contracts.checker import OnlineChecker
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.generator.work_limits import until_event_limit, until_outage
 from weaklink.harness.mutation.op_semantics import find_custom_read_ops, is_read
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.driver_options import get_max_events
 from weaklink.harness.runner.plan_builder import BuiltPlan
 from weaklink.nemesis.package import NemesisPackage
 
@@ -30,12 +32,18 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
     follow after the recovery time. If the `online` checker finds a violation, the run ends without
     final reads. If nodes are processes, or if the workload has no final reads that could show a
     recovery, clients continue until the system has recovered.
+
+    With `max_events`, reaching that limit counts as reaching the time limit, and the final reads
+    are abandoned if the system serves none of them.
     """
     plan = built.plan
     limit = max(plan.final_read_delay, MIN_RECOVERY_TIME)
     # This timeout is reached only if the system does not recover.
     timeout = SERVICE_TIMEOUT if plan.recovery_time is None else limit + 2 * MIN_RECOVERY_TIME
     ops, final_reads = _client_generators(plan, built.workload, timeout)
+    max_events = get_max_events(plan, built.system)
+    if max_events and final_reads is not None:
+        final_reads = until_outage(SERVICE_TIMEOUT, is_served, final_reads)
     final = (
         [] if final_reads is None else [gen.sleep(plan.final_read_delay), gen.clients(final_reads)]
     )
@@ -43,11 +51,14 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
     def stoppable(stage: Any) -> Any:
         return stage if online is None else gen.stoppable(lambda: online.alarm is not None, stage)
 
+    def main_phase(stage: Any) -> Any:
+        return stoppable(until_event_limit(stage) if max_events else stage)
+
     runs_processes = select_driver(plan.driver, built.system).capabilities.runs_processes
     if plan.nemesis and (runs_processes or (final_reads is None and plan.ops is None)):
         limited = gen.time_limit(plan.time_limit, faults.generator)
         full_length = gen.concat(limited, gen.until(plan.time_limit))  # The faults may end early.
-        nemesis = gen.concat(stoppable(full_length), faults.final_generator)
+        nemesis = gen.concat(main_phase(full_length), faults.final_generator)
         # Listed operations have fixed times, so the faults between them must keep theirs.
         # A step may be reached before the first response.
         awaits_startup = runs_processes and plan.ops is None and not plan.tracks_steps
@@ -65,7 +76,7 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         ]
     else:
         both = gen.any(gen.clients(ops), gen.nemesis(faults.generator))
-        limited = stoppable(gen.time_limit(plan.time_limit, both))
+        limited = main_phase(gen.time_limit(plan.time_limit, both))
         main = [limited, gen.nemesis(faults.final_generator)]
     if plan.pinned_clients:
         first_writer = plan.concurrency - plan.pinned_clients.writers

@@ -6,12 +6,15 @@ import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import System, is_import_path
 from weaklink.harness.contracts.workload import SystemInfo
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import EVENT_LIMIT_F
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.components import (
     build_system,
@@ -49,6 +52,11 @@ def simulates_user_code(plan: Plan, system: System) -> bool:
     names += [] if plan.has_user_class else [plan.workload.name]  # The class runs in a guest.
     names += [] if isinstance(system, ExternalSystem) else [plan.system.name]
     return plan.driver.deterministic and any(map(is_import_path, names))
+
+
+def find_workload_end(plan: Plan, history: History) -> Nanos:
+    """Return the plan's time limit, or the earlier time at which its run reached `max_events`."""
+    return min([plan.time_limit, *(op.time for op in history.observations(EVENT_LIMIT_F))])
 
 
 def system_name(plan: Plan) -> str:

@@ -14,11 +14,17 @@ from threading import Thread
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.base.budget import LimitExceeded, default_budget, run_within_limits
+from weaklink.checker.base.budget import (
+    DEFAULT_TIME_LIMIT,
+    LimitExceeded,
+    default_budget,
+    run_within_limits,
+)
 from weaklink.checker.run.evidence import EvidenceChecker
 from weaklink.harness.analysis.state_coverage import find_coverage_points
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
+from weaklink.harness.base.durations import SECOND, US, Nanos, format_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import (
     ErrorInfo,
@@ -63,6 +69,7 @@ from weaklink.harness.report.warnings import (
 )
 from weaklink.harness.runner import build, plan_info, run_gaps, seeded_bugs
 from weaklink.harness.runner.check_suite import CheckSuite, note_omissions
+from weaklink.harness.runner.driver_options import get_max_events
 from weaklink.harness.runner.health_check import OperationHealthCheck
 from weaklink.harness.runner.log_monitor import LogMonitor, find_forbidden_lines
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
@@ -95,6 +102,8 @@ from weaklink.harness.store.run_result import (
 _DEFAULT_OPTIONS = RunOptions()
 # A replay is abandoned at this fraction of the worker's time limit, to leave time for the report.
 _REPLAY_DEADLINE_FRACTION = 0.75
+# The CPU time limit of each check in a run with `max_events`.
+_CHECK_BASE_TIME, _CHECK_TIME_PER_EVENT = 3 * SECOND, 50 * US
 
 
 class OpRecorder:
@@ -151,9 +160,17 @@ class _FinishedRun(Struct, frozen=True):
     @property
     def is_complete(self) -> bool:
         """Whether the run reached its planned end."""
+        result = self.driver_result
         return not (
-            self.alarm or self.driver_result.violation or self.driver_result.infrastructure_errors
+            self.alarm or result.violation or result.infrastructure_errors or result.stop_reason
         )
+
+    @property
+    def check_time_limit(self) -> Nanos:
+        """The CPU time limit of each check. It is lower if the plan bounds the run's work."""
+        if max_events := get_max_events(self.plan, self.test.driver_config.system):
+            return min(DEFAULT_TIME_LIMIT, _CHECK_BASE_TIME + max_events * _CHECK_TIME_PER_EVENT)
+        return DEFAULT_TIME_LIMIT
 
     @property
     def lacks_node_states(self) -> bool:
@@ -402,11 +419,13 @@ def _start_checks(run: _FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]
                 name, f"the {run.test.driver.kind} driver does not perform this check"
             )
             check_results[name] = CheckResult.unknown(FindingCode.CHECK_NOT_RUN.finding(reason))
-    suite = CheckSuite(checkers, run.history)
+    suite = CheckSuite(checkers, run.history, time_limit=run.check_time_limit)
     gaps = [*run_gaps.find_unchecked_reads(run.plan, run.history)]
     if run.is_complete:
         gaps += run.driver_result.gaps
         gaps += run_gaps.find_skipped_checks(run.plan, {*checkers, *check_results})
+    elif reason := run.driver_result.stop_reason:
+        gaps.append(run_gaps.make_abandoned_gap(reason))
     elif run.alarm and all(it.verdict != Verdict.INVALID for it in suite.results.values()):
         gaps.append(run_gaps.make_unfinished_gap("`stop_on` ended the run without a violation"))
     return suite, check_results | run_gaps.report_gaps(gaps)
@@ -498,7 +517,7 @@ def _build_run_result(
         remedy=get_main_remedy(outcomes),
         metrics=run.driver_result.metrics,
         notes=tuple(_collect_notes(run, check_results)),
-        stop_reason=run.alarm.description if run.alarm else None,
+        stop_reason=run.alarm.description if run.alarm else run.driver_result.stop_reason,
         state_coverage=find_coverage_points(history),
         steps=find_step_events(history.ops) if plan.tracks_steps else (),
         traffic=find_undecoded_traffic(history.ops if plan.tracks_steps else ()),
@@ -529,6 +548,9 @@ def _collect_notes(
     system = run.test.driver_config.system
     if run.alarm:
         yield _early_stop_note(run.alarm, check_results)
+    if (end := plan_info.find_workload_end(plan, history)) < plan.time_limit:
+        message = f"`max_events` shortened the time limit to {format_duration(round(end, -6))}"
+        yield RunNote(NoteCode.EVENT_LIMIT_REACHED, message)
     yield from (
         *run.driver_result.notes,
         *(

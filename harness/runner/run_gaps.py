@@ -25,6 +25,12 @@ def make_unfinished_gap(reason: str) -> Gap:
     return Gap(GapCode.RUN_NOT_FINISHED, reason, "Run the plan again, and let it finish.")
 
 
+def make_abandoned_gap(reason: str) -> Gap:
+    """Return the gap of a run that the simulator abandoned at its event limit."""
+    remedy = "Look for a message storm, or increase `driver_options.max_recovery_events`."
+    return Gap(GapCode.RUN_NOT_FINISHED, reason, remedy)
+
+
 def find_skipped_checks(plan: Plan, performed: Collection[str]) -> Iterator[Gap]:
     """Yield a gap for each check that the plan names, but that had nothing to examine."""
     from weaklink.checker.run.node_reports import NO_DATA_REASONS

@@ -149,6 +149,9 @@ def shrink_run(
     plan = replace(
         original.plan, description="", test_count=1, stop_on="", thresholds=NO_THRESHOLDS
     )
+    if (end := plan_info.find_workload_end(plan, original.history)) < plan.time_limit:
+        # Otherwise a simpler plan would reach `max_events` later, and so run for longer.
+        plan = replace(plan, time_limit=_floor_to_ms(end) + MS)
     shrinker = _Shrinker(replace(original, plan=plan), reproduce, budget_used)
     start = shrinker.best
     timed = replace(plan, nemesis=extract_applied_faults(plan, original.history))
@@ -660,7 +663,8 @@ def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
             )
             yield replace(plan, concurrency=clients, ops=ops)
     for name in sorted(
-        plan.driver_options.keys() - {"schedule_choices", "invariants", *RESEED_OPTIONS}
+        plan.driver_options.keys()
+        - {"schedule_choices", "invariants", "max_events", *RESEED_OPTIONS}
     ):
         yield replace(plan, driver_options=_omit_keys(plan.driver_options, name))
     for name in fuzzable:

@@ -48,7 +48,7 @@ from weaklink.harness.drivers.sim.random_streams import RandomStreams
 from weaklink.harness.drivers.sim.serialization import make_effect_round_trip
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.op import EVENT_LIMIT_F, Op, observation
 from weaklink.harness.injection.actions import (
     admin_op_result,
     apply_action,
@@ -58,6 +58,7 @@ from weaklink.harness.injection.actions import (
 )
 
 _STATUS_INTERVAL = 8_192  # Events between two calls of `on_status`.
+_MAX_BATCH_EVENTS = 1_000  # The most events between two tests of the event limits.
 _LIVELOCK_EVENTS = 100_000  # More events than this at a single instant count as a livelock.
 _FAULT_DURATION = 1 * MS  # From the invocation of a nemesis operation to its completion.
 _DUMP_RETRIES = 3
@@ -116,6 +117,8 @@ class SimRun:
         self._invariant_checks = 0
         self._commands: list[DriverCommand | None] = []  # None ends the run.
         self._final_dumps: dict[NodeId, NodeState] = {}
+        self._awaits_event_limit = False
+        self._stop_reason: str | None = None
         self._wake_id = 0  # Only the latest WakeCommand takes effect.
         self._injection: Generator[Sequence[Action], Sequence[ActionResult], Op] | None = None
         self._nemesis_rng = random_stream(config.seed, "nemesis")
@@ -146,8 +149,8 @@ class SimRun:
     def drive(self, on_status: Callable[[DriverStatus], None]) -> DriverResult:
         """Simulate the whole test, and return the final node states, metrics and any violation.
 
-        The run ends after the cooldown that follows the workload, or at the first invariant
-        violation or node crash.
+        The run ends after the cooldown that follows the workload, at the first invariant
+        violation or node crash, or when it has used up `max_recovery_events`.
         """
         cluster, violation = self.cluster, None
         try:
@@ -158,7 +161,10 @@ class SimRun:
                 self._sim.schedule(self._options.reseed, self._reseed)
             self._loop(on_status)
             self.check_invariants()
-            self._final_dumps = self._final_dumps or cluster.node_states()
+            if self._stop_reason:  # The nodes' states are not final, so checkers must not use them.
+                self._final_dumps = {}
+            else:
+                self._final_dumps = self._final_dumps or cluster.node_states()
         except InvariantViolationError as error:
             violation = error.info.with_context(time_ns=self.time())
         except (Exception, SystemExit) as error:
@@ -179,7 +185,7 @@ class SimRun:
             end=self.time(),
             invariant_checks=self._invariant_checks,
         )
-        return DriverResult(self._final_dumps, violation, metrics)
+        return DriverResult(self._final_dumps, violation, metrics, stop_reason=self._stop_reason)
 
     def call_periodically(self, interval: Nanos, callback: Callable[[], None]) -> None:
         """Call `callback` between events, once per `interval` of simulated time."""
@@ -227,10 +233,13 @@ class SimRun:
         """
         sim, commands, check_interval = self._sim, self._commands, self._options.check_every
         check_at, status_at = check_interval, 0
+        max_events = self._options.max_events
         last_advance = (sim.now, 0)  # When time last advanced, and the event count then.
         while True:
-            sim.run(check_at - sim.event_count, commands)
+            sim.run(min(check_at - sim.event_count, _MAX_BATCH_EVENTS), commands)
             if commands and self._execute_commands():
+                return
+            if 0 < max_events <= sim.event_count and self._enforce_event_limits():
                 return
             assert sim.queue, "the event queue is empty, but the interpreter has not stopped"
             if sim.now != last_advance[0]:
@@ -247,6 +256,17 @@ class SimRun:
             if sim.event_count >= status_at:
                 on_status(DriverStatus(self.time(), self.cluster.view()))
                 status_at = sim.event_count + _STATUS_INTERVAL
+
+    def _enforce_event_limits(self) -> bool:
+        """Handle a run that has reached `max_events`, and return whether the run is over."""
+        options, count = self._options, self._sim.event_count
+        if count >= options.max_events + options.max_recovery_events:
+            self._stop_reason = f"the run had not finished after {count:,} simulator events"
+            return True
+        if self._awaits_event_limit:
+            self._awaits_event_limit = False
+            self._report_observation(observation(EVENT_LIMIT_F, count))
+        return self._execute_commands()
 
     def _execute_commands(self) -> bool:
         """Execute the interpreter's queued commands, and return whether the run is over."""
@@ -266,6 +286,7 @@ class SimRun:
             elif kind is InjectCommand:
                 self._inject(command.op)
             elif kind is StopCommand:
+                self._awaits_event_limit = False
                 self._wake_id += 1
                 sim.schedule(sim.now + self._options.cooldown, self._finish, _DUMP_RETRIES)
             else:
@@ -278,6 +299,7 @@ class SimRun:
     def _start_workload(self, _a: None, _b: None) -> None:
         self.cluster.roles.start_reporting(self._report_observation)
         self._commands.extend(self._interpreter.start(0))
+        self._awaits_event_limit = True
 
     def _wake(self, wake_id: int, _b: None) -> None:
         """Wake the interpreter at its requested time, unless a later request replaced `wake_id`."""

@@ -26,6 +26,10 @@ class SimOptions(Options):
         clock_skew: The maximum time by which a simulated state machine's clock starts ahead.
         reseed: The interval at which the random streams of links, disks and state machines restart
             from the seed, so that a change to the plan does not affect later draws. 0 means never.
+        max_events: The number of simulator events after which the run continues as if it had
+            reached its time limit. 0 means no limit.
+        max_recovery_events: The number of events beyond `max_events` after which a run that still
+            has not finished is abandoned.
     """
 
     latency: Duration = 200 * US
@@ -38,3 +42,5 @@ class SimOptions(Options):
     clock_drift: ClockDrift = 0.0
     clock_skew: Duration = 0
     reseed: Duration = 0
+    max_events: Annotated[int, Meta(ge=0)] = 0
+    max_recovery_events: Annotated[int, Meta(ge=1)] = 200_000

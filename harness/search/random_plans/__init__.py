@@ -51,6 +51,7 @@ KEEP_BASE_PERIOD = 4  # Each base plan uses KEEP_BASE once in this many rounds.
 SCHEDULE_SEARCH_PROBABILITY = 0.3
 # Periodic reseeding keeps a failure reproducible when the shrinker removes earlier events.
 RESEED_OPTIONS = {"reseed": "25ms"}
+MAX_EVENTS = 40_000  # Bounds the main phase of a `sim` run to about a second of CPU time.
 # The fraction of the MIXED_FAULTS and ISOLATE_NODE runs in `sim` that use FOLLOW_UP instead.
 FOLLOW_UP_PROBABILITY = 0.6
 MAX_FAULT_ATTEMPTS = 20  # Sampled faults are retried, because some systems reject some faults.
@@ -122,7 +123,7 @@ def generate_plan(
     if driver.capabilities.controls_schedule and rng.random() < SCHEDULE_SEARCH_PROBABILITY:
         options = {"schedule_depth": rng.choice((1, 2, 2, 2, 3)), **options}
     if driver is DriverKind.SIM:
-        options = {**RESEED_OPTIONS, **options}
+        options = {**RESEED_OPTIONS, "max_events": MAX_EVENTS, **options}
     current = current.with_changes(driver_options=options)
     # The probability of keeping each fault of the base plan.
     keep_probability = {ISOLATE_NODE: 0, FOLLOW_UP: 0, MIXED_FAULTS: rng.choice((0, 0.5))}.get(

@@ -1,0 +1,103 @@
+"""Generators that end a phase early, to bound the work of a simulated run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.generator.base import (
+    NOTHING,
+    PENDING,
+    Context,
+    Generator,
+    GeneratorLike,
+    GeneratorStep,
+    to_generator,
+)
+from weaklink.harness.history.op import EVENT_LIMIT_F, INVOKE, WATCH, Op
+
+MIN_OUTAGE_FAILURES = 20  # Enough consecutive failures for the availability check to decide.
+
+
+class UntilEventLimit(Struct, frozen=True):
+    """Ends when the simulator reports that it has reached `max_events`."""
+
+    inner: Generator
+
+    wants_events = True
+
+    def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op."""
+        step = self.inner.op(ctx)
+        if step is None:
+            return None
+        return step[0], self if step[1] is self.inner else UntilEventLimit(step[1])
+
+    def update(self, ctx: Context, event: Op) -> Generator:
+        """End at the simulator's report, and pass any other event to the wrapped generator."""
+        if event.f == EVENT_LIMIT_F and event.process == WATCH:
+            return NOTHING
+        inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
+        return self if inner is self.inner else UntilEventLimit(inner)
+
+
+def until_event_limit(source: GeneratorLike) -> Generator:
+    """Emit ops of `source` until the simulator reaches `max_events`. Pending ops still complete."""
+    return UntilEventLimit(to_generator(source))
+
+
+class UntilOutage(Struct, frozen=True):
+    """Ends when the system has served no request for a long time.
+
+    Attributes:
+        failures: The number of consecutive requests that were not served.
+        failing_since: When the first of them completed.
+    """
+
+    inner: Generator
+    timeout: Nanos
+    is_served: Callable[[Op], bool]
+    failures: int = 0
+    failing_since: Nanos = 0
+
+    wants_events = True
+
+    def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op, unless the outage has lasted for `timeout`."""
+        if self.failures >= MIN_OUTAGE_FAILURES and ctx.time >= self.failing_since + self.timeout:
+            # A pending request may still be served, and then the remaining ones must follow.
+            return None if ctx.free == ctx.all else (PENDING, self)
+        step = self.inner.op(ctx)
+        return None if step is None else (step[0], replace(self, inner=step[1]))
+
+    def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass on a history event, and count the consecutive requests that were not served."""
+        inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
+        if not event.is_client or event.type == INVOKE:
+            return replace(self, inner=inner)
+        return replace(
+            self,
+            inner=inner,
+            failures=0 if self.is_served(event) else self.failures + 1,
+            failing_since=self.failing_since if self.failures else ctx.time,
+        )
+
+
+def until_outage(
+    timeout: Nanos, is_served: Callable[[Op], bool], source: GeneratorLike
+) -> Generator:
+    """Emit ops of `source` until the system has stopped serving them.
+
+    Args:
+        timeout: How long all requests must have failed, in nanoseconds. There must also be at
+            least MIN_OUTAGE_FAILURES of them.
+        is_served: Returns whether a completion shows that the system works.
+        source: The clients' operations.
+
+    Returns:
+        A generator that omits operations only if the last requests all failed.
+    """
+    return UntilOutage(to_generator(source), timeout, is_served)
