@@ -15,6 +15,7 @@ from weaklink.harness.contracts.nemesis import (
     RunAdminOp,
     WipeNode,
 )
+from weaklink.harness.history.nemesis_pairing import find_package_name, is_fault_report
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, Op
 
@@ -114,10 +115,7 @@ def get_package_name(op: Op) -> str:
 
 def is_report_of(event: Op, package: str) -> bool:
     """Return whether the nemesis event `event` completes an operation of the named package."""
-    report = event.value
-    if not isinstance(report, dict) or "state" not in report:
-        return False
-    return bool(report.get("package", report.get("fault")) == package)
+    return is_fault_report(event) and find_package_name(event) == package
 
 
 def _reported_package_name(op: Op, fault: str) -> str:

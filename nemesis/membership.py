@@ -9,6 +9,8 @@ from typing import Annotated
 from msgspec import Meta
 
 from weaklink.harness.contracts.nemesis import (
+    ADD_NODE,
+    REMOVE_NODE,
     Action,
     ActionPlan,
     ActionResult,
@@ -24,7 +26,6 @@ from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.options import FaultDefinition, FaultOptions, TargetedOptions
 from weaklink.nemesis.process import ProcessNemesis, make_kill_nemesis
 
-REMOVE_NODE, ADD_NODE = "remove-node", "add-node"
 MEMBERSHIP_OPS = frozenset({REMOVE_NODE, ADD_NODE})
 MAX_ATTEMPTS = 3  # Per administrative operation. Each attempt includes the client's own retries.
 
@@ -132,8 +133,7 @@ class MembershipNemesis:
 
         The completion lists those nodes. After a removal, it also lists the remaining members.
 
-        A node that could not be added is retried by the next `grow` operation. Waiting here would
-        block all other faults, including any whose healing would let the addition succeed.
+        A node that could not be added is retried by the next `grow` operation.
         """
         pairs = zip(actions, results, strict=True)
         nodes = tuple(

@@ -18,21 +18,36 @@ from weaklink.harness.contracts.nemesis import (
     Action,
     ActionPlan,
     ActionResult,
+    AwaitCommand,
     ClusterView,
     DirectedLink,
+    DisruptRequests,
     DropLinks,
     HealLinks,
     Nemesis,
     RunAdminOp,
+    ShapeLinks,
+    StartCommand,
     StartNode,
 )
 from weaklink.harness.contracts.steps import STEP_TRIGGER_PREFIX
 from weaklink.harness.generator import FOREVER
+from weaklink.harness.generator.base import IgnoresEvents
+from weaklink.harness.generator.threads import PackageThread
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op
 from weaklink.harness.injection.triggers import PROGRAM_VERBS, ScheduleOptions, trigger_verb
 from weaklink.nemesis import target
+from weaklink.nemesis.final_heals import FinalHeals
+from weaklink.nemesis.membership import BEGIN_MOVE
 from weaklink.nemesis.options import FaultDefinition, FaultOptions
+
+# The faults that use only these actions neither touch a node nor ask the cluster for a change.
+_NODELESS_ACTIONS = frozenset(
+    {DropLinks, ShapeLinks, DisruptRequests, HealLinks, StartCommand, AwaitCommand}
+)
+# These operations only stop nodes. Their faults change the membership when they heal.
+_STOPPING_OPS = ("kill", "corrupt", "replace")
 
 
 class NemesisPackage(Struct, frozen=True):
@@ -138,7 +153,7 @@ def schedule_fault(
             FOREVER if default_duration is None else default_duration,
             cycle,
         )
-    return NemesisPackage(name, fault.nemesis, gen.to_generator(ops), stop_op)
+    return NemesisPackage(name, fault.nemesis, PackageThread(gen.to_generator(ops), name), stop_op)
 
 
 def _make_nemesis_op(f: str, value: Mapping[str, Any]) -> Op:
@@ -212,6 +227,21 @@ def _schedule_on_trigger(
             return
 
 
+class _RepeatedInjection(IgnoresEvents, frozen=True):
+    """An injection that is due at the time `at`. It is polled once the previous one has ended."""
+
+    at: Nanos
+    start_op: Op
+    make_cycle: Callable[[Op], Iterable[Any]]
+
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Wait until the injection is due, or record in its start op how late it is."""
+        start_op = self.start_op
+        if ctx.time > self.at:
+            start_op = replace(start_op, value=start_op.value | {"delay": ctx.time - self.at})
+        return gen.concat(gen.until(self.at), *self.make_cycle(start_op)).op(ctx)
+
+
 def _schedule_at_fixed_times(
     start_ops: Iterator[Op],
     stop_op: Op,
@@ -221,11 +251,10 @@ def _schedule_at_fixed_times(
     cycle: FaultCycle,
 ) -> Iterator[Any]:
     """Yield the steps that inject a fault at time `at`, and optionally repeat it."""
-    for start_op in start_ops:
-        yield from (gen.until(at), *cycle(start_op, duration, stop_op))
-        if every is None:
-            return
+    yield from (gen.until(at), *cycle(next(start_ops), duration, stop_op))
+    while every is not None:
         at += every
+        yield _RepeatedInjection(at, next(start_ops), lambda op: cycle(op, duration, stop_op))
 
 
 def _schedule_randomly(
@@ -276,6 +305,7 @@ class CompositeNemesis:
         ]
         self.disturbs: frozenset[str] = frozenset().union(*link_effects)
         self._dropped_links: dict[str, Sequence[DirectedLink]] = {}  # Active partitions, by tag.
+        self._planned_cuts: dict[str, Sequence[DirectedLink]] = {}  # Being applied, by package.
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
         """Return the actions for `op`, as planned by the nemesis that `op` names.
@@ -288,9 +318,30 @@ class CompositeNemesis:
                 view.for_service(service),
                 replace(op, value={**op.value, "targets": local_target}),
             )
-        links = {link for links in self._dropped_links.values() for link in links}
+        partitions = (*self._dropped_links.values(), *self._planned_cuts.values())
+        links = {link for links in partitions for link in links}
         view = replace(view, isolated=find_isolated_nodes(view.nodes, links))
-        return self._nemeses[op.value["package"]].plan_actions(op, view, rng)
+        planned = self._nemeses[op.value["package"]].plan_actions(op, view, rng)
+        if isinstance(planned, Sequence):
+            cuts = (action for action in planned if isinstance(action, DropLinks))
+            self._planned_cuts[op.value["package"]] = [link for it in cuts for link in it.links]
+        return planned
+
+    def are_related(self, first: Op, second: Op) -> bool:
+        """Return whether one of two operations must complete before the other one is planned."""
+        for op, other in ((first, second), (second, first)):
+            if op.f == "restore":  # It needs all nodes to stay down until they have the backup.
+                actions = self._nemeses[other.value["package"]].required_actions
+                return not actions or not actions <= _NODELESS_ACTIONS  # Custom faults list none.
+        subject = self._find_admin_subject(first)
+        return subject is not None and subject == self._find_admin_subject(second)
+
+    def _find_admin_subject(self, op: Op) -> str | None:
+        """Return what `op` asks the cluster to change, if anything."""
+        operations = self._nemeses[op.value["package"]].required_operations
+        if not operations or op.f in _STOPPING_OPS:
+            return None
+        return "shards" if BEGIN_MOVE in operations else "members"
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Return the completion of the fault operation `op`, given its actions' results.
@@ -298,6 +349,7 @@ class CompositeNemesis:
         The work is delegated to the nemesis that owns `op`. This method also keeps track of which
         network links are cut.
         """
+        self._planned_cuts.pop(op.value["package"], None)
         for action, result in zip(actions, results, strict=True):
             if isinstance(action, DropLinks) and result.applied:
                 self._dropped_links[action.tag] = action.links
@@ -317,7 +369,7 @@ def _heal_order(package: NemesisPackage) -> tuple[bool, bool]:
 
 
 def compose_packages(packages: Sequence[NemesisPackage]) -> NemesisPackage:
-    """Combine packages with distinct names into one, in which their faults may overlap.
+    """Combine packages with distinct names into one, in which they run concurrently.
 
     Faults that need the system's cooperation to heal are healed last, when no other fault can block
     them. Nodes are restarted before members are added back.
@@ -329,5 +381,8 @@ def compose_packages(packages: Sequence[NemesisPackage]) -> NemesisPackage:
         "+".join(nemeses),
         CompositeNemesis(nemeses),
         gen.any(*[package.generator for package in packages]),
-        [package.final_generator for package in heal_order],
+        FinalHeals(
+            tuple(package.final_generator for package in heal_order),
+            frozenset(name for name, it in nemeses.items() if RunAdminOp in it.required_actions),
+        ),
     )

@@ -331,11 +331,13 @@ def resolve_nodes(
         view.nodes if eligible is None else tuple(node for node in view.nodes if node in eligible)
     )
     if target == QUORUM_SAFE:
-        unavailable = {n for n in view.nodes if not view.is_running(n) or n in view.isolated}
+        disturbed = view.isolated | view.in_transition
+        unavailable = {n for n in view.nodes if not view.is_running(n) or n in disturbed}
         if len(unavailable) >= (len(view.nodes) - 1) // 2:
             pool = tuple(node for node in pool if node in unavailable)
     count = min(_resolve_count(target, len(view.nodes)), len(pool))
-    return tuple(sorted(rng.sample(pool, count)))
+    settled = tuple(node for node in pool if node not in view.in_transition)
+    return tuple(sorted(rng.sample(settled if len(settled) >= count else pool, count)))
 
 
 def _resolve_group(

@@ -109,13 +109,13 @@ def _events_by_package(history: History) -> dict[tuple[str, str], list[NemesisEv
     """Group the nemesis events by `(fault kind, package name)`.
 
     A nemesis package is one configured fault, and a plan may have several of the same kind. An
-    event without a result has no package name, so it is grouped with the first package of its kind.
+    event without a result that names no known package is grouped with the first one of its kind.
     """
     packages: dict[tuple[str, str], list[NemesisEvent]] = {}
     for event in sorted(nemesis_events(history), key=_lacks_report):
         if kind := find_fault_kind(event.f):
             name = kind.name, event.package
-            if _lacks_report(event):
+            if _lacks_report(event) and name not in packages:
                 name = next((name for name in packages if name[0] == kind.name), (kind.name, ""))
             packages.setdefault(name, []).append(event)
     return packages

@@ -14,6 +14,7 @@ from weaklink.harness.analysis.fault_intervals import is_disturbing
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.client.served import is_served, was_sent
 from weaklink.harness.contracts.nemesis import find_fault_kind
+from weaklink.harness.history.nemesis_pairing import NemesisPairing, is_fault_report
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op, ProcessId
 
 SAMPLE_SIZE = 60  # So many requests miss an error rate of 10% in one of 500 runs.
@@ -60,7 +61,7 @@ class ExcusedErrorTracker:
         self._early_errors: set[tuple[str, str]] = set()  # (operation, code) before any fault.
         self._invoked_at: dict[ProcessId, Nanos] = {}
         self._active_faults: set[tuple[str, str]] = set()  # (kind, package)
-        self._is_nemesis_busy = False
+        self._nemesis_ops = NemesisPairing()
         self._disturbed_at: Nanos | None = None
         self._resumed_at: Nanos | None = None
 
@@ -74,9 +75,9 @@ class ExcusedErrorTracker:
             self._record_completion(event, self._invoked_at.pop(event.process, event.time))
 
     def _record_fault(self, event: Op) -> None:
-        self._is_nemesis_busy = not (isinstance(event.value, dict) and "state" in event.value)
+        self._nemesis_ops.record(event)
         kind = find_fault_kind(event.f)
-        if self._is_nemesis_busy or kind is None:
+        if not is_fault_report(event) or kind is None:
             return
         state, fault = event.value["state"], (kind.name, event.value.get("package", ""))
         if is_disturbing(event.f, state) or fault in self._active_faults:
@@ -96,7 +97,7 @@ class ExcusedErrorTracker:
         is_expected = completion.code is None or completion.declared is True
         has_failed = completion.served is False or not is_served(completion)
         record.has_failed |= has_failed
-        if self._active_faults or self._is_nemesis_busy or invoked_at < self._disturbed_at:
+        if self._active_faults or self._nemesis_ops.pending or invoked_at < self._disturbed_at:
             return
         if self._resumed_at is not None and invoked_at >= self._resumed_at:
             record.after_window += invoked_at > self._disturbed_at + self._recovery_time

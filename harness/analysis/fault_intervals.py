@@ -36,6 +36,8 @@ class NemesisEvent(Struct, frozen=True):
         nodes: The nodes that `target` resolved to.
         trigger: The event that the fault waited for, such as "n1 creates 7.snap".
         step_reached_at: When the driver reached the step of a `step` fault, and disrupted it.
+        delay: How long the operation waited for related faults, or for its own previous injection.
+        delayed_by: The package that it last waited for, or "" for its own.
     """
 
     f: str
@@ -51,6 +53,16 @@ class NemesisEvent(Struct, frozen=True):
     nodes: tuple[str, ...] = ()
     trigger: str = ""
     step_reached_at: Nanos | None = None
+    delay: Nanos = 0
+    delayed_by: str = ""
+
+    @property
+    def lateness(self) -> str:
+        """A phrase that says how late the operation was and why, or "" if it was on time."""
+        cause = f"the fault {self.delayed_by}" if self.delayed_by else "its previous injection"
+        return (
+            f"{format_duration(self.delay)} late, after waiting for {cause}" if self.delay else ""
+        )
 
 
 class FaultInterval(Struct, frozen=True):
@@ -122,6 +134,9 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
     evidence = report.get("evidence")
     request = invocation.value if isinstance(invocation.value, dict) else {}
     is_step = invocation.f == "start-step"
+    delays = (
+        (request.get("delay"), completion and report.get("delay")) if "package" in request else ()
+    )
     return NemesisEvent(
         f=invocation.f,
         kind=str(report.get("fault") or (kind.name if kind else invocation.f)),
@@ -136,6 +151,8 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
         nodes=nodes,
         trigger="" if is_step else str(request.get("trigger", "")),  # A step's description has it.
         step_reached_at=request.get("trigger_time") if is_step else None,
+        delay=sum(delay for delay in delays if isinstance(delay, int)),
+        delayed_by=str(report.get("delayed_by") or ""),
     )
 
 

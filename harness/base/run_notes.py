@@ -20,6 +20,7 @@ class NoteCode(StrEnum):
     READS_NOT_CHECKED = "reads-not-checked"
     DUPLICATE_DELIVERIES = "duplicate-deliveries"
     NO_MAJORITY = "no-majority"
+    FAULT_DELAYED = "fault-delayed"
     MESSAGES_PER_OPERATION = "messages-per-operation"
     CONNECTIONS_REFUSED = "connections-refused"
     CONTROLLER_STALLED = "controller-stalled"

@@ -12,6 +12,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.contracts.nemesis import find_fault_kind
 from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.history.nemesis_pairing import NemesisPairing
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 
 if TYPE_CHECKING:
@@ -28,7 +29,7 @@ class RunProgress:
     def __init__(self) -> None:
         self.counts = {OK: 0, FAIL: 0, INFO: 0}
         self._next_index = 0
-        self._pending_faults: set[str] = set()  # Invoked but not completed.
+        self._nemesis_ops = NemesisPairing()
         self._active_faults: dict[tuple[str, str], str] = {}
 
     def update(self, ops: Sequence[Op]) -> None:
@@ -46,10 +47,8 @@ class RunProgress:
         Each operation appears twice in the history. Its invocation is only remembered. Its
         completion adds or removes the fault.
         """
-        if op.f not in self._pending_faults:
-            self._pending_faults.add(op.f)
+        if self._nemesis_ops.record(op) is None:
             return
-        self._pending_faults.discard(op.f)
         kind = find_fault_kind(op.f)
         if kind is None:
             return

@@ -44,7 +44,10 @@ class InvokeCommand(Struct, frozen=True, gc=False):
 
 
 class InjectCommand(Struct, frozen=True, gc=False):
-    """Tells the driver to execute the nemesis operation `op` and report its completion."""
+    """Tells the driver to execute the nemesis operation `op` and report its completion.
+
+    Other nemesis operations may be pending. `NemesisExecutor` decides which of them must wait.
+    """
 
     op: Op
 

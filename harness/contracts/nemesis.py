@@ -32,6 +32,7 @@ QUORUM_SAFE = "quorum-safe"
 TRIGGER_NODE = "trigger-node"  # the node at which a fault's trigger fired
 COUNT_TARGETS = ("one", QUORUM_SAFE, "minority", "majority", "minority-third", "primaries", "all")
 
+REMOVE_NODE, ADD_NODE = "remove-node", "add-node"  # Admin operations, which take a node's name.
 REPLACE_NODE = "replace-node"  # Admin operation: replace a member with a new one of the same name.
 
 CLIENTS = "clients"  # Represents all clients as one end of a link.
@@ -415,6 +416,7 @@ class ClusterView(Struct, frozen=True):
             "slow", "full" or "damaged".
         isolated: The nodes that the plan's faults have partitioned from a majority.
         services: The nodes of each service, if there are several services.
+        in_transition: The nodes that other faults are stopping or starting at this moment.
     """
 
     nodes: tuple[NodeId, ...]
@@ -426,6 +428,7 @@ class ClusterView(Struct, frozen=True):
     node_faults: frozenset[tuple[NodeId, str]] = frozenset()
     isolated: frozenset[NodeId] = frozenset()
     services: Mapping[str, tuple[NodeId, ...]] = {}
+    in_transition: frozenset[NodeId] = frozenset()
 
     def for_service(self, service: str) -> ClusterView:
         """Return the cluster as seen by a fault that targets only one service's nodes.
@@ -475,6 +478,9 @@ class Nemesis(Protocol):
 
     A network nemesis may also have the attribute `disturbs`: the subset of `LINK_EFFECTS` that it
     uses, and `HTTP_REQUESTS`. The default is `LINK_EFFECTS`.
+
+    Operations of different packages run concurrently. A nemesis that serves several packages may
+    have the method `are_related(first, second)`, which says that two operations must not overlap.
 
     Attributes:
         required_actions: The `Action` types that the driver must support.
@@ -541,6 +547,8 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
         blocked: For a partition that does not have two sides, maps each node to the nodes from
             which it receives nothing.
         remaining: For a rolling fault, the nodes that it has yet to affect or to roll back.
+        delay: How long the operation waited for related faults, in nanoseconds.
+        delayed_by: The package that it last waited for.
     """
 
     fault: str
@@ -552,6 +560,8 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
     evidence: dict[str, Any] = {}
     blocked: dict[NodeId, tuple[NodeId, ...]] = {}
     remaining: tuple[NodeId, ...] = ()
+    delay: Nanos = 0
+    delayed_by: str = ""
 
 
 CUSTOM_FAULT = "fault"  # The kind of all user-defined faults.

@@ -145,6 +145,8 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
         supports_relays: Whether traffic between nodes can be routed through the harness, which
             allows network faults on a single host without network namespaces.
         excluded_faults: The fault kinds that generated plans must not use, each with the reason.
+        demotes_wiped_members: Whether a member that lost its disk leaves the reported members
+            until it has caught up. Faults then know when another member can be wiped safely.
     """
 
     states: frozenset[str] = frozenset()
@@ -154,6 +156,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
     reads_anywhere: bool = True
     supports_relays: bool = True
     excluded_faults: Mapping[str, str] = {}
+    demotes_wiped_members: bool = False
 
 
 @plugin

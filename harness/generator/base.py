@@ -21,7 +21,8 @@ class Context(Struct, frozen=True, gc=False):
     """The state of the run that a generator can see.
 
     Sets of threads are bit masks, so that restricting a context takes one `&`. Bit 0 is the
-    nemesis, and bit t + 1 is client thread t.
+    nemesis, and bit t + 1 is client thread t. A nemesis op that names a package occupies only that
+    package, and leaves bit 0 free for the others.
 
     Attributes:
         time: The current time.
@@ -30,6 +31,7 @@ class Context(Struct, frozen=True, gc=False):
         processes: The process that each thread currently runs, indexed by bit.
         index: The history index of the next op.
         client_op_count: The number of operations that clients have invoked so far.
+        busy_packages: The nemesis packages that have a pending operation.
     """
 
     time: Nanos
@@ -38,6 +40,12 @@ class Context(Struct, frozen=True, gc=False):
     processes: tuple[ProcessId, ...]
     index: int = 0
     client_op_count: int = 0
+    busy_packages: frozenset[str] = frozenset()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no operation is pending on any of the generator's threads."""
+        return self.free == self.all and not (self.all & 1 and self.busy_packages)
 
     def pick_index(self, n: int) -> int:
         """Choose a pseudorandom number in `range(n)` by hashing the current history index.
@@ -49,7 +57,15 @@ class Context(Struct, frozen=True, gc=False):
     def restrict(self, mask: int) -> Context:
         """Return this context restricted to the threads in `mask`."""
         free, all_ = self.free & mask, self.all & mask
-        return Context(self.time, free, all_, self.processes, self.index, self.client_op_count)
+        return Context(
+            self.time,
+            free,
+            all_,
+            self.processes,
+            self.index,
+            self.client_op_count,
+            self.busy_packages,
+        )
 
     def thread_bit(self, process: ProcessId) -> int:
         """Return the position in thread bit masks of the thread that runs or ran `process`.

@@ -22,6 +22,7 @@ from weaklink.harness.generator.base import (
     Pending,
     to_generator,
 )
+from weaklink.harness.history.nemesis_pairing import NemesisPairing, find_package_name
 from weaklink.harness.history.op import (
     EVENT_LIMIT_F,
     FAIL,
@@ -35,7 +36,6 @@ from weaklink.harness.history.op import (
 
 _GENERATOR_OBSERVATIONS = (*NODE_REPORT_FS, EVENT_LIMIT_F)  # By `f`. Generators see only these.
 _CLIENT_COMPLETION_TYPES = (OK, FAIL, INFO)
-_NEMESIS_COMPLETION_TYPES = (INFO,)
 
 
 class Interpreter:
@@ -63,6 +63,8 @@ class Interpreter:
         self._processes: tuple[ProcessId, ...] = (NEMESIS, *range(concurrency))
         self._all = self._free = (1 << (concurrency + 1)) - 1
         self._pending_ops: list[Op | None] = [None] * (concurrency + 1)
+        self._nemesis_ops = NemesisPairing()
+        self._busy_packages: frozenset[str] = frozenset()
         self._index = self._client_op_count = 0
         self._now = 0
         self._wake_at = FOREVER
@@ -82,15 +84,20 @@ class Interpreter:
         """Record the completion of a client or nemesis operation, and return the next commands."""
         now = self._now = max(now, self._now)
         process = op.process
-        bit = 0 if isinstance(process, str) else process % self._concurrency + 1
-        self._validate_completion(op, bit)
+        if isinstance(process, str):
+            is_completion = self._track_nemesis_event(op)
+            assert is_completion, f"no pending invocation matches {op}"
+            assert op.type == INFO, f"{op} is not a completion"
+        else:
+            bit = process % self._concurrency + 1
+            self._validate_completion(op, bit)
+            self._pending_ops[bit] = None
+            self._free |= 1 << bit
+            if op.type == INFO:
+                self._retire_process(bit)
         event = _with_index_and_time(op, self._index, now)
         self._index += 1
         self._record(event)
-        self._pending_ops[bit] = None
-        self._free |= 1 << bit
-        if bit and op.type == INFO:
-            self._retire_process(bit)
         previous = self._generator
         if previous.wants_events:
             self._generator = previous.update(self._context(now), event)
@@ -116,6 +123,16 @@ class Interpreter:
         self._generator = previous.update(self._context(now), event)
         return self._next_commands(now) if self._started and self._generator is not previous else ()
 
+    def _track_nemesis_event(self, event: Op) -> bool:
+        """Occupy or release the package of `event`, and return whether it is a completion.
+
+        An operation without a package occupies the whole nemesis thread.
+        """
+        is_completion = self._nemesis_ops.record(event) is not None
+        self._busy_packages = frozenset(package for _, package in self._nemesis_ops.pending)
+        self._free = self._free & ~1 if "" in self._busy_packages else self._free | 1
+        return is_completion
+
     def _validate_completion(self, op: Op, bit: int) -> None:
         """Assert that `op` completes the pending invocation of the thread at index `bit`."""
         invocation = self._pending_ops[bit]
@@ -125,9 +142,7 @@ class Interpreter:
         assert invocation.f == op.f and invocation.key == op.key, (
             f"{op} does not match its invocation {invocation}"
         )
-        assert op.type in (_CLIENT_COMPLETION_TYPES if bit else _NEMESIS_COMPLETION_TYPES), (
-            f"{op} is not a completion"
-        )
+        assert op.type in _CLIENT_COMPLETION_TYPES, f"{op} is not a completion"
 
     def _retire_process(self, bit: int) -> None:
         """Give the client thread at index `bit` a new process ID, after an info completion.
@@ -143,7 +158,13 @@ class Interpreter:
     def _context(self, now: Nanos) -> Context:
         """Return the current time and thread states, in the form that generators receive."""
         return Context(
-            now, self._free, self._all, self._processes, self._index, self._client_op_count
+            now,
+            self._free,
+            self._all,
+            self._processes,
+            self._index,
+            self._client_op_count,
+            self._busy_packages,
         )
 
     def _next_commands(self, now: Nanos) -> Sequence[DriverCommand]:
@@ -155,7 +176,7 @@ class Interpreter:
             step = self._generator.op(self._context(now))
             if step is None:
                 self._generator, self._is_wait_firm = NOTHING, False
-                if self._free == self._all:
+                if self._context(now).is_idle:
                     commands.append(StopCommand())
                 break
             result, self._generator = step
@@ -171,7 +192,7 @@ class Interpreter:
         if at != self._wake_at and at < FOREVER:
             self._wake_at = at
             commands.append(WakeCommand(at))
-        assert at < FOREVER or commands or self._free != self._all, (
+        assert at < FOREVER or commands or self._free != self._all or self._busy_packages, (
             f"the generator waits forever although no operation is pending: {self._generator}"
         )
 
@@ -192,10 +213,15 @@ class Interpreter:
         )
         self._index += 1
         self._record(op)
-        self._pending_ops[bit] = op
-        self._free &= ~(1 << bit)
-        self._client_op_count += bit > 0
-        commands.append(InvokeCommand(bit - 1, op) if bit else InjectCommand(op))
+        if bit:
+            self._pending_ops[bit] = op
+            self._free &= ~(1 << bit)
+            self._client_op_count += 1
+            commands.append(InvokeCommand(bit - 1, op))
+        else:
+            assert find_package_name(op) not in self._busy_packages, f"the package of {op} is busy"
+            self._track_nemesis_event(op)
+            commands.append(InjectCommand(op))
         if self._generator.wants_events:
             self._generator = self._generator.update(self._context(now), op)
 

@@ -18,6 +18,7 @@ from weaklink.harness.generator.base import (
     GeneratorLike,
     GeneratorStep,
     Pending,
+    thread_mask,
     to_generator,
 )
 from weaklink.harness.generator.threads import clients, nemesis
@@ -184,7 +185,6 @@ class UntilRecovered(Struct, frozen=True):
     baseline: ServiceCoverage = ServiceCoverage()
     after_faults: ServiceCoverage = ServiceCoverage()
     is_before_faults: bool = True
-    is_nemesis_busy: bool = False
     deadline: Nanos = -1  # -1 until the last nemesis operation has completed.
 
     wants_events = True
@@ -194,7 +194,7 @@ class UntilRecovered(Struct, frozen=True):
         wake_at, faults = self.deadline, self.nemesis
         if wake_at < 0:
             step = faults.op(ctx)
-            if step is None and not self.is_nemesis_busy:
+            if step is None and ctx.restrict(thread_mask([NEMESIS])).is_idle:
                 return replace(self, deadline=ctx.time + self.timeout).op(ctx)
             fault, faults = step or (Pending(FOREVER), NOTHING)
             if type(fault) is not Pending:
@@ -222,10 +222,8 @@ class UntilRecovered(Struct, frozen=True):
         parts = (self.clients, self.nemesis)
         ops, faults = (part.update(ctx, event) if part.wants_events else part for part in parts)
         updated = replace(self, clients=ops, nemesis=faults)
-        if event.process == NEMESIS:  # Its invocations and completions alternate.
-            return replace(
-                updated, is_before_faults=False, is_nemesis_busy=not self.is_nemesis_busy
-            )
+        if event.process == NEMESIS:
+            return replace(updated, is_before_faults=False)
         if event.type == INVOKE and self.deadline >= 0:
             invoking = self.after_faults.invoking_threads | {ctx.thread_bit(event.process)}
             return replace(

@@ -22,6 +22,7 @@ from weaklink.harness.generator.base import (
     GeneratorStep,
     LazyList,
     Pending,
+    WrapperGenerator,
     bit_indices,
     sequence,
     thread_mask,
@@ -60,7 +61,9 @@ class OnThreads(Struct, frozen=True):
             return (PENDING, self) if ctx.all & mask else None
         count = ctx.client_op_count
         index = ctx.index if mask & 1 else count
-        step = self.inner.op(Context(ctx.time, free, ctx.all & mask, ctx.processes, index, count))
+        step = self.inner.op(
+            Context(ctx.time, free, ctx.all & mask, ctx.processes, index, count, ctx.busy_packages)
+        )
         if step is None:
             return None
         result, next_gen = step
@@ -87,6 +90,22 @@ def clients(source: GeneratorLike) -> Generator:
 def nemesis(source: GeneratorLike) -> Generator:
     """Run `source` only on the nemesis thread."""
     return OnThreads(_NEMESIS_MASK, to_generator(source))
+
+
+class PackageThread(WrapperGenerator, frozen=True):
+    """Suspends the schedule of a nemesis package while one of its own operations is pending."""
+
+    package: str
+
+    def op(self, ctx: Context) -> GeneratorStep:
+        """Poll the wrapped generator for an op, unless the package is busy."""
+        if self.package in ctx.busy_packages:
+            return PENDING, self
+        step = self.inner.op(ctx)
+        if step is None:
+            return None
+        result, inner = step
+        return result, (self if inner is self.inner else PackageThread(inner, self.package))
 
 
 class AnyGenerator(CompositeGenerator, frozen=True):

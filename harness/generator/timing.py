@@ -360,7 +360,7 @@ class Synchronize(IgnoresEvents, frozen=True):
 
     def op(self, ctx: Context) -> GeneratorStep:
         """Switch to the wrapped generator once no operation is in progress on any thread."""
-        return self.inner.op(ctx) if ctx.free == ctx.all else (PENDING, self)
+        return self.inner.op(ctx) if ctx.is_idle else (PENDING, self)
 
 
 def synchronize(source: GeneratorLike) -> Generator:

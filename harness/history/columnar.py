@@ -9,6 +9,7 @@ import numpy as np
 from msgspec import Struct
 
 from weaklink.harness.history.integer_encoding import ABSENT, EncodedEvents, EventColumns
+from weaklink.harness.history.nemesis_pairing import NemesisPairing
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, OP_TYPES, Op
 
 INVOKE_CODE = OP_TYPES.index(INVOKE)
@@ -185,16 +186,11 @@ def pair_columns(
 
 
 def _pair_nemesis_ops(partner: Any, non_client_ops: Mapping[int, Op]) -> None:
-    """Match each nemesis invocation with its completion: the next nemesis event with the same `f`.
+    """Match each nemesis invocation with its completion.
 
     Each event's index is stored at the other's position in the array `partner`.
     """
-    pending: dict[str, int] = {}
+    pairing = NemesisPairing()
     for i, op in non_client_ops.items():
-        if op.process != NEMESIS:
-            continue
-        j = pending.pop(op.f, -1)
-        if j < 0:
-            pending[op.f] = i
-        else:
+        if op.process == NEMESIS and (j := pairing.record(op, i)) is not None:
             partner[i], partner[j] = j, i

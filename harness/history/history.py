@@ -20,6 +20,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import HistoryError, SourceLocation
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.base.json_errors import describe_lone_surrogate
+from weaklink.harness.history.nemesis_pairing import NemesisPairing
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import (
     FAIL,
@@ -299,7 +300,7 @@ def _pair_ops(
 ) -> tuple[list[int], list[int]]:
     """Pair each invocation with its completion.
 
-    A nemesis op pairs with the next nemesis op that has the same `f`. Observations have no partner.
+    `NemesisPairing` has the rule for nemesis ops. Observations have no partner.
     The loop runs over millions of ops, so diagnosis is left to `_pairing_error`.
 
     Returns:
@@ -308,12 +309,13 @@ def _pair_ops(
     partner = [-1] * len(ops)
     invocations: list[int] = []
     pending: dict[Any, int] = {}
+    nemesis_ops = NemesisPairing()
     pop_pending, add_invocation = pending.pop, invocations.append
     for i, op in enumerate(ops):
         process = op.process
         if isinstance(process, str):
-            if process == NEMESIS:
-                _pair_nemesis_op(partner, pending, i, op)
+            if process == NEMESIS and (start := nemesis_ops.record(op, i)) is not None:
+                partner[i], partner[start] = start, i
             continue
         type_, j = op.type, pop_pending(process, -1)
         if type_ == INVOKE:
@@ -383,21 +385,6 @@ def _require_sequential_processes(history: History, source: str) -> None:
             )
         if history.partner[i] >= 0:
             last_completion[op.process] = history.partner[i]
-
-
-def _pair_nemesis_op(partner: list[int], pending: dict[Any, int], i: int, op: Op) -> None:
-    """Match the nemesis event at index `i` with its invocation, or remember it in `pending`.
-
-    A match is recorded in `partner`, in both directions. Events are matched by `f`, because a
-    nemesis invocation and its completion both have the type info.
-    """
-    name = ("nemesis", op.f)
-    j = pending.pop(name, -1)
-    if j < 0:
-        pending[name] = i
-    else:
-        partner[i] = j
-        partner[j] = i
 
 
 def _op_location(source: str, line_numbers: Sequence[int] | None, i: int) -> SourceLocation:

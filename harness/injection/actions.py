@@ -6,8 +6,8 @@ action is dispatched (`apply_action`), and which node has which role. It perform
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Generator, Mapping, Sequence
-from random import Random
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, Protocol, TypeVar
 
 from msgspec import UNSET
@@ -36,7 +36,6 @@ from weaklink.harness.contracts.nemesis import (
     HealLinks,
     KillNode,
     MarkStepFault,
-    Nemesis,
     PauseNode,
     PowerFailure,
     Reconfigure,
@@ -167,10 +166,14 @@ class MembershipTracker:
 
     The configuration with the highest epoch wins, even if the node that reported it is killed.
     Reports that name servers outside `nodes` are ignored. Each change is passed to `triggers`.
+
+    Attributes:
+        departures: How often each node has left the voting members.
     """
 
     def __init__(self, nodes: Collection[NodeId], triggers: TriggerSet | None = None) -> None:
         self.current: tuple[NodeId, ...] = ()
+        self.departures: Counter[NodeId] = Counter()
         self._nodes = frozenset(nodes)
         self._epoch = -1
         self._triggers = triggers
@@ -181,6 +184,7 @@ class MembershipTracker:
             self._epoch = int(data["epoch"])
             before = {*self.current} or self._nodes
             self.current = tuple(str(node) for node in data["members"])
+            self.departures.update(before.difference(self.current))
             if self._triggers:
                 for node in sorted(before ^ {*self.current}):
                     self._triggers.on_membership_change(
@@ -369,32 +373,3 @@ def choose_admin_node(view: ClusterView) -> NodeId:
     return next(
         (n for n in view.nodes_with_role("leader") if n in running), (*running, *view.nodes)[0]
     )
-
-
-def run_nemesis_op(
-    op: Op, nemesis: Nemesis, view: ClusterView, rng: Random
-) -> Generator[Sequence[Action], Sequence[ActionResult], Op]:
-    """Execute one nemesis op as a coroutine, and return the op's completion.
-
-    Yields batches of actions. The driver applies the actions of a batch concurrently, and sends
-    back their results. Only node starts are batched, because starting nodes may wait for each
-    other. `view` is the current state of the cluster, from which `nemesis` chooses its targets.
-    """
-    planned = nemesis.plan_actions(op, view, rng)
-    actions: list[Action] = []
-    results: list[ActionResult] = []
-    if isinstance(planned, Generator):
-        try:
-            action = next(planned)
-            while True:
-                actions.append(action)
-                results += yield (action,)
-                action = planned.send(results[-1])
-        except StopIteration:
-            pass
-    else:
-        all_starts = all(isinstance(action, StartNode) for action in planned)
-        for batch in [planned] if all_starts else [(action,) for action in planned]:
-            actions += batch
-            results += yield batch
-    return nemesis.complete_op(op, actions, results)

@@ -7,8 +7,12 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals, find_quorum_losses
-from weaklink.harness.base.durations import SECOND, format_duration
+from weaklink.harness.analysis.fault_intervals import (
+    find_fault_intervals,
+    find_quorum_losses,
+    nemesis_events,
+)
+from weaklink.harness.base.durations import MS, SECOND, format_duration
 from weaklink.harness.base.errors import WeaklinkError, truncate_middle
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, Verdict
@@ -23,6 +27,7 @@ INVARIANTS_CHECK = "invariants"
 NODE_REPORT_CHECKS = ("single-leader", "logs", "assertions")  # Checks of what the nodes report.
 MIN_SAMPLE_SIZE = 10  # Fewer operations with the same outcome are not suspicious.
 MIN_QUORUM_LOSS = SECOND // 2  # A shorter loss of quorum is not reported.
+MIN_FAULT_DELAY = 10 * MS  # A shorter delay appears only in the history and the table of faults.
 
 
 def describe_seeded_bugs(
@@ -208,6 +213,18 @@ def warn_lost_majority(history: History, nodes: Sequence[NodeId]) -> list[RunNot
         f"no majority was up {period}, so no client was served: {outages[0].description}{repeats}"
     )
     return [RunNote(NoteCode.NO_MAJORITY, message)]
+
+
+def warn_delayed_faults(history: History) -> list[RunNote]:
+    """Return a warning if faults started or healed late. It describes the longest delay."""
+    late = [event for event in nemesis_events(history) if event.delay >= MIN_FAULT_DELAY]
+    if not late:
+        return []
+    worst = max(late, key=lambda event: event.delay)
+    message = f"`{worst.f}` at {format_duration(worst.invoked_at)} ran {worst.lateness}"
+    if len(late) > 1:
+        message += f" (the longest of {len(late)} delays)"
+    return [RunNote(NoteCode.FAULT_DELAYED, message)]
 
 
 def _describe_if_all_failed(ops: Sequence[Op]) -> str:

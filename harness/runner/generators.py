@@ -64,20 +64,20 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         awaits_startup = runs_processes and plan.ops is None and not plan.tracks_steps
         # The many cases of a sweep must stay short unless something is suspicious.
         tracker = ExcusedErrorTracker(limit, samples_all=not plan.tracks_steps)
-        main = [
-            gen.until_recovered(
-                stoppable(ops),
-                nemesis,
-                timeout,
-                is_served=is_served,
-                startup_timeout=SERVICE_TIMEOUT if awaits_startup else 0,
-                observer=tracker if plan.has_custom_operations else None,
-            )
-        ]
+        main = gen.until_recovered(
+            stoppable(ops),
+            nemesis,
+            timeout,
+            is_served=is_served,
+            startup_timeout=SERVICE_TIMEOUT if awaits_startup else 0,
+            observer=tracker if plan.has_custom_operations else None,
+        )
+        healing = []
     else:
         both = gen.any(gen.clients(ops), gen.nemesis(faults.generator))
-        limited = main_phase(gen.time_limit(plan.time_limit, both))
-        main = [limited, gen.nemesis(faults.final_generator)]
+        main = main_phase(gen.time_limit(plan.time_limit, both))
+        # Wait only for the clients: a pending fault may need another one to heal first.
+        healing = [gen.clients(gen.synchronize(None)), gen.nemesis(faults.final_generator)]
     if plan.pinned_clients:
         first_writer = plan.concurrency - plan.pinned_clients.writers
         first_reader = first_writer - plan.pinned_clients.readers
@@ -85,8 +85,8 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         reads |= {it.name for it in built.python.operations if it.read_only}
         is_read_op = (lambda op: op.f in reads) if plan.has_custom_operations else is_read
         threads = range(first_reader, first_writer), range(first_writer, plan.concurrency)
-        main[0] = gen.with_pinned_clients(main[0], *threads, built.nodes, is_read_op)
-    return gen.phases(*main, *map(stoppable, final))
+        main = gen.with_pinned_clients(main, *threads, built.nodes, is_read_op)
+    return gen.concat(main, *healing, gen.phases(*map(stoppable, final)))
 
 
 def _client_generators(plan: Plan, workload: Workload, timeout: Nanos) -> tuple[Any, Any]:

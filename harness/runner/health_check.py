@@ -10,6 +10,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE, InfrastructureError
 from weaklink.harness.contracts.nemesis import find_fault_kind
+from weaklink.harness.history.nemesis_pairing import find_package_name
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
 
 MIN_FAILED_OPS = 20  # Per kind of operation.
@@ -38,7 +39,7 @@ class OperationHealthCheck:
         self._working_ops: set[str] = set()
         self._error_counts: dict[str, Counter[str]] = {}  # By `f`, then by error code.
         self._sample_messages: dict[tuple[str, str], str] = {}
-        self._active_faults: set[str] = set()  # Fault kinds.
+        self._active_faults: set[tuple[str, str]] = set()  # (kind, package)
         self._had_faults = False
         self._fault_free_since: Nanos = 0
 
@@ -85,7 +86,7 @@ class OperationHealthCheck:
         errors.
         """
         kind = find_fault_kind(op.f)
-        name = kind.name if kind else op.f
+        name = kind.name if kind else op.f, find_package_name(op)
         self._had_faults = True
         if kind and op.f in kind.end_ops:
             self._active_faults.discard(name)

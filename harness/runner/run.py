@@ -62,6 +62,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.python_declarations import encode_declarations
 from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.warnings import (
+    warn_delayed_faults,
     warn_duplicate_deliveries,
     warn_lost_majority,
     warn_unchecked_reads,
@@ -564,6 +565,7 @@ def _collect_notes(
         yield from warn_unchecked_reads(history)  # Faults excuse all of them.
     if not system.services:  # Each service may be available without a majority.
         yield from warn_lost_majority(history, system.nodes)
+    yield from warn_delayed_faults(history)
     yield from warn_duplicate_deliveries(check_results)
     if not hash_seed.is_hash_seed_fixed() and plan_info.simulates_user_code(plan, system):
         yield RunNote(NoteCode.HASH_SEED_NOT_FIXED, hash_seed.RANDOM_HASH_SEED_WARNING)

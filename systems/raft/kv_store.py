@@ -160,6 +160,7 @@ class RaftStore(StateMachineSystem):
     record = raft_record_union(KvCommand)
     capabilities = SystemCapabilities(
         states=frozenset({"snapshot"}),
+        demotes_wiped_members=True,
         carried_operations={KvWrite: CarriedOperations.from_union("command", KvCommand)},
     )
 

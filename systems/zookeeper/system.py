@@ -157,6 +157,7 @@ class BundledZooKeeper(StateMachineSystem):
     record = raft_record_union(ZkCommand)
     capabilities = SystemCapabilities(
         states=frozenset({"snapshot"}),
+        demotes_wiped_members=True,
         carried_operations={
             SessionRequest: CarriedOperations.from_union("body", ZkWrite | ZkQuery | Sync),
             ForwardedWrite: CarriedOperations.from_union("op", ZkWrite),

@@ -93,9 +93,9 @@ class LiveClientPool:
         self._connections: dict[
             NodeId, ReconnectingStream | ExternalClientGateway | StdioConnection
         ] = {}
-        self._admin_client: LiveClient | None = None
-        self._admin_client_count = 0
-        self._admin_completion: asyncio.Future[Op] = self._loop.create_future()
+        self._idle_admins: list[LiveClient] = []
+        # For every admin client so far, the completion of its latest operation.
+        self._admin_completions: dict[NodeId, asyncio.Future[Op]] = {}
 
     async def connect_external(self, provider: ClientProvider, addresses: NodeAddresses) -> None:
         """Connect the clients to an external system, with one `ExternalClientGateway` per node.
@@ -175,16 +175,14 @@ class LiveClientPool:
         The operation is not recorded in the history. If that client has to be created, it contacts
         `home_node` first.
         """
-        client = self._admin_client
-        if client is None:
-            self._admin_client_count += 1
-            client_id = f"admin{self._admin_client_count}"
-            client = self._admin_client = self._create_client(
-                client_id, home_node, self._config.system.client
-            )
-        self._admin_completion = self._loop.create_future()
+        if self._idle_admins:
+            client = self._idle_admins.pop()
+        else:
+            client_id = f"admin{len(self._admin_completions) + 1}"
+            client = self._create_client(client_id, home_node, self._config.system.client)
+        completion = self._admin_completions[client.name] = self._loop.create_future()
         self._apply_effects(client, client.state_machine.invoke(op, self._clock.now()))
-        return await self._admin_completion
+        return await completion
 
     def close(self) -> None:
         """Stop all timers and close all connections."""
@@ -241,7 +239,7 @@ class LiveClientPool:
                 assert isinstance(effect, ReportState), (
                     f"a client returned an effect that only nodes may use: {effect!r}"
                 )
-        is_admin = client is self._admin_client
+        is_admin = client.name in self._admin_completions
         for effect in outputs:
             if is_admin:
                 self._on_admin_output(client, effect)
@@ -260,10 +258,11 @@ class LiveClientPool:
         if isinstance(effect, RecordObservation):
             return
         if effect.op.type == INFO:
-            self._admin_client = None
             self._retire_client(client)
-        if not self._admin_completion.done():
-            self._admin_completion.set_result(effect.op)
+        else:
+            self._idle_admins.append(client)
+        if not (completion := self._admin_completions[client.name]).done():
+            completion.set_result(effect.op)
 
     def _retire_client(self, client: LiveClient) -> None:
         """Discard a client permanently, because its last operation is indeterminate."""

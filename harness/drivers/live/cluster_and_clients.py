@@ -146,9 +146,9 @@ class LiveEnvironment:
 
     async def apply_actions(self, *actions: Action) -> list[ActionResult]:
         """Apply actions concurrently, skipping inapplicable ones, and return their results."""
-        return await asyncio.gather(*map(self._try_action, actions))
+        return await asyncio.gather(*map(self.try_action, actions))
 
-    async def _try_action(self, action: Action) -> ActionResult:
+    async def try_action(self, action: Action) -> ActionResult:
         """Apply a nemesis action if possible. Otherwise, return a result that says why not.
 
         Failures of nodes and hosts are also recorded on the cluster.

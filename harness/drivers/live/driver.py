@@ -9,7 +9,7 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import CancelledError, Future, wait
 from pathlib import Path
 from typing import Any
@@ -34,7 +34,7 @@ from weaklink.harness.contracts.driver import (
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import (
     ALL_ACTIONS,
-    ActionResult,
+    Action,
 )
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
@@ -44,7 +44,8 @@ from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.history.op import Op, observation
-from weaklink.harness.injection.actions import run_nemesis_op
+from weaklink.harness.injection.executor import NemesisExecutor, ResultCallback
+from weaklink.harness.injection.quorum_guard import QuorumGuard
 
 _SIGNAL_POLL_INTERVAL_S = 0.2
 _STATUS_INTERVAL_S = 0.25
@@ -100,7 +101,6 @@ class _LiveRun:
         self._interpreter = interpreter
         self._on_status = on_status
         self._directory = directory
-        self._rng = random_stream(config.seed, "nemesis")
         self._commands: deque[DriverCommand] = deque()
         self._is_executing = False
         self._injections: set[asyncio.Task[None]] = set()
@@ -120,6 +120,7 @@ class _LiveRun:
             environment.options,
         )
         cluster = environment.cluster
+        self._nemesis = self._create_nemesis_executor()
         self._wake_timers = NamedTimers(loop, self._clock, self._on_wake)
         try:
             await environment.open()
@@ -153,6 +154,21 @@ class _LiveRun:
             for task in self._injections:
                 task.cancel()
             await self._close(earlier_error=sys.exception())
+
+    def _create_nemesis_executor(self) -> NemesisExecutor:
+        config = self._config
+        return NemesisExecutor(
+            config.nemesis,
+            random_stream(config.seed, "nemesis"),
+            QuorumGuard(
+                self._cluster.members.departures,
+                demotes_wiped_members=config.system.capabilities.demotes_wiped_members,
+            ),
+            get_view=self._cluster.view,
+            get_time=self._clock.now,
+            apply=self._apply,
+            on_completion=self._on_completion,
+        )
 
     async def _close(self, earlier_error: BaseException | None) -> None:
         """Stop all processes, and raise InfrastructureError if some of them do not exit.
@@ -226,9 +242,7 @@ class _LiveRun:
         elif isinstance(command, WakeCommand):
             self._wake_timers.set("wake", max(0, command.time - self._clock.now()))
         elif isinstance(command, InjectCommand):
-            task = self._loop.create_task(self._inject(command.op))
-            self._injections.add(task)
-            task.add_done_callback(self._on_injection_done)
+            self._spawn_injection(self._submit(command.op))
         else:
             self._finished.set_result(None)
 
@@ -253,16 +267,21 @@ class _LiveRun:
     def _on_wake(self, _: str, now: Nanos) -> None:
         self._execute_commands(self._interpreter.on_wake(now))
 
-    async def _inject(self, op: Op) -> None:
-        """Apply the actions of a nemesis operation in order, and report its completion."""
-        coroutine = run_nemesis_op(op, self._config.nemesis, self._cluster.view(), self._rng)
-        results: Sequence[ActionResult] | None = None
-        try:
-            while True:
-                results = await self._environment.apply_actions(*coroutine.send(results))  # type: ignore[arg-type]
-        except StopIteration as stop:
-            completion: Op = stop.value
-        self._on_completion(completion)
+    async def _submit(self, op: Op) -> None:
+        self._nemesis.submit(op)
+
+    def _apply(self, action: Action, on_result: ResultCallback) -> None:
+        """Apply a nemesis action in the background, and pass its result to `on_result`."""
+
+        async def apply() -> None:
+            on_result(await self._environment.try_action(action))
+
+        self._spawn_injection(apply())
+
+    def _spawn_injection(self, work: Coroutine[Any, Any, None]) -> None:
+        task = self._loop.create_task(work)
+        self._injections.add(task)
+        task.add_done_callback(self._on_injection_done)
 
     def _on_injection_done(self, task: asyncio.Task[None]) -> None:
         """Forget a finished fault injection task, and fail the run if it raised an exception."""

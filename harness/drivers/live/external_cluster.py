@@ -267,21 +267,19 @@ class ExternalCluster(LiveCluster):
         return ActionResult(True, "", await self._launcher.operator.fetch_version(member, "is"))
 
     async def _wait_until_up(self, member: ClusterMember) -> bool:
-        """Wait until a node accepts connections. Return False if a step fault is reached first.
+        """Wait until a node accepts connections, or return False if another fault intervenes.
 
-        The nemesis applies one action at a time. It must be free to inject a fault into a recovery
-        that the node performs before it opens its port.
+        That fault may take away a peer that the node needs. A step fault may have to kill the node
+        during a recovery that it performs before it opens its port.
         """
+        wait = self._probe.wait_until_up(member, stop_if_blocked=True)
         if not self._config.step_tracking:
-            await self._probe.wait_until_up(member)
-            return True
-        up = asyncio.ensure_future(self._probe.wait_until_up(member))
+            return await wait
+        up = asyncio.ensure_future(wait)
         reached = asyncio.ensure_future(self._step_reached.wait())
         try:
             await asyncio.wait((up, reached), return_when=asyncio.FIRST_COMPLETED)
-            if is_up := up.done():
-                up.result()
-            return is_up
+            return up.done() and up.result()
         finally:
             up.cancel()
             reached.cancel()
@@ -334,7 +332,9 @@ class ExternalCluster(LiveCluster):
     def _lacks_peers(self, member: ClusterMember) -> bool:
         """Return whether a node may be unable to reach its peers."""
         peers = (other for other in self._nodes.values() if other is not member)
-        return bool(self.link_fault_tags) or not all(peer.is_active() for peer in peers)
+        return bool(self.link_fault_tags) or not all(
+            peer.is_active() and not peer.killed for peer in peers
+        )
 
     async def record_node_failure(self, node: NodeId, error: InfrastructureError) -> None:
         """Handle a node that crashed or did not start, as described by `error`.

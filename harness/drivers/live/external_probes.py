@@ -52,9 +52,14 @@ class ReadinessProbe:
         self._network = network
         self._is_blocked = is_blocked
 
-    async def wait_until_up(self, member: ClusterMember) -> None:
-        """Wait until a node accepts connections, or raise InfrastructureError."""
-        await self._wait_until(member, _accepts_connections, "up")
+    async def wait_until_up(self, member: ClusterMember, *, stop_if_blocked: bool = False) -> bool:
+        """Wait until a node accepts connections and return True, or raise InfrastructureError.
+
+        With `stop_if_blocked`, return False as soon as the node's peers are down or partitioned.
+        """
+        return await self._wait_until(
+            member, _accepts_connections, "up", stop_if_blocked=stop_if_blocked
+        )
 
     async def wait_until_ready(self, member: ClusterMember) -> None:
         """Wait until a node passes all its readiness checks, or raise InfrastructureError."""
@@ -104,12 +109,17 @@ class ReadinessProbe:
             await asyncio.sleep(READY_INTERVAL_S)
 
     async def _wait_until(
-        self, member: ClusterMember, check: Callable[[NodeAddress], Awaitable[bool]], state: str
-    ) -> None:
+        self,
+        member: ClusterMember,
+        check: Callable[[NodeAddress], Awaitable[bool]],
+        state: str,
+        *,
+        stop_if_blocked: bool = False,
+    ) -> bool:
         """Poll a starting node until `check` passes, and then let clients connect to it.
 
         The startup timeout does not run while the node's peers are down or partitioned. `state`
-        ("up" or "ready") names the condition in error messages.
+        ("up" or "ready") names the condition in error messages. See `wait_until_up` for the result.
 
         Raises:
             InfrastructureError: If the node exits or the timeout expires.
@@ -119,6 +129,8 @@ class ReadinessProbe:
         deadline = time.monotonic() + timeout_s
         while True:
             if self._is_blocked(member):
+                if stop_if_blocked:
+                    return False
                 deadline = time.monotonic() + timeout_s
             reason = await _failure_reason(check(address))
             # If the node has exited, any response came from another program.
@@ -128,7 +140,7 @@ class ReadinessProbe:
                 )
             if not reason:
                 self._network.open_relays(member.name, for_clients=True)
-                return
+                return True
             if time.monotonic() > deadline:
                 if "client" in address.ports:
                     reason = await self._network.describe_wrong_port(member) or reason

@@ -19,7 +19,7 @@ MIN_LATENCY = 1 * US  # If operations could complete in zero time, simulated tim
 class SimClientPool:
     """Creates clients on demand, runs operations on them, and retires them.
 
-    The pool also holds the admin client, through which the nemesis sends operations such as
+    The pool also holds the admin clients, through which the nemesis sends operations such as
     membership changes. Those are not part of the history.
 
     Args:
@@ -28,7 +28,6 @@ class SimClientPool:
         nodes: The nodes that clients connect to.
         on_completed: Receives the completion of each workload operation.
         on_observed: Receives the observations of workload clients, such as watch events.
-        on_admin_completed: Receives the completion of each administrative operation.
     """
 
     def __init__(
@@ -38,18 +37,17 @@ class SimClientPool:
         nodes: Collection[SimNode],
         on_completed: Callable[[Op], None],
         on_observed: Callable[[Op], None],
-        on_admin_completed: Callable[[Op], None],
     ) -> None:
         self._config = config
         self._sim = sim
         self._nodes = nodes
         self._on_completed = on_completed
         self._on_observed = on_observed
-        self._on_admin_completed = on_admin_completed
         self._by_process: dict[Any, SimClient] = {}
         self._by_group: dict[int, SimClient] = {}  # Pipelined threads, by the first of each group.
-        self._admin_client: SimClient | None = None
-        self._admin_count = 0
+        self._idle_admins: list[SimClient] = []
+        # For every admin client so far, the receiver of its latest operation's completion.
+        self._admin_callbacks: dict[NodeId, Callable[[Op], None]] = {}
         self._endpoint_count = len(nodes)
 
     def invoke(self, thread: int, op: Op) -> None:
@@ -68,15 +66,14 @@ class SimClientPool:
         client.pending_ops[op.process] = (op, sim.now)
         sim.apply_effects(client, client.state_machine.invoke(op, sim.local_time(client)))
 
-    def invoke_admin(self, op: Op, home: NodeId) -> None:
-        """Start an administrative operation. A new admin client connects to `home` first."""
-        client = self._admin_client
-        if client is None:
-            self._admin_count += 1
-            name = f"admin{self._admin_count}"
-            client = self._admin_client = self._create_client(
-                name, home, name, self._config.system.client
-            )
+    def invoke_admin(self, op: Op, home: NodeId, on_completed: Callable[[Op], None]) -> None:
+        """Start an administrative operation on an idle admin client, or a new one at `home`."""
+        if self._idle_admins:
+            client = self._idle_admins.pop()
+        else:
+            name = f"admin{len(self._admin_callbacks) + 1}"
+            client = self._create_client(name, home, name, self._config.system.client)
+        self._admin_callbacks[client.name] = on_completed
         assert client.state_machine is not None
         client.pending_ops[op.process] = (op, self._sim.now)
         self._sim.apply_effects(
@@ -93,7 +90,7 @@ class SimClientPool:
             f"{client.name} completed an operation that is not pending: {op!r}"
         )
         sim = self._sim
-        if client is self._admin_client:
+        if client.name in self._admin_callbacks:
             sim.schedule(sim.now + MIN_LATENCY, self._finish_admin_op, client, op)
         elif client.pending_ops[op.process][1] == sim.now:
             sim.schedule(sim.now + MIN_LATENCY, self._finish, client, op)
@@ -101,8 +98,8 @@ class SimClientPool:
             self._finish(client, op)
 
     def on_observe(self, client: SimClient, op: Op) -> None:
-        """Record an event that a client observed, such as a watch. Ignore the admin client."""
-        if client is not self._admin_client:
+        """Record an event that a client observed, such as a watch. Ignore admin clients."""
+        if client.name not in self._admin_callbacks:
             self._on_observed(op)
 
     def _assign_client(self, thread: int, process: Any) -> SimClient:
@@ -151,9 +148,10 @@ class SimClientPool:
         """Report a completed admin operation. Discard the client if the outcome is unknown."""
         del client.pending_ops[op.process]
         if op.type == INFO:
-            self._admin_client = None
             self._disconnect(client)
-        self._on_admin_completed(op)
+        else:
+            self._idle_admins.append(client)
+        self._admin_callbacks[client.name](op)
 
     def _retire(self, client: SimClient, process: Any) -> None:
         """Stop using the logical process `process`, whose last outcome is unknown.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import gc
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from traceback import format_exception, walk_tb
 from typing import Any
@@ -53,9 +53,10 @@ from weaklink.harness.injection.actions import (
     admin_op_result,
     apply_action,
     choose_admin_node,
-    run_nemesis_op,
     skip_reason,
 )
+from weaklink.harness.injection.executor import NemesisExecutor, ResultCallback
+from weaklink.harness.injection.quorum_guard import QuorumGuard
 
 _STATUS_INTERVAL = 8_192  # Events between two calls of `on_status`.
 _MAX_BATCH_EVENTS = 1_000  # The most events between two tests of the event limits.
@@ -64,7 +65,7 @@ _FAULT_DURATION = 1 * MS  # From the invocation of a nemesis operation to its co
 _DUMP_RETRIES = 3
 _DUMP_RETRY_DELAY = 50 * MS
 # The modules whose frames lie between the driver and a node's state machine in a traceback.
-_DRIVER_MODULES = ("weaklink.harness.drivers.sim.", "weaklink.harness.injection.actions")
+_DRIVER_MODULES = ("weaklink.harness.drivers.sim.", "weaklink.harness.injection.")
 
 
 class SimDriver:
@@ -120,8 +121,6 @@ class SimRun:
         self._awaits_event_limit = False
         self._stop_reason: str | None = None
         self._wake_id = 0  # Only the latest WakeCommand takes effect.
-        self._injection: Generator[Sequence[Action], Sequence[ActionResult], Op] | None = None
-        self._nemesis_rng = random_stream(config.seed, "nemesis")
         self._streams = streams = RandomStreams(config.seed)
         network = SimNetwork(streams.create("network"), options.latency, options.jitter)
         self._sim = sim = StateMachineSimulator(
@@ -138,7 +137,18 @@ class SimRun:
             self.cluster.nodes.values(),
             self._report_completion,
             self._report_observation,
-            lambda op: self._continue_injection([admin_op_result(op)]),
+        )
+        self._nemesis = NemesisExecutor(
+            config.nemesis,
+            random_stream(config.seed, "nemesis"),
+            QuorumGuard(
+                self.cluster.members.departures,
+                demotes_wiped_members=config.system.capabilities.demotes_wiped_members,
+            ),
+            get_view=self.cluster.view,
+            get_time=self.time,
+            apply=self._apply,
+            on_completion=self._finish_nemesis_op,
         )
         sim.on_complete, sim.on_observe = self._clients.on_complete, self._clients.on_observe
 
@@ -284,7 +294,7 @@ class SimRun:
                     max(command.time + self._options.warmup, sim.now), self._wake, self._wake_id
                 )
             elif kind is InjectCommand:
-                self._inject(command.op)
+                self._nemesis.submit(command.op)
             elif kind is StopCommand:
                 self._awaits_event_limit = False
                 self._wake_id += 1
@@ -329,45 +339,21 @@ class SimRun:
 
     # Nemesis operations
 
-    def _inject(self, op: Op) -> None:
-        """Start executing a nemesis operation, which injects or heals a fault."""
-        assert self._injection is None, (
-            f"{op} started before the previous nemesis operation completed"
-        )
-        self._injection = run_nemesis_op(
-            op, self._config.nemesis, self.cluster.view(), self._nemesis_rng
-        )
-        self._continue_injection(None)
+    def _finish_nemesis_op(self, completion: Op) -> None:
+        self.check_invariants()
+        self._sim.schedule(self._sim.now + _FAULT_DURATION, self._report_completion, completion)
 
-    def _continue_injection(self, outcomes: list[ActionResult] | None) -> None:
-        """Continue injecting or healing a fault, by applying the nemesis's next actions.
-
-        This returns when the nemesis operation is complete, or when an action's result will only
-        arrive later. `outcomes` has the results of the previous actions, or is None on the first
-        call.
-        """
-        assert self._injection is not None
-        try:
-            while True:
-                actions = self._injection.send(outcomes)  # type: ignore[arg-type]
-                results = [self._apply(action) for action in actions]
-                outcomes = [outcome for outcome in results if outcome is not None]
-                if len(outcomes) < len(actions):
-                    return
-        except StopIteration as stop:
-            self._injection = None
-            self.check_invariants()
-            self._sim.schedule(self._sim.now + _FAULT_DURATION, self._report_completion, stop.value)
-
-    def _apply(self, action: Action) -> ActionResult | None:
-        """Apply a nemesis action and return its result, or None if the result arrives later."""
+    def _apply(self, action: Action, on_result: ResultCallback) -> ActionResult | None:
+        """Apply a nemesis action and return its result, or None if `on_result` gets it later."""
         view = self.cluster.view()
         if reason := skip_reason(
             action, view, self._sim.network.active, self._config.system.supports
         ):
             return ActionResult(False, reason)
         if isinstance(action, RunAdminOp):
-            self._clients.invoke_admin(action.op, choose_admin_node(view))
+            self._clients.invoke_admin(
+                action.op, choose_admin_node(view), lambda op: on_result(admin_op_result(op))
+            )
             return None
         outcome = apply_action(action, self.cluster)
         if outcome.applied:

@@ -57,7 +57,7 @@ class SimCluster:
         self.roles = RoleTracker()
         self.node_faults = NodeFaults()
         triggers = TriggerSet(config.triggers, self.roles.report_trigger)
-        self._members = MembershipTracker(config.system.nodes, triggers)
+        self.members = MembershipTracker(config.system.nodes, triggers)
         self.nodes = {
             name: SimNode(name, index) for index, name in enumerate(all_node_ids(config.system), 1)
         }
@@ -87,7 +87,7 @@ class SimCluster:
             frozenset(name for name, node in self.nodes.items() if node.state_machine is not None),
             frozenset(name for name, node in self.nodes.items() if node.paused),
             self.roles.snapshot(),
-            self._members.current,
+            self.members.current,
             self.node_faults.active,
         )
 
@@ -230,7 +230,7 @@ class SimCluster:
         elif report.kind == "state":
             self.roles.report_trigger(source.name, report.data["state"])
         elif report.kind == "members":
-            self._members.on_membership_report(report.data)
+            self.members.on_membership_report(report.data)
         self._journal.record(source.name, report.kind, report.data)
 
     def _on_disk_full(self, node: SimNode) -> None:

@@ -471,6 +471,8 @@ def _build_fault_row(event: NemesisEvent, outages: Mapping[int, str]) -> dict[st
     state = FAULT_STATE_LABELS.get(event.state) or (
         "done" if event.completed_at is not None else "never completed"
     )
+    if event.delay:
+        state += f" ({event.lateness})"
     return {
         "time": format_time(event.invoked_at),
         "f": event.f,

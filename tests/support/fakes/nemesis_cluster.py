@@ -46,9 +46,10 @@ from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, info, ok
 from weaklink.harness.injection.actions import (
     NodeFaults,
     admin_op_result,
-    run_nemesis_op,
     skip_reason,
 )
+from weaklink.harness.injection.executor import NemesisExecutor
+from weaklink.harness.injection.quorum_guard import QuorumGuard
 from weaklink.nemesis import REGISTRY
 from weaklink.nemesis.package import NemesisPackage, build_package, compose_packages
 
@@ -202,13 +203,17 @@ class FakeFaultCluster:
         return self.inject(nemesis, Op(0, 0, NEMESIS, INFO, f, value))[1]
 
     def inject(self, nemesis: Any, op: Op) -> tuple[Op, FaultReport]:
-        coroutine = run_nemesis_op(op, nemesis, self.view(), self.rng)
-        outcomes: list[ActionResult] | None = None
-        try:
-            while True:
-                outcomes = [*map(self.apply_action, coroutine.send(outcomes))]  # type: ignore[arg-type]
-        except StopIteration as stop:
-            completion: Op = stop.value
+        completions: list[Op] = []
+        NemesisExecutor(
+            nemesis,
+            self.rng,
+            QuorumGuard({}, demotes_wiped_members=False),
+            get_view=self.view,
+            get_time=lambda: op.time,
+            apply=lambda action, on_result: self.apply_action(action),
+            on_completion=completions.append,
+        ).submit(op)
+        (completion,) = completions
         assert completion.type == INFO and completion.process == NEMESIS
         return completion, msgspec.convert(completion.value, FaultReport)
 

@@ -322,7 +322,7 @@ def test_heal_order_is_network_then_nodes_then_membership() -> None:
             make_fault_package("partition"),
         ]
     )
-    assert [op.f for op in composed.final_generator] == ["stop-partition", "start", "grow"]
+    assert [op.f for op in composed.final_generator.stop_ops] == ["stop-partition", "start", "grow"]
     assert composed.nemesis.required_operations == {"add-node", "remove-node"}
 
 

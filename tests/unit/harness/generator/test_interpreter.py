@@ -55,7 +55,7 @@ def test_nemesis_has_a_thread_of_its_own_and_is_never_retired():
     assert second.op.process == NEMESIS and second.op.f == "start"
 
 
-def test_nemesis_ops_never_overlap():
+def test_nemesis_ops_without_a_package_never_overlap():
     kills = gen.any(gen.nemesis([invoke("kill")]), gen.nemesis([invoke("pause")]))
     _, _, commands = start_interpreter(kills)
     assert len(commands) == 1

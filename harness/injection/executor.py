@@ -1,0 +1,227 @@
+"""Execute nemesis operations concurrently, for any driver and without I/O.
+
+Only related work waits (see "Concurrent faults" in docs/reference/faults.md):
+
+- An operation is planned once the earlier ones that the nemesis calls related have completed.
+- An action is applied once no other action is in progress on its node, or on the network's rules.
+
+An action in progress never waits for another, so there are no deadlocks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Sequence
+from contextlib import suppress
+from functools import partial
+from random import Random
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.nemesis import (
+    Action,
+    ActionPlan,
+    ActionResult,
+    ClusterView,
+    DropLinks,
+    HealLinks,
+    KillNode,
+    Nemesis,
+    PauseNode,
+    PowerFailure,
+    Reconfigure,
+    RunAdminOp,
+    ShapeLinks,
+    StartNode,
+    TerminateNode,
+)
+from weaklink.harness.history.nemesis_pairing import find_package_name
+from weaklink.harness.history.op import Op
+from weaklink.harness.injection.quorum_guard import QuorumGuard
+
+ResultCallback = Callable[[ActionResult], None]
+
+_NETWORK_RULES = "network rules"  # No node has this name.
+_LifecycleAction = StartNode | KillNode | TerminateNode | PowerFailure | PauseNode | Reconfigure
+
+
+class _ActionProgress(Struct, eq=False):
+    action: Action
+    has_started: bool = False
+    result: ActionResult | None = None
+
+
+class _PendingOperation(Struct, eq=False):
+    """A nemesis operation that has not completed.
+
+    Attributes:
+        plan: None until the operation has been planned.
+        steps: The actions that are known so far. A generator adds one at a time.
+        waiting_since: When the current wait for another operation began, if there is one.
+        delay: The total length of the earlier waits.
+        delayed_by: The package that the operation last waited for.
+    """
+
+    op: Op
+    plan: ActionPlan | None = None
+    steps: list[_ActionProgress] = []
+    waiting_since: Nanos | None = None
+    delay: Nanos = 0
+    delayed_by: str = ""
+
+    def list_due_steps(self) -> Sequence[_ActionProgress]:
+        """Return the actions that are in progress or next. There are none after the last one."""
+        if isinstance(self.plan, Generator) and (not self.steps or self.steps[-1].result):
+            with suppress(StopIteration):
+                result = self.steps[-1].result if self.steps else None
+                action = next(self.plan) if result is None else self.plan.send(result)
+                self.steps.append(_ActionProgress(action))
+        unfinished = [step for step in self.steps if step.result is None]
+        # Nodes start together, because they may wait for each other.
+        only_starts = all(isinstance(step.action, StartNode) for step in self.steps)
+        return unfinished if only_starts else unfinished[:1]
+
+
+class NemesisExecutor:
+    """Plans nemesis operations, has a driver apply their actions, and builds their completions.
+
+    Args:
+        nemesis: Translates operations into actions.
+        rng: The randomness of the nemesis.
+        guard: Rejects the actions that would destroy the data of a quorum.
+        get_view: Returns the current state of the cluster.
+        get_time: Returns the current time.
+        apply: Applies an action and returns its result. If the action takes time, it returns None
+            and later passes the result to its second argument.
+        on_completion: Receives the completion of each operation. It must not call `submit`.
+    """
+
+    def __init__(
+        self,
+        nemesis: Nemesis,
+        rng: Random,
+        guard: QuorumGuard,
+        *,
+        get_view: Callable[[], ClusterView],
+        get_time: Callable[[], Nanos],
+        apply: Callable[[Action, ResultCallback], ActionResult | None],
+        on_completion: Callable[[Op], None],
+    ) -> None:
+        self._nemesis, self._rng, self._guard = nemesis, rng, guard
+        self._get_view, self._get_time = get_view, get_time
+        self._apply, self._on_completion = apply, on_completion
+        self._are_related = getattr(nemesis, "are_related", lambda first, second: False)
+        self._operations: list[_PendingOperation] = []  # In order of invocation.
+        self._holders: dict[str, _PendingOperation] = {}  # By the resource that an action occupies.
+
+    def submit(self, op: Op) -> None:
+        """Start the nemesis operation `op`, or queue it behind the related ones."""
+        self._operations.append(_PendingOperation(op))
+        self._advance(self._operations[-1])
+
+    def _advance(self, operation: _PendingOperation) -> None:
+        """Apply the actions of an operation until it has to wait, or completes."""
+        if operation.plan is None:
+            earlier = self._operations[: self._operations.index(operation)]
+            blocker = self._find_related(operation, earlier)
+            self._record_wait(operation, blocker)
+            if blocker:
+                return
+            self._plan(operation)
+        while steps := operation.list_due_steps():
+            blocker = None
+            for step in steps:
+                if step.has_started:
+                    continue
+                if holder := self._holders.get(_get_resource(step.action)):
+                    blocker = holder
+                else:
+                    self._start_step(operation, step)
+            self._record_wait(operation, blocker)
+            if any(step.result is None for step in steps):
+                return
+        self._complete(operation)
+
+    def _find_related(
+        self, operation: _PendingOperation, others: Sequence[_PendingOperation]
+    ) -> _PendingOperation | None:
+        related = (it for it in others if self._are_related(it.op, operation.op))
+        return next((it for it in related if it is not operation), None)
+
+    def _record_wait(self, operation: _PendingOperation, blocker: _PendingOperation | None) -> None:
+        if blocker is not None:
+            operation.delayed_by = find_package_name(blocker.op)
+            if operation.waiting_since is None:
+                operation.waiting_since = self._get_time()
+        elif operation.waiting_since is not None:
+            operation.delay += self._get_time() - operation.waiting_since
+            operation.waiting_since = None
+
+    def _plan(self, operation: _PendingOperation) -> None:
+        in_transition = frozenset(
+            step.action.node
+            for other in self._operations
+            for step in other.steps
+            if step.result is None and isinstance(step.action, _LifecycleAction)
+        )
+        view = replace(self._get_view(), in_transition=in_transition)
+        operation.plan = self._nemesis.plan_actions(operation.op, view, self._rng)
+        if not isinstance(operation.plan, Generator):
+            operation.steps = [_ActionProgress(action) for action in operation.plan]
+
+    def _start_step(self, operation: _PendingOperation, step: _ActionProgress) -> None:
+        step.has_started = True
+        step.result = self._reject(operation, step)
+        if step.result is not None:
+            return
+        if resource := _get_resource(step.action):
+            self._holders[resource] = operation
+        self._guard.record_start(step.action)
+        if result := self._apply(step.action, partial(self._on_result, operation, step)):
+            self._finish_step(step, result)
+
+    def _reject(self, operation: _PendingOperation, step: _ActionProgress) -> ActionResult | None:
+        """Return the result of an action that must not be applied, or None if it may be."""
+        action, position = step.action, operation.steps.index(step)
+        if isinstance(action, RunAdminOp) and position:
+            # A waiting operation may be about to start the node that a retry needs.
+            previous = operation.steps[position - 1]
+            waiter = self._find_related(operation, self._operations)
+            if waiter and previous.result and previous.action == action:
+                reason = f"not retried, because {find_package_name(waiter.op)} is waiting"
+                return replace(previous.result, reason=reason)
+        planned = (it.action for it in operation.steps)
+        reason = self._guard.skip_reason(action, planned, self._get_view())
+        return ActionResult(False, reason) if reason else None
+
+    def _finish_step(self, step: _ActionProgress, result: ActionResult) -> None:
+        step.result = result
+        self._holders.pop(_get_resource(step.action), None)
+        self._guard.record_result(step.action, result, self._get_view())
+
+    def _on_result(
+        self, operation: _PendingOperation, step: _ActionProgress, result: ActionResult
+    ) -> None:
+        self._finish_step(step, result)
+        # This operation goes first, so that its consecutive actions on a node are not interrupted.
+        self._advance(operation)
+        for waiter in [it for it in self._operations if it.waiting_since is not None]:
+            self._advance(waiter)
+
+    def _complete(self, operation: _PendingOperation) -> None:
+        self._operations.remove(operation)
+        actions = [step.action for step in operation.steps]
+        results = [step.result for step in operation.steps if step.result is not None]
+        completion = self._nemesis.complete_op(operation.op, actions, results)
+        if operation.delay and isinstance(completion.value, dict):
+            lateness = {"delay": operation.delay, "delayed_by": operation.delayed_by}
+            completion = replace(completion, value=completion.value | lateness)
+        self._on_completion(completion)
+
+
+def _get_resource(action: Action) -> str:
+    """Return what `action` occupies while it is in progress, or "" if it occupies nothing."""
+    if isinstance(action, DropLinks | ShapeLinks | HealLinks):
+        return _NETWORK_RULES
+    return getattr(action, "node", "")

@@ -1,0 +1,106 @@
+"""Keep faults from combining to destroy the data of a quorum.
+
+A cluster recovers from any number of kills and partitions. It cannot recover once half of its
+members have lost their data, so the rest of such a run would test nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from weaklink.harness.contracts.nemesis import (
+    ADD_NODE,
+    REMOVE_NODE,
+    Action,
+    ActionResult,
+    ClusterView,
+    CorruptRecord,
+    RunAdminOp,
+    WipeNode,
+)
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import INFO
+
+
+class QuorumGuard:
+    """Tracks which members have lost their data, and which may have been removed.
+
+    Args:
+        departures: How often each node has left the voting members. The caller keeps it up to date.
+        demotes_wiped_members: The system's capability of that name. Without it, the recovery of a
+            wiped member cannot be observed, and is assumed to be immediate.
+    """
+
+    def __init__(self, departures: Mapping[NodeId, int], *, demotes_wiped_members: bool) -> None:
+        self._departures = departures
+        self._demotes_wiped_members = demotes_wiped_members
+        self._departures_at_wipe: dict[NodeId, int] = {}
+        self._corrupted: set[NodeId] = set()
+        self._removed: set[NodeId] = set()
+        self._possibly_removed: set[NodeId] = set()  # Includes `_removed`.
+        self._in_progress: list[Action] = []
+
+    def skip_reason(self, action: Action, planned: Iterable[Action], view: ClusterView) -> str:
+        """Return why `action` must not be applied now, or "" if it may be.
+
+        `planned` has the known actions of the same operation. An operation that erases half of all
+        nodes by itself does so on purpose, and is not restricted.
+        """
+        erases, removes = _find_erased([action]), _find_subjects(REMOVE_NODE, [action])
+        affected = (erases | removes).intersection(view.nodes) - self._removed
+        if not affected or 2 * len(_find_erased(planned)) >= len(view.nodes):
+            return ""
+        lost = self._find_members_without_data().intersection(view.nodes)
+        leaving = self._possibly_removed | _find_subjects(REMOVE_NODE, self._in_progress)
+        if affected <= lost or (removes and (removes <= leaving or not lost)):
+            return ""
+        # In the worst case, only the removals of the members that have their data take effect.
+        intact = set(view.members or view.nodes) - lost - leaving - affected
+        if len(intact) > len(lost | erases):
+            return ""
+        verb = "removing" if removes else "erasing"
+        return f"{verb} {min(affected)} could leave no majority of members that have their data"
+
+    def record_start(self, action: Action) -> None:
+        """Note that the driver has begun to apply `action`."""
+        self._in_progress.append(action)
+        self._removed -= _find_subjects(ADD_NODE, [action])
+
+    def record_result(self, action: Action, result: ActionResult, view: ClusterView) -> None:
+        """Note the result of an action that was passed to `record_start`."""
+        self._in_progress.remove(action)
+        removes = _find_subjects(REMOVE_NODE, [action])
+        if result.applied or result.evidence.get("type") == INFO:
+            self._possibly_removed |= removes
+        if not result.applied:
+            return
+        self._removed |= removes
+        self._possibly_removed -= _find_subjects(ADD_NODE, [action])
+        if isinstance(action, WipeNode):
+            self._corrupted.discard(action.node)
+            if self._demotes_wiped_members and action.node in (view.members or view.nodes):
+                self._departures_at_wipe[action.node] = self._departures.get(action.node, 0)
+        else:
+            self._corrupted |= _find_erased([action])
+
+    def _find_members_without_data(self) -> set[NodeId]:
+        wiped = {
+            node
+            for node, count in self._departures_at_wipe.items()
+            if self._departures.get(node, 0) == count
+        }
+        return (wiped | self._corrupted | _find_erased(self._in_progress)) - self._removed
+
+
+def _find_erased(actions: Iterable[Action]) -> set[NodeId]:
+    """Return the nodes that lose all their data through `actions`."""
+    return {
+        action.node
+        for action in actions
+        if isinstance(action, WipeNode) or (isinstance(action, CorruptRecord) and not action.last)
+    }
+
+
+def _find_subjects(f: str, actions: Iterable[Action]) -> set[NodeId]:
+    """Return the nodes for which `actions` request the membership change `f`."""
+    return {str(it.op.value) for it in actions if isinstance(it, RunAdminOp) and it.op.f == f}
