@@ -102,7 +102,7 @@ def _observe_all(self: Any, client: SimClient, op: Any) -> None:
 
 def _always_report_ok(self: Any, client: SimClient, op: Any) -> None:
     client.pending_ops.clear()
-    self._on_admin_completed(replace(op, type="ok"))
+    self._admin_callbacks[client.name](replace(op, type="ok"))
 
 
 def _pretend_to_set_clock(self: Any, action: Any) -> ActionResult:
