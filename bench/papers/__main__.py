@@ -41,7 +41,8 @@ def measure(
     """Measure the bundled systems, and compare the results with the papers and lectures.
 
     Measuring all claims takes about five minutes. Results and plots are saved in results/claims/.
-    The exit code is 0 if every claim holds, 1 if one does not, and 255 after an error.
+    The exit code is 0 if every claim holds, 1 if one is violated, 2 if one is unknown for lack of
+    evidence, and 255 after an error.
     """
     from bench.papers import cli
 

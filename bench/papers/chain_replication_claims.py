@@ -6,6 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Any
 
+from bench.papers.conclusion import require_evidence
 from bench.papers.experiment import (
     EXACT_COUNT,
     LECTURE,
@@ -16,10 +17,11 @@ from bench.papers.experiment import (
     ExperimentRunner,
     MeasurementWindow,
     PaperClaim,
-    all_have_verdict,
     count_ok_ops,
     count_reads_by_node,
+    expect_verdict,
     find_stale_reads,
+    format_verdicts,
     join_numbers,
     ops_per_second,
 )
@@ -63,12 +65,14 @@ def _measure_write_order(runner: ExperimentRunner) -> ClaimMeasurement:
         f"tail served {tail_reads:,} of {reads:,} reads; messages sent per write: head "
         f"{join_numbers(head_sent)}, Raft leader {join_numbers(leader_sent)}",
         how=EXACT_COUNT,
-        holds=in_order
-        and writes > 0
-        and reads == tail_reads > 0
-        and all_have_verdict(runs, "linearizable")
+        numbers_agree=in_order
+        and reads == tail_reads
         and all(item == 1 for item in head_sent)
         and all(m == 2 * (n - 1) for n, m in zip(CHAIN_LENGTHS, leader_sent, strict=True)),
+        conditions=(
+            expect_verdict(runs, "linearizable"),
+            require_evidence(writes > 0 and reads > 0, "no write or no read succeeded"),
+        ),
         note="The Raft leader sends each entry, and then a commit notice, to N−1 followers. "
         "The path of each write is reconstructed from a trace of all messages.",
     )
@@ -102,12 +106,14 @@ def _measure_recovery(runner: ExperimentRunner) -> ClaimMeasurement:
         ours=f"{kills} kills of head, middle and tail nodes: {missing} of "
         f"{sum(map(len, writes_by_run)):,} acknowledged writes missing from any node at "
         f"the end; the log prefix invariant was checked {invariant_checks:,} times, and "
-        f"{'always held' if all(not run.invariant_violation for run in runs) else 'was VIOLATED'}",
+        f"held in {format_verdicts(runs, 'invariants')}",
         how=SIMULATION,
-        holds=missing == 0
-        and kills > 0
-        and invariant_checks > 0
-        and all_have_verdict(runs, "linearizable"),
+        numbers_agree=missing == 0,
+        conditions=(
+            expect_verdict(runs, "linearizable"),
+            require_evidence(kills > 0, "no node was killed"),
+            require_evidence(invariant_checks > 0, "the invariants were not checked"),
+        ),
         note=f"Two invariants are checked during each of {len(runs)} runs. First, a node's log is "
         "a prefix of its predecessor's log, except while the two nodes synchronize after a "
         "reconfiguration. Second, an entry that is committed on any node is in every log of the "
@@ -146,13 +152,12 @@ def _measure_read_distribution(runner: ExperimentRunner) -> ClaimMeasurement:
         ours=f"reads served by head / middle / tail: CRAQ {_format_percentages(fractions)}, "
         f"plain chain {_format_percentages(plain_fractions)}; a clean read takes "
         f"{clean_read.total} messages at one node; {count_ok_ops(fault_runs, 'read'):,} "
-        "reads under faults, all linearizable: "
-        f"{'yes' if all_have_verdict(fault_runs, 'linearizable') else 'NO'}",
+        f"reads under faults, linearizable in {format_verdicts(fault_runs, 'linearizable')}",
         how=EXACT_COUNT,
-        holds=all_have_verdict([craq, plain, *fault_runs], "linearizable")
-        and plain_fractions == [0, 0, 1]
+        numbers_agree=plain_fractions == [0, 0, 1]
         and min(fractions) > 0.3
         and clean_read.total == 2,
+        conditions=(expect_verdict([craq, plain, *fault_runs], "linearizable"),),
         note=f"The experiment consists of {len(fault_runs)} runs with partitions, slow links, "
         "kills and pauses. Throughput is measured separately, in `craq-figure-5`.",
     )
@@ -186,12 +191,13 @@ def _measure_split_brain(runner: ExperimentRunner) -> ClaimMeasurement:
         f"{count_ok_ops(runs, 'read'):,}; one traced run had {len(chains)} epochs, with "
         f"at most {max(map(len, chains.values()))} chain per epoch",
         how=SIMULATION,
-        holds=all_have_verdict(split_brain_runs, "linearizable", Verdict.INVALID)
-        and stale_counts[0] > 0
-        and stale_counts[1] == 0
-        and all_have_verdict(runs, "linearizable")
-        and len(chains) > 2
-        and all(len(group) == 1 for group in chains.values()),
+        numbers_agree=stale_counts[1] == 0 and all(len(group) == 1 for group in chains.values()),
+        conditions=(
+            expect_verdict(split_brain_runs, "linearizable", Verdict.INVALID),
+            expect_verdict(runs, "linearizable"),
+            require_evidence(stale_counts[0] > 0, "no read was stale without a manager"),
+            require_evidence(len(chains) > 2, "the chain was reconfigured less than twice"),
+        ),
         note=f"The experiment has {len(split_brain_runs)} runs without configuration managers and "
         f"{len(runs)} runs with them. Two "
         "managers elect a leader through the ZooKeeper-like service, which has three "
@@ -234,18 +240,19 @@ def _measure_sharding(runner: ExperimentRunner) -> ClaimMeasurement:
         ours=f"two chains served {per_chain} operations on their own keys, and {misrouted} on "
         "other keys; writes per second with 1 / 2 / 4 chains: "
         f"{' / '.join(f'{rate:,.0f}' for rate in rates)}; {moves} ranges migrated under "
-        f"load, with {count_ok_ops(move_runs):,} operations checked for linearizability "
-        f"and {count_ok_ops(txn_runs):,} transactions for strict serializability: "
-        f"{'none' if all_have_verdict(move_runs, 'linearizable') else 'SOME'} lost or "
-        "duplicated",
+        f"load; {count_ok_ops(move_runs):,} operations, linearizable in "
+        f"{format_verdicts(move_runs, 'linearizable')}; {count_ok_ops(txn_runs):,} transactions, "
+        f"strictly serializable in {format_verdicts(txn_runs, 'transactions')}",
         how=SERVICE_TIMES,
-        holds=misrouted == 0
+        numbers_agree=misrouted == 0
         and len(own_replies) == 2
         and rates[1] > 1.8 * rates[0]
-        and rates[2] > 1.8 * rates[1]
-        and moves > 0
-        and all_have_verdict(move_runs, "linearizable")
-        and all_have_verdict(txn_runs, "transactions"),
+        and rates[2] > 1.8 * rates[1],
+        conditions=(
+            expect_verdict(move_runs, "linearizable"),
+            expect_verdict(txn_runs, "transactions"),
+            require_evidence(moves > 0, "no range was migrated"),
+        ),
         note="The experiment checks that each reply comes from the chain to which the manager "
         f"assigned the key. Its {len(move_runs) + len(txn_runs)} runs with faults include key "
         "migrations, partitions, kills, "
@@ -284,7 +291,6 @@ def _count_replies_by_chain(run: ExperimentRun) -> tuple[Counter[int], int]:
 def _measure_sharded_throughput(runner: ExperimentRunner, chains: int) -> float:
     overrides = (f"nodes={3 * chains}", f"system.chains={chains}")
     run = runner.simulate("shards-throughput", *overrides, check=False)
-    assert not run.invariant_violation, run.invariant_violation
     return ops_per_second(run, "", MeasurementWindow(2 * SECOND, run.plan.time_limit))
 
 

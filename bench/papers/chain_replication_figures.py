@@ -43,7 +43,7 @@ def _measure_latency(runner: ExperimentRunner) -> ClaimMeasurement:
         f"{_format_latencies(reads[2])}; t = 10: {_format_latencies(writes[10])} and "
         f"{_format_latencies(reads[10])})",
         how=SERVICE_TIMES,
-        holds=set(writes[3]) == {94 * MS} and set(reads[3]) == {7 * MS},
+        numbers_agree=set(writes[3]) == {94 * MS} and set(reads[3]) == {7 * MS},
         note="The inputs are the paper's times: 5 ms per query, 50 ms per update at the head "
         "and 20 ms at each other server, and 1 ms per message. The number of servers "
         "and messages that each operation passes through comes from the implementation. "
@@ -113,7 +113,7 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
         f"{' / '.join(f'{x:.0f}' for x in crossovers)} % updates; t changes chain and "
         f"primary/backup by at most {spread - 1:.0%}",
         how=SERVICE_TIMES,
-        holds=never_worse
+        numbers_agree=never_worse
         and weak_speedups == sorted(weak_speedups)
         and weak_speedups[0] > 1.5
         and all(x <= 15 for x in crossovers)
@@ -141,7 +141,6 @@ def _measure_ops_per_second(
     run = runner.simulate(
         plan, f"nodes={n}", read_ratio, check=False, target_node="n1" if system == "primary" else ""
     )
-    assert not run.invariant_violation, run.invariant_violation
     until = run.plan.time_limit
     return ops_per_second(run, "", MeasurementWindow(until // 6, until)) / TIME_SCALES.get(
         system, 1
@@ -228,7 +227,7 @@ def _measure_outage(runner: ExperimentRunner) -> ClaimMeasurement:
         + f" (for the middle, the successor has caught up after {phases['middle']['caught_up']:g} "
         f"of the {waits['middle']:g})",
         how=SIMULATION,
-        holds=all(seed_waits == PAPER_OUTAGE_DELAYS for seed_waits in waits_by_seed),
+        numbers_agree=all(seed_waits == PAPER_OUTAGE_DELAYS for seed_waits in waits_by_seed),
         note="Time is measured in message delays: every message takes the same time to arrive, "
         "and processing takes no time. Delays are counted "
         "from the manager's broadcast of the new chain, and are the same for "

@@ -16,6 +16,7 @@ from bench.papers.experiment import (
     ExperimentRunner,
     MeasurementWindow,
     PaperClaim,
+    expect_verdict,
     join_numbers,
     median_latency_ms,
     ops_per_second,
@@ -72,7 +73,7 @@ def _measure_messages(runner: ExperimentRunner) -> ClaimMeasurement:
         f"{join_numbers(max_sent)}; sent and received by the busiest node: Raft {raft}, "
         f"chain {chain}",
         how=EXACT_COUNT,
-        holds=leader_sent == [2 * (n - 1) for n in CLUSTER_SIZES]
+        numbers_agree=leader_sent == [2 * (n - 1) for n in CLUSTER_SIZES]
         and all(count == 1 for count in head_sent)
         and all(count <= 2 for count in max_sent),
         note="One client writes sequentially for 16 s. Heartbeats, lease messages and "
@@ -159,7 +160,9 @@ def _measure_slow_node(runner: ExperimentRunner) -> ClaimMeasurement:
             for name in SLOW_NODE_PLANS
         ),
         how=SERVICE_TIMES,
-        holds=all(abs(increase_ms[name] - 9 * SERVICE_TIME_MS) < 0.01 for name in ("chain", "CRAQ"))
+        numbers_agree=all(
+            abs(increase_ms[name] - 9 * SERVICE_TIME_MS) < 0.01 for name in ("chain", "CRAQ")
+        )
         and all(abs(increase_ms[name]) < 0.01 for name in ("Raft", "ZooKeeper-like")),
         note="Each update or append takes a node 1 ms, multiplied by the slowdown at the "
         "slow node. That node is the middle of the chain, or a follower that the client "
@@ -171,7 +174,6 @@ def _measure_slow_node(runner: ExperimentRunner) -> ClaimMeasurement:
 
 
 def _median_write_ms(run: ExperimentRun) -> float:
-    assert not run.invariant_violation, run.invariant_violation
     return median_latency_ms(run.ok_calls("write", since=2 * SECOND, until=run.plan.time_limit))
 
 
@@ -240,9 +242,9 @@ def _compare_systems(runner: ExperimentRunner) -> ClaimMeasurement:
             _format_system_summary(name, messages, latencies_ms, rates) for name in COMPARISON_PLANS
         ),
         how=SERVICE_TIMES,
-        holds=all(run.verdict("linearizable") == "valid" for run in runs.values())
-        and min(speedups) > 1
+        numbers_agree=min(speedups) > 1
         and messages["CRAQ", "read"].total < messages["Raft", "read"].total,
+        conditions=(expect_verdict([*runs.values()], "linearizable"),),
         note="Each system has three nodes. The results are the messages per operation for a "
         "client that is connected to a non-leader node, the read and write latencies with one "
         "client, and the "
@@ -270,7 +272,6 @@ def _format_system_summary(
 
 def _steady_ops_per_second(run: ExperimentRun) -> float:
     """Return the throughput after the first second, which is warm-up."""
-    assert not run.invariant_violation, run.invariant_violation
     return ops_per_second(run, "", MeasurementWindow(SECOND, run.plan.time_limit))
 
 

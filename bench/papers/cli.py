@@ -6,16 +6,31 @@ import shutil
 import time
 import traceback
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 import msgspec
+import psutil
 
 from bench.papers import report
-from bench.papers.experiment import ClaimRow, ExperimentRunner, PaperClaim, make_claim_row
+from bench.papers.conclusion import ClaimStatus, Conclusion, require_evidence
+from bench.papers.experiment import (
+    ClaimRow,
+    ExperimentRunner,
+    PaperClaim,
+    TooFewSamplesError,
+    make_claim_row,
+)
 from bench.papers.registry import CLAIMS, select_claims, sort_for_execution
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.exit_codes import (
+    EXIT_ERROR,
+    EXIT_FAILED,
+    EXIT_OK,
+    EXIT_UNKNOWN,
+    combine_exit_codes,
+)
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli.progress import show_count_progress
 from weaklink.harness.cli.terminal import echo
@@ -23,6 +38,13 @@ from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.harness.store.run_directory import write_atomic
 
 CLAIM_TIMEOUT_S = 900.0
+MAX_IDLE_CPU_PERCENT = 25
+EXIT_CODES = {
+    ClaimStatus.HOLDS: EXIT_OK,
+    ClaimStatus.VIOLATED: EXIT_FAILED,
+    ClaimStatus.UNKNOWN: EXIT_UNKNOWN,
+    ClaimStatus.ERROR: EXIT_ERROR,
+}
 
 
 def measure_claims(
@@ -39,8 +61,7 @@ def measure_claims(
             same name. Claims that were not measured keep their saved results.
 
     Returns:
-        Exit code 0 if every claim holds, 1 if one does not, and 255 if an experiment raised an
-            error. An error does not stop the other experiments.
+        The most severe of the claims' `EXIT_CODES`. An error does not stop the other experiments.
     """
     if jobs < 1:
         raise UserError(f"--jobs: expected at least 1, got {jobs}")
@@ -57,9 +78,7 @@ def measure_claims(
     echo(report.format_terminal_table(rows, shutil.get_terminal_size((140, 24)).columns))
     _write_pages(_merge_saved_rows(rows, directory), directory, table_path)
     echo(f"finished in {time.monotonic() - start:.0f} s; results and plots are in {directory}/")
-    if any(row.found is None for row in rows):
-        return EXIT_ERROR
-    return EXIT_OK if all(row.holds for row in rows) else EXIT_FAILED
+    return combine_exit_codes(EXIT_CODES[row.conclusion.status] for row in rows)
 
 
 def list_claims() -> int:
@@ -77,7 +96,8 @@ def _merge_saved_rows(rows: Sequence[ClaimRow], directory: Path) -> list[ClaimRo
     for claim in CLAIMS:
         path = _row_path(directory, claim.name)
         if claim.name not in by_name and path.exists():
-            by_name[claim.name] = _load_row(path)
+            with suppress(msgspec.DecodeError):  # It was saved in an older format.
+                by_name[claim.name] = _load_row(path)
     saved_count = len(by_name) - len(rows)
     if saved_count:
         echo(f"reusing the saved results of {saved_count} other claims")
@@ -124,18 +144,15 @@ def _measure_in_workers(
                 result = (
                     outcome
                     if isinstance(outcome, ClaimRow)
-                    else make_claim_row(claims[index], None, str(outcome))
+                    else make_claim_row(
+                        claims[index], None, Conclusion(ClaimStatus.ERROR, str(outcome))
+                    )
                 )
                 completed += 1
                 progress.pause()
-                echo(f"  {_format_progress(result)}", err=True)
+                echo(f"  {result.name}: {result.conclusion} ({result.took_s:.1f} s)", err=True)
                 progress.update(completed, len(selected))
                 yield result
-
-
-def _format_progress(row: ClaimRow) -> str:
-    status = "holds" if row.holds else "does NOT hold" if row.found else f"error: {row.broke}"
-    return f"{row.name}: {status} ({row.took_s:.1f} s)"
 
 
 def _row_path(directory: Path, name: str) -> Path:
@@ -155,16 +172,33 @@ def _measure_and_save(directory: Path, name: str) -> ClaimRow:
         result = msgspec.structs.replace(result, took_s=wall_s, cpu_s=cpu_s)
         write_atomic(_row_path(directory, name), msgspec.json.format(msgspec.json.encode(result)))
     except OSError as error:  # For example, a full disk.
-        return make_claim_row(claim, None, f"cannot save the result: {error}")
+        return make_claim_row(
+            claim, None, Conclusion(ClaimStatus.ERROR, f"cannot save the result: {error}")
+        )
     return result
 
 
 def _measure_claim(claim: PaperClaim, directory: Path) -> ClaimRow:
+    runner = ExperimentRunner(directory, directory / "runs")
+    measurement, condition = None, Conclusion()
     try:
-        return make_claim_row(claim, claim.measure(ExperimentRunner(directory, directory / "runs")))
+        measurement = claim.measure(runner)
+    except TooFewSamplesError as error:
+        condition = Conclusion(ClaimStatus.UNKNOWN, str(error))
     except Exception as error:
         log_path = directory / "rows" / f"{claim.name}.log"
         log_path.write_text(traceback.format_exc())
-        return make_claim_row(
-            claim, None, f"{type(error).__name__}: {error} (traceback: {log_path})"
-        )
+        reason = f"{type(error).__name__}: {error} (traceback: {log_path})"
+        condition = Conclusion(ClaimStatus.ERROR, reason)
+    if claim.live and measurement and not measurement.numbers_agree:
+        condition = _require_idle_machine()
+    return make_claim_row(claim, measurement, *runner.conditions, condition)
+
+
+def _require_idle_machine() -> Conclusion:
+    busy = psutil.cpu_percent(interval=1)
+    return require_evidence(
+        busy <= MAX_IDLE_CPU_PERCENT,
+        f"the timings differ from the source, but other processes use {busy:.0f}% of the CPUs. "
+        "Repeat the experiment on an idle machine",
+    )

@@ -68,7 +68,9 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
         + f" ({'/'.join(f'{n:.2f}' for n in speedups.values())} times); writes/s "
         + "/".join(f"{n:,.0f}" for n in writes.values()),
         how=SERVICE_TIMES,
-        holds=all(abs(speedups[chain] / n - 1) <= TOLERANCE for chain, n in TARGET_SPEEDUPS.items())
+        numbers_agree=all(
+            abs(speedups[chain] / n - 1) <= TOLERANCE for chain, n in TARGET_SPEEDUPS.items()
+        )
         and max(writes.values()) <= 1.02 * writes["CRAQ-3"],
         note="The input is a service time of 48.7 us per read, "
         "derived from the paper's plain chain of three nodes. CRAQ's read speedups over"
@@ -156,7 +158,7 @@ def _measure_mixed_load(runner: ExperimentRunner) -> ClaimMeasurement:
         f"{plain[0].reads:,.0f} to {plain[-1].reads:,.0f}; at saturation {clean:.1%} "
         f"clean, {dirty:.1%} dirty",
         how=SERVICE_TIMES,
-        holds=_is_within_tolerance(first.reads, PAPER_READS_NO_WRITES)
+        numbers_agree=_is_within_tolerance(first.reads, PAPER_READS_NO_WRITES)
         and _is_within_tolerance(last.reads, PAPER_READS_SATURATED)
         and all(_is_within_tolerance(point.reads, PAPER_READS_PLAIN) for point in plain)
         and _is_within_tolerance(clean, PAPER_CLEAN_FRACTION)
@@ -246,6 +248,7 @@ def _plot_mixed_load(
 LATENCY_PLAN = "craq-latency"
 LATENCY_LENGTHS = (3, 6)
 LATENCY_WINDOW = MeasurementWindow(50 * MS, 1 * SECOND)
+MIN_SAMPLES = 20
 LIVE_PLAN = "craq-latency-live"
 LIVE_WINDOW = MeasurementWindow(1 * SECOND, 3 * SECOND)
 CLEAN, DIRTY, WRITE3, WRITE6 = "clean read", "dirty read", "write, chain of 3", "write, chain of 6"
@@ -265,7 +268,7 @@ def _measure_latency(runner: ExperimentRunner) -> ClaimMeasurement:
         WRITE3: select_ok_calls(three, "write", LATENCY_WINDOW),
         WRITE6: select_ok_calls(six, "write", LATENCY_WINDOW),
     }
-    medians = {kind: median_latency_ms(group) for kind, group in calls.items()}
+    medians = {kind: median_latency_ms(group, MIN_SAMPLES) for kind, group in calls.items()}
     _plot_latency(runner, calls)
     return ClaimMeasurement(
         paper="medians: " + _format_medians(PAPER_MS),
@@ -274,7 +277,7 @@ def _measure_latency(runner: ExperimentRunner) -> ClaimMeasurement:
         + f" (sample sizes: {len(clean):,}, {len(dirty):,}, "
         f"{len(calls[WRITE3])} and {len(calls[WRITE6])})",
         how=SERVICE_TIMES,
-        holds=_has_expected_order(medians, calls),
+        numbers_agree=_has_expected_order(medians),
         note="Only the order of the medians must match. The network latency of 0.22 ms is "
         "calibrated to a clean read, and the service times are those of figures 5 and "
         "8. A dirty read takes twice as long because the protocol "
@@ -302,12 +305,12 @@ def _measure_live_latency(runner: ExperimentRunner) -> ClaimMeasurement:
         WRITE3: select_ok_calls(three, "write", LIVE_WINDOW),
         WRITE6: select_ok_calls(six, "write", LIVE_WINDOW),
     }
-    medians = {kind: median_latency_ms(group) for kind, group in calls.items()}
+    medians = {kind: median_latency_ms(group, MIN_SAMPLES) for kind, group in calls.items()}
     return ClaimMeasurement(
         paper="medians: " + _format_medians(PAPER_MS),
         ours="medians: " + _format_medians(medians),
         how=LIVE,
-        holds=_has_expected_order(medians, calls),
+        numbers_agree=_has_expected_order(medians),
         note="Clean reads come from a run without writes. Dirty reads are those that the "
         "head served while three clients wrote the object continuously, so that it was "
         "rarely clean. All processes share one machine and disk, and a write waits for "
@@ -316,10 +319,8 @@ def _measure_live_latency(runner: ExperimentRunner) -> ClaimMeasurement:
     )
 
 
-def _has_expected_order(medians: dict[str, float], calls: dict[str, list[Call]]) -> bool:
-    """Return whether the medians rank as in the paper, with at least 20 operations each."""
-    is_ordered = medians[CLEAN] < medians[DIRTY] < medians[WRITE3] < medians[WRITE6]
-    return is_ordered and all(len(group) >= 20 for group in calls.values())
+def _has_expected_order(medians: dict[str, float]) -> bool:
+    return medians[CLEAN] < medians[DIRTY] < medians[WRITE3] < medians[WRITE6]
 
 
 def split_clean_and_dirty_reads(run: ExperimentRun) -> tuple[list[Call], list[Call]]:
@@ -399,7 +400,7 @@ def _measure_node_failure(runner: ExperimentRunner) -> ClaimMeasurement:
         + "; writes stall for "
         + ", ".join(f"{stall:,.0f} ms ({role})" for role, stall in write_stalls.items()),
         how=SERVICE_TIMES,
-        holds=all(abs(loss * n - 1) <= TOLERANCE for n, loss in loss_during.items())
+        numbers_agree=all(abs(loss * n - 1) <= TOLERANCE for n, loss in loss_during.items())
         and all(abs(loss) <= 0.02 for loss in loss_after.values())
         and all(500 <= stall <= 1200 for stall in write_stalls.values()),
         note="A node is killed at 2 s, restarts at 4 s, and rejoins as the tail. "

@@ -14,6 +14,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from bench.papers.conclusion import ClaimStatus, Conclusion, conclude
 from bench.papers.message_trace import MessageTrace, TracedSystem
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
@@ -36,6 +37,12 @@ from weaklink.harness.store.run_result import CheckOutcome, compare_with_expecte
 
 ROOT = Path(__file__).resolve().parents[2]
 PLANS_DIR = ROOT / "bench" / "papers" / "plans"
+# Every measurement depends on these checks, whatever its claim is about.
+RUN_CHECKS = ("invariants", "node-crashes", "faults-applied")
+
+
+class TooFewSamplesError(Exception):
+    """Too few operations succeeded for a statistic, so the claim is unknown."""
 
 
 class ExperimentRun(Struct, frozen=True):
@@ -49,16 +56,23 @@ class ExperimentRun(Struct, frozen=True):
     directory: Path | None = None
 
     def verdict(self, checker: str) -> str:
-        return self.checks[checker].verdict
+        """Return the verdict of a check, which is unknown if the check did not run."""
+        return self.checks[checker].verdict if checker in self.checks else Verdict.UNKNOWN
 
-    @property
-    def invariant_violation(self) -> str:
-        """The message of the violated invariant, or "" if all invariants held."""
-        outcome = self.checks.get("invariants")
-        return (
-            ""
-            if outcome is None or outcome.verdict == Verdict.VALID
-            else outcome.message or "invariant violated"
+    def assess(self, checker: str, expected: str = Verdict.VALID) -> Conclusion:
+        """Return what a check's verdict means for a claim that predicts `expected`.
+
+        A run without an expected anomaly does not refute that the anomaly is possible.
+        """
+        verdict, outcome = self.verdict(checker), self.checks.get(checker)
+        if verdict == expected:
+            return Conclusion()
+        status = ClaimStatus.VIOLATED if verdict == Verdict.INVALID else ClaimStatus.UNKNOWN
+        detail = outcome.message if outcome else "the check did not run"
+        if verdict == Verdict.VALID:
+            detail = "the expected anomaly did not occur"
+        return Conclusion(
+            status, f"`{checker}` in {self.plan.name}, seed {self.plan.seed}: {detail}"
         )
 
     def ok_calls(self, *fs: str, since: Nanos = 0, until: Nanos | None = None) -> list[Call]:
@@ -78,11 +92,16 @@ class ExperimentRun(Struct, frozen=True):
 
 
 class ExperimentRunner:
-    """Runs the plans of one claim. Plots go to `plot_dir`, and live runs to `results_dir`."""
+    """Runs the plans of one claim. Plots go to `plot_dir`, and live runs to `results_dir`.
+
+    Attributes:
+        conditions: The results of `RUN_CHECKS` in all runs so far.
+    """
 
     def __init__(self, plot_dir: Path, results_dir: Path) -> None:
         self.plot_dir = plot_dir
         self.results_dir = results_dir
+        self.conditions: list[Conclusion] = []
 
     def load_plan(self, name: str, *overrides: str) -> Plan:
         """Load a plan by name, and apply overrides in the syntax of `--set`."""
@@ -104,7 +123,7 @@ class ExperimentRunner:
             *overrides: Overrides in the syntax of `--set`. They apply only to a named plan.
             seed: The run's seed.
             trace: Whether to record all messages.
-            check: Whether to run the checkers. Invariant violations are always reported.
+            check: Whether to run all checkers, or only `RUN_CHECKS`.
             target_node: If not empty, the node for operations that do not name one.
         """
         loaded = self.load_plan(plan, *overrides) if isinstance(plan, str) else plan
@@ -124,13 +143,16 @@ class ExperimentRunner:
         interpreter = Interpreter(generator, loaded.concurrency, ops.append)
         driver_result = built.driver.drive(config, interpreter, lambda status: None)
         history = History(ops, node_states=driver_result.node_states)
-        results = CheckSuite(built.checkers, history).explain() if check else {}
+        checkers = {name: it for name, it in built.checkers.items() if check or name in RUN_CHECKS}
+        results = CheckSuite(checkers, history).explain()
         verdicts = {
             name: compare_with_expected(name, result, loaded.expect)
             for name, result in results.items()
         }
         verdicts["invariants"] = _make_invariants_outcome(driver_result)
-        return ExperimentRun(loaded, history, verdicts, driver_result.metrics, message_trace)
+        return self._record(
+            ExperimentRun(loaded, history, verdicts, driver_result.metrics, message_trace)
+        )
 
     def simulate_seeds(
         self, name: str, *overrides: str, seeds: Sequence[int]
@@ -146,9 +168,15 @@ class ExperimentRunner:
         result = run_plan(plan, RunOptions(results_dir=self.results_dir, started=started))
         assert result.directory is not None
         history = load_jsonl(result.directory / "history.jsonl")
-        return ExperimentRun(
-            plan, history, result.results, result.metrics, MessageTrace(), result.directory
+        return self._record(
+            ExperimentRun(
+                plan, history, result.results, result.metrics, MessageTrace(), result.directory
+            )
         )
+
+    def _record(self, run: ExperimentRun) -> ExperimentRun:
+        self.conditions += [run.assess(name) for name in RUN_CHECKS if name in run.checks]
+        return run
 
 
 def _route_to_node(node: NodeId, op: Op) -> Op:
@@ -178,7 +206,8 @@ class ClaimMeasurement(Struct, frozen=True):
         paper: The source's result, as text for the table.
         ours: The measured result, as text for the table.
         how: The measurement method, one of `METHODS`.
-        holds: Whether the results agree within the claim's tolerance.
+        numbers_agree: Whether the measured numbers match the source, within the claim's tolerance.
+        conditions: The verdicts and the evidence on which the claim depends.
         note: An explanation of the calibration, the method and any differences.
         plots: File names in the runner's `plot_dir`.
         data: The raw measurements, which are saved as JSON.
@@ -187,7 +216,8 @@ class ClaimMeasurement(Struct, frozen=True):
     paper: str
     ours: str
     how: str
-    holds: bool
+    numbers_agree: bool = True
+    conditions: tuple[Conclusion, ...] = ()
     note: str = ""
     plots: tuple[str, ...] = ()
     data: Any = None
@@ -218,7 +248,7 @@ class PaperClaim(Struct, frozen=True):
 class ClaimRow(Struct, frozen=True):
     """A claim and its result: one row of the table.
 
-    `found` is None if the experiment raised an error, and `broke` then describes the error.
+    `found` is None if the experiment did not finish.
     """
 
     name: str
@@ -227,31 +257,22 @@ class ClaimRow(Struct, frozen=True):
     says: str
     plans: tuple[str, ...]
     found: ClaimMeasurement | None
-    broke: str = ""
+    conclusion: Conclusion
     took_s: float = 0.0
     cpu_s: float = 0.0  # Excludes the node processes of a live experiment.
 
-    @property
-    def holds(self) -> bool:
-        """Whether the claim was measured and agrees with its source."""
-        return self.found is not None and self.found.holds
-
 
 def make_claim_row(
-    claim: PaperClaim,
-    measurement: ClaimMeasurement | None,
-    error: str = "",
-    duration_s: float = 0.0,
+    claim: PaperClaim, measurement: ClaimMeasurement | None, *conditions: Conclusion
 ) -> ClaimRow:
+    """Conclude a claim from its measurement, if there is one, and from further conditions."""
+    conclusion = (
+        conclude([*conditions, *measurement.conditions], numbers_agree=measurement.numbers_agree)
+        if measurement
+        else conclude(conditions)
+    )
     return ClaimRow(
-        claim.name,
-        claim.kind,
-        claim.source,
-        claim.statement,
-        claim.plans,
-        measurement,
-        error,
-        round(duration_s, 1),
+        claim.name, claim.kind, claim.source, claim.statement, claim.plans, measurement, conclusion
     )
 
 
@@ -278,11 +299,20 @@ def find_stale_reads(run: ExperimentRun) -> list[Call]:
     return stale_reads
 
 
-def all_have_verdict(
+def expect_verdict(
     runs: Sequence[ExperimentRun], checker: str, verdict: str = Verdict.VALID
-) -> bool:
-    """Return whether `checker` gave `verdict` in every run, and no invariant was violated."""
-    return all(run.verdict(checker) == verdict and not run.invariant_violation for run in runs)
+) -> Conclusion:
+    """Return the condition that `checker` gave `verdict` in every run."""
+    return conclude([run.assess(checker, verdict) for run in runs])
+
+
+def format_verdicts(
+    runs: Sequence[ExperimentRun], checker: str, verdict: str = Verdict.VALID
+) -> str:
+    """Count the runs with `verdict`, and any without a verdict: "9 of 10 runs (1 unknown)"."""
+    counts = Counter(run.verdict(checker) for run in runs)
+    unknown = f" ({counts[Verdict.UNKNOWN]} unknown)" if counts[Verdict.UNKNOWN] else ""
+    return f"{counts[verdict]} of {len(runs)} runs{unknown}"
 
 
 def count_ok_ops(runs: Iterable[ExperimentRun], *fs: str) -> int:
@@ -319,6 +349,8 @@ def find_detecting_seed(
 
     Seeds 1 to `max_seeds` are tried. `bug_override` enables the bug, as in "system.bug=NAME".
     """
+    # What the bug breaks must not count against the claim.
+    runner = ExperimentRunner(runner.plot_dir, runner.results_dir)
     buggy_plan = runner.load_plan(plan, bug_override)
     seeds = range(1, max_seeds + 1)
     return next(
@@ -329,6 +361,11 @@ def find_detecting_seed(
         ),
         0,
     )
+
+
+def format_detection(seed: int) -> str:
+    """Describe the result of `find_detecting_seed`."""
+    return f"is detected with seed {seed}" if seed else "is not detected"
 
 
 def join_numbers(numbers: Iterable[object]) -> str:
@@ -390,12 +427,20 @@ def longest_gap_ms(run: ExperimentRun, f: OpFunctions, window: MeasurementWindow
     return max(b - a for a, b in pairwise(boundaries)) / MS
 
 
-def median_latency_ms(calls: list[Call]) -> float:
-    """Return the median latency of the completed calls, or NaN if there are none."""
+def median_latency_ms(calls: list[Call], min_samples: int = 1) -> float:
+    """Return the median latency of the completed calls.
+
+    Raises:
+        TooFewSamplesError: If there are fewer than `min_samples`.
+    """
     latencies: list[Any] = [
         call.completion.time - call.invoke.time for call in calls if call.completion is not None
     ]
-    return median(latencies) / MS if latencies else float("nan")
+    if len(latencies) < min_samples:
+        raise TooFewSamplesError(
+            f"a median latency has {len(latencies)} samples, but needs {min_samples}"
+        )
+    return float(median(latencies) / MS)
 
 
 def find_plan_file(name: str) -> Path:

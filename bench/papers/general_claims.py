@@ -12,8 +12,9 @@ from bench.papers.experiment import (
     ExperimentRun,
     ExperimentRunner,
     PaperClaim,
-    all_have_verdict,
     count_ok_ops,
+    expect_verdict,
+    format_verdicts,
 )
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.checker import Verdict
@@ -37,17 +38,17 @@ def _measure_linearizability(runner: ExperimentRunner) -> ClaimMeasurement:
         for r in runner.simulate_seeds(plan, seeds=SEEDS)
     ]
     stale_runs = runner.simulate_seeds("zookeeper-stale-reads", seeds=SEEDS)
-    invalid = sum(run.verdict("linearizable") == Verdict.INVALID for run in stale_runs)
-    valid = sum(run.verdict("linearizable") == "valid" for run in runs)
     return ClaimMeasurement(
         paper="there is a total order of operations, consistent with real time, in which "
         "every read sees the latest preceding write",
-        ours=f"CRAQ and Raft under partitions: linearizable in {valid} of {len(runs)} runs "
-        f"({count_ok_ops(runs):,} operations); ZooKeeper's plain reads under a "
-        f"partition: not linearizable in {invalid} of {len(stale_runs)}",
+        ours=f"CRAQ and Raft under partitions: {count_ok_ops(runs):,} operations, linearizable in "
+        f"{format_verdicts(runs, 'linearizable')}; ZooKeeper's plain reads under a partition: "
+        f"not linearizable in {format_verdicts(stale_runs, 'linearizable', Verdict.INVALID)}",
         how=SIMULATION,
-        holds=all_have_verdict(runs, "linearizable")
-        and all_have_verdict(stale_runs, "linearizable", Verdict.INVALID),
+        conditions=(
+            expect_verdict(runs, "linearizable"),
+            expect_verdict(stale_runs, "linearizable", Verdict.INVALID),
+        ),
         note="The claim is the definition of linearizability. The experiment shows that CRAQ and "
         "Raft satisfy it, and that ZooKeeper's plain reads do not. "
         "In ZooKeeper, a read returned a value that had already been overwritten. The "
@@ -72,7 +73,7 @@ def _measure_slow_replica(runner: ExperimentRunner) -> ClaimMeasurement:
         "message delay: "
         + "; ".join(f"{name} {a:.1f} → {b:.1f} ms" for name, (a, b) in medians.items()),
         how=SIMULATION,
-        holds=all(increase_ms[name] > DELAY_MS for name in chains)
+        numbers_agree=all(increase_ms[name] > DELAY_MS for name in chains)
         and all(increase_ms[name] < 1.0 for name in quorum_systems),
         note="The slow replica is the middle of the chain, or a follower. Every message "
         "between it and another node takes 50 ms longer. A chain write enters and "

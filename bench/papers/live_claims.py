@@ -11,6 +11,7 @@ from itertools import pairwise
 from typing import Any
 
 from bench.papers import plot
+from bench.papers.conclusion import require_evidence
 from bench.papers.experiment import (
     FIGURE,
     LIVE,
@@ -20,6 +21,7 @@ from bench.papers.experiment import (
     MeasurementWindow,
     PaperClaim,
     compute_rate_series,
+    expect_verdict,
     median_latency_ms,
     ops_per_second,
 )
@@ -48,11 +50,10 @@ def _measure_chain_recovery(runner: ExperimentRunner) -> ClaimMeasurement:
             if label in writes
         ),
         how=LIVE,
-        holds=len(writes) == 3
-        and all(reads[label] < writes[label] < MAX_STALL for label in kills)
-        and all(
-            run.verdict(name) == "valid"
-            for name in ("linearizable", "node-crashes", "faults-applied")
+        numbers_agree=all(reads[label] < writes[label] < MAX_STALL for label in writes),
+        conditions=(
+            expect_verdict([run], "linearizable"),
+            require_evidence(len(writes) == 3, "the head, middle and tail were not all killed"),
         ),
         note="For each kill, the stall is measured as the longest time without a successful "
         "response. It includes any pauses of the test machine."
@@ -95,12 +96,8 @@ def _measure_slow_replica(runner: ExperimentRunner) -> ClaimMeasurement:
         "message delay: "
         + "; ".join(f"{name} {a:.1f} → {b:.1f} ms" for name, (a, b) in latencies_ms.items()),
         how=LIVE,
-        holds=latencies_ms["chain"][1] > latencies_ms["chain"][0] + 80
-        and latencies_ms["Raft"][1] < latencies_ms["Raft"][0] + 25
-        and all(
-            run.verdict("node-crashes") == run.verdict("faults-applied") == "valid"
-            for run in runs.values()
-        ),
+        numbers_agree=latencies_ms["chain"][1] > latencies_ms["chain"][0] + 80
+        and latencies_ms["Raft"][1] < latencies_ms["Raft"][0] + 25,
         note="This experiment runs shorter versions of the `slow-replica` plans with real "
         "processes. "
         "Proxies delay every message on one replica's links by 50 ms. For Raft, only "
@@ -144,6 +141,7 @@ def _measure_zookeeper_failover(runner: ExperimentRunner) -> ClaimMeasurement:
         role: _find_longest_stall(run, WRITE_FUNCTIONS, fault.start)
         for role, fault in faults.items()
     }
+    killed_both = set(faults) == {"follower", "leader"}
     return ClaimMeasurement(
         paper="a follower failure costs about its share of the reads; after a leader "
         "failure, an election takes under 200 ms and throughput recovers",
@@ -155,12 +153,13 @@ def _measure_zookeeper_failover(runner: ExperimentRunner) -> ClaimMeasurement:
             if role in faults
         ),
         how=LIVE,
-        holds=set(faults) == {"follower", "leader"}
+        numbers_agree=killed_both
         and all(fraction > 0.5 for fraction in fractions.values())
         and dips["follower"] > dips["leader"]
-        and stalls["follower"] < stalls["leader"] < MAX_STALL
-        and all(
-            run.verdict(name) == "valid" for name in ("zookeeper", "node-crashes", "faults-applied")
+        and stalls["follower"] < stalls["leader"] < MAX_STALL,
+        conditions=(
+            expect_verdict([run], "zookeeper"),
+            require_evidence(killed_both, "a follower and the leader were not both killed"),
         ),
         note="The experiment uses five servers, ten clients and 30 % writes. The baseline of "
         f"{baseline:,.0f} "

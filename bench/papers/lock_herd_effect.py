@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from bench.papers import plot
 from bench.papers.experiment import (
     EXACT_COUNT,
     FIGURE,
     ClaimMeasurement,
+    ExperimentRun,
     ExperimentRunner,
     PaperClaim,
+    expect_verdict,
 )
 from weaklink.checker.zookeeper_recipes.herd_effect import expected_message_count
 
@@ -23,23 +23,14 @@ COLORS = {"simple": plot.RED, "scalable": plot.BLUE}
 FORMULAS = {"simple": "1.5 n² + 0.5 n", "scalable": "6 n − 3"}
 
 
-def count_lock_messages(runner: ExperimentRunner, kind: str, clients: int) -> dict[str, Any]:
-    """Simulate a lock recipe, and return the verdict and data of the `messages` check.
-
-    `kind` is "simple" or "scalable". The check counts the clients' requests and watch events.
-    """
-    run = runner.simulate(
-        PLANS[kind],
-        f"concurrency={clients}",
-        f"nodes={3 if clients < SINGLE_SERVER_THRESHOLD else 1}",
-    )
-    outcome = run.checks["messages"]
-    assert not run.invariant_violation, run.invariant_violation
-    return {"kind": kind, "verdict": outcome.verdict, **outcome.data}
+def _simulate_lock(runner: ExperimentRunner, kind: str, clients: int) -> ExperimentRun:
+    nodes = 3 if clients < SINGLE_SERVER_THRESHOLD else 1
+    return runner.simulate(PLANS[kind], f"concurrency={clients}", f"nodes={nodes}")
 
 
 def _measure_lock_messages(runner: ExperimentRunner) -> ClaimMeasurement:
-    counts = [count_lock_messages(runner, kind, n) for kind in PLANS for n in CLIENT_COUNTS]
+    runs = [(kind, _simulate_lock(runner, kind, n)) for kind in PLANS for n in CLIENT_COUNTS]
+    counts = [{"kind": kind, **run.checks["messages"].data} for kind, run in runs]
     measured = {(c["kind"], c["n"]): c["messages"] for c in counts}
     _plot_lock_messages(runner, measured)
     matches_formula = all(
@@ -59,7 +50,8 @@ def _measure_lock_messages(runner: ExperimentRunner) -> ClaimMeasurement:
             for kind, name in (("simple", "simple"), ("scalable", "sequential"))
         ),
         how=EXACT_COUNT,
-        holds=matches_formula and matches_paper and all(c["verdict"] == "valid" for c in counts),
+        numbers_agree=matches_formula and matches_paper,
+        conditions=(expect_verdict([run for _, run in runs], "messages"),),
         note="The counts include requests and watch events, but not replies. The unmodified "
         "recipes run on three simulated servers, or on one for n = 1,000, which does "
         "not affect the counts. Every plotted point equals its formula exactly; "

@@ -9,7 +9,10 @@ from itertools import pairwise
 
 from msgspec import Struct
 
-from bench.papers.experiment import ExperimentRun, ExperimentRunner
+from bench.papers.experiment import (
+    ExperimentRun,
+    ExperimentRunner,
+)
 from bench.papers.message_trace import MessageEvent
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.history.node_state import NodeId
@@ -82,7 +85,6 @@ BACKGROUND_KINDS = frozenset(
 def count_messages(runner: ExperimentRunner, plan: str, *overrides: str) -> MessagesPerOp:
     """Simulate a plan with one client and one operation type, and count messages per operation."""
     run = runner.simulate(plan, *overrides, trace=True, check=False)
-    assert not run.invariant_violation, run.invariant_violation
     assert run.plan.concurrency == 1
     since, until = _find_idle_bounds(run)
     operations = len(run.ok_calls(since=since, until=until))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from bench.papers.conclusion import require_evidence
 from bench.papers.experiment import (
     EXACT_COUNT,
     LECTURE,
@@ -12,10 +13,12 @@ from bench.papers.experiment import (
     ExperimentRun,
     ExperimentRunner,
     PaperClaim,
-    all_have_verdict,
     count_ok_ops,
+    expect_verdict,
     find_detecting_seed,
     find_stale_reads,
+    format_detection,
+    format_verdicts,
     join_numbers,
     sum_metric,
 )
@@ -41,7 +44,6 @@ def _measure_local_reads(runner: ExperimentRunner) -> ClaimMeasurement:
         count_ok_ops(partition_runs, "read"),
     )
     guarantee_runs = runner.simulate_seeds("zookeeper-guarantee", seeds=SEEDS)
-    valid_runs = sum(all_have_verdict([run], "zookeeper") for run in guarantee_runs)
     leader_sent = [counts.max_sent("AppendEntries", "CommitNotice") for counts in writes]
     return ClaimMeasurement(
         paper="writes go through the leader; reads are local and may be stale; more servers "
@@ -51,12 +53,14 @@ def _measure_local_reads(runner: ExperimentRunner) -> ClaimMeasurement:
         f"a write takes {join_numbers(counts.total for counts in writes)}, of which the "
         f"leader sends {join_numbers(leader_sent)}; {stale_reads:,} of {total_reads:,} "
         "reads were stale with one server partitioned; writes were linearizable in "
-        f"{valid_runs} of {len(guarantee_runs)} runs with faults",
+        f"{format_verdicts(guarantee_runs, 'zookeeper')} with faults",
         how=EXACT_COUNT,
-        holds=all(counts.total == 2 for counts in reads)
-        and all(m == 2 * (n - 1) for n, m in zip(ENSEMBLE_SIZES, leader_sent, strict=True))
-        and stale_reads > 0
-        and all_have_verdict(guarantee_runs, "zookeeper"),
+        numbers_agree=all(counts.total == 2 for counts in reads)
+        and all(m == 2 * (n - 1) for n, m in zip(ENSEMBLE_SIZES, leader_sent, strict=True)),
+        conditions=(
+            expect_verdict(guarantee_runs, "zookeeper"),
+            require_evidence(stale_reads > 0, "no read was stale"),
+        ),
         note="Messages are counted per operation for one client that is connected to a follower. "
         "Each "
         "additional server adds read capacity, but increases the leader's work per "
@@ -75,21 +79,22 @@ def _measure_client_order(runner: ExperimentRunner) -> ClaimMeasurement:
         bug: find_detecting_seed(runner, plan, f"system.bug={bug}", "zookeeper")
         for bug, plan in bugs.items()
     }
-    in_order = all_have_verdict(runs, "zookeeper")
     return ClaimMeasurement(
         paper="a client's operations execute in FIFO order; its reads are monotonic across "
         "servers; it reads its own writes",
         ours=f"{operations:,} operations, up to 6 pipelined per session, and {moves} session "
-        f"moves between servers: {'none' if in_order else 'SOME'} out of order",
+        f"moves between servers: in order in {format_verdicts(runs, 'zookeeper')}",
         how=SIMULATION,
-        holds=in_order and moves > 0 and all(detecting_seeds.values()),
+        conditions=(
+            expect_verdict(runs, "zookeeper"),
+            require_evidence(moves > 0, "no session moved between servers"),
+            require_evidence(all(detecting_seeds.values()), "a seeded bug was not detected"),
+        ),
         note=f"The `zookeeper` checker verified {len(runs)} runs with kills, partitions and slow "
         "links. "
         "To confirm that the checker detects violations, we also enabled deliberately "
         "added bugs: "
-        + " and ".join(
-            f"`{bug}` is detected with seed {seed}" for bug, seed in detecting_seeds.items()
-        )
+        + " and ".join(f"`{bug}` {format_detection(seed)}" for bug, seed in detecting_seeds.items())
         + ".",
     )
 
@@ -116,11 +121,12 @@ def _measure_sync_reads(runner: ExperimentRunner) -> ClaimMeasurement:
         f"{total_reads[2]:,} under all partition types; messages per read at a follower, "
         f"with three servers: {messages[0]} plain, {messages[1]} with sync",
         how=EXACT_COUNT,
-        holds=stale_reads[0] > 0
-        and stale_reads[1] == stale_reads[2] == 0
-        and all_have_verdict(plain, "linearizable", Verdict.INVALID)
-        and all_have_verdict([*synced, *fault_runs], "linearizable")
-        and messages[1] > messages[0],
+        numbers_agree=stale_reads[1] == stale_reads[2] == 0 and messages[1] > messages[0],
+        conditions=(
+            expect_verdict(plain, "linearizable", Verdict.INVALID),
+            expect_verdict([*synced, *fault_runs], "linearizable"),
+            require_evidence(stale_reads[0] > 0, "no plain read was stale"),
+        ),
         note="The same plan runs with and without sync. One of three servers is partitioned "
         "for ten seconds, and a third of the clients read from it. With sync, that "
         "server cannot serve reads during the partition. The message count includes the "
@@ -146,9 +152,11 @@ def _measure_ready_file(runner: ExperimentRunner) -> ClaimMeasurement:
         f"{sum_metric(watched, 'config', 'reads'):,} reads mixed two configurations; "
         f"without it, {mixed} of {sum_metric(unwatched, 'config', 'reads'):,}",
         how=SIMULATION,
-        holds=all_have_verdict(watched, "config")
-        and all_have_verdict(unwatched, "config", Verdict.INVALID)
-        and mixed > 0,
+        conditions=(
+            expect_verdict(watched, "config"),
+            expect_verdict(unwatched, "config", Verdict.INVALID),
+            require_evidence(mixed > 0, "no read without the watch mixed two configurations"),
+        ),
         note="One writer repeatedly updates a configuration of five parts with pipelined "
         "requests, while servers are partitioned, killed and paused.",
     )
@@ -169,21 +177,24 @@ def _measure_counter(runner: ExperimentRunner) -> ClaimMeasurement:
         f"{herd.checks['retries'].data['refused']} attempts rejected, final value "
         f"{herd.checks['counter'].data['total']}",
         how=EXACT_COUNT,
-        holds=all_have_verdict([*runs, herd], "counter")
-        and acknowledged <= value <= acknowledged + unknown
-        and herd.checks["counter"].data["total"] == 30
-        and detecting_seed > 0,
+        numbers_agree=acknowledged <= value <= acknowledged + unknown
+        and herd.checks["counter"].data["total"] == 30,
+        conditions=(
+            expect_verdict([*runs, herd], "counter"),
+            require_evidence(detecting_seed > 0, "the seeded bug was not detected"),
+        ),
         note=f"The experiment consists of {len(runs)} runs with kills, partitions and pauses. "
         "Each acknowledged "
-        "increment produced a distinct value. With a seeded bug that omits the version, "
-        f"the checker reports lost increments with seed {detecting_seed}.",
+        "increment produced a distinct value. A seeded bug that omits the version "
+        f"{format_detection(detecting_seed)}.",
     )
 
 
 def _measure_herd_effect(runner: ExperimentRunner) -> ClaimMeasurement:
-    simple = runner.simulate("recipes/herd-simple").checks["messages"].data["messages"]
-    sequential = runner.simulate("recipes/herd-scalable").checks["messages"].data["messages"]
-    counter = runner.simulate("recipes/counter-herd").checks["retries"].data["requests"]
+    lock_runs = [runner.simulate(f"recipes/herd-{kind}") for kind in ("simple", "scalable")]
+    simple, sequential = (run.checks["messages"].data["messages"] for run in lock_runs)
+    counter_run = runner.simulate("recipes/counter-herd")
+    counter = counter_run.checks["retries"].data["requests"]
     torn_runs = runner.simulate_seeds("recipes/lock-no-atomicity", seeds=SEEDS)
     repair_runs = runner.simulate_seeds("recipes/lock-repair", seeds=SEEDS)
     torn_count = sum_metric(torn_runs, "atomicity", "torn")
@@ -197,10 +208,14 @@ def _measure_herd_effect(runner: ExperimentRunner) -> ClaimMeasurement:
         f"{sum_metric(repair_runs, 'atomicity', 'torn')} times, with "
         f"{sum_metric(repair_runs, 'atomicity', 'repaired')} repairs",
         how=EXACT_COUNT,
-        holds=(simple, counter, sequential) == (1365, 930, 177)
-        and torn_count > 0
-        and all_have_verdict(torn_runs, "atomicity", Verdict.INVALID)
-        and all_have_verdict(repair_runs, "atomicity"),
+        numbers_agree=(simple, counter, sequential) == (1365, 930, 177),
+        conditions=(
+            expect_verdict(lock_runs, "messages"),
+            expect_verdict([counter_run], "retries"),
+            expect_verdict(torn_runs, "atomicity", Verdict.INVALID),
+            expect_verdict(repair_runs, "atomicity"),
+            require_evidence(torn_count > 0, "no lock holder saw a partial update"),
+        ),
         note="The experiment `lock-counts` covers more clients, and "
         "docs/benchmarks/herd-effect.md derives the message counts. To test atomicity, the lock "
         "holder makes three writes, and crashes partway through them in one of seven critical "

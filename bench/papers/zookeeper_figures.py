@@ -89,7 +89,7 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
         f"{_format_percentage(fitted_crossover)}; with one linear fit, consecutive "
         f"ensemble sizes cross at {', '.join(map(_format_percentage, crossovers))}",
         how=SERVICE_TIMES,
-        holds=_is_within_tolerance(reads, PAPER_READS)
+        numbers_agree=_is_within_tolerance(reads, PAPER_READS)
         and _is_within_tolerance(writes, PAPER_WRITES)
         and all(reads[a] < reads[b] and writes[a] > writes[b] for a, b in pairwise(ENSEMBLE_SIZES))
         and all(crossover is not None for crossover in crossovers)
@@ -212,7 +212,7 @@ def _measure_failover(runner: ExperimentRunner) -> ClaimMeasurement:
         "ms, and throughput recovers to "
         f"{_total_ops_per_second(run, AFTER_ELECTION) / baseline:.0%}",
         how=SERVICE_TIMES,
-        holds=abs(loss - expected_loss) <= LOSS_TOLERANCE and stall_ms < MAX_ELECTION_MS,
+        numbers_agree=abs(loss - expected_loss) <= LOSS_TOLERANCE and stall_ms < MAX_ELECTION_MS,
         note="The election timeout is random, from 80 to 160 ms. Service times are four "
         "times those of the experiment `zookeeper-figure-5`, which does not affect the "
         "throughput ratios. The workload has 10 % writes instead of the paper's 30 %, "

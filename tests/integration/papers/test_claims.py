@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
 import pytest
 
-from bench.papers import cli as commands, experiment, report
+from bench.papers import cli as commands, experiment, report, zookeeper_claims
 from bench.papers.__main__ import main
+from bench.papers.conclusion import ClaimStatus, Conclusion, conclude
 from bench.papers.experiment import (
     EXACT_COUNT,
     FIGURE,
@@ -49,8 +51,9 @@ CHEAP_CLAIMS = ("cr-latency", pytest.param("herd", marks=pytest.mark.real))
 @pytest.mark.parametrize("name", CHEAP_CLAIMS)
 def test_cheap_claim_holds(name: str, tmp_path: Path) -> None:
     claim = next(claim for claim in CLAIMS if claim.name == name)
-    measurement = claim.measure(ExperimentRunner(tmp_path, tmp_path))
-    assert measurement.holds, measurement
+    runner = ExperimentRunner(tmp_path, tmp_path)
+    measurement = claim.measure(runner)
+    assert make_claim_row(claim, measurement, *runner.conditions).conclusion == Conclusion()
     assert measurement.how in METHODS
     assert all((tmp_path / plot).stat().st_size for plot in measurement.plots)
     msgspec.json.encode(measurement)
@@ -66,7 +69,7 @@ def test_latency_claim_fails_with_different_service_times(tmp_path: Path) -> Non
 
     claim = next(claim for claim in CLAIMS if claim.name == "cr-latency")
     measurement = claim.measure(SlowerUpdateLab(tmp_path, tmp_path))
-    assert not measurement.holds
+    assert make_claim_row(claim, measurement).conclusion.status == "violated"
     assert "96 ms" in measurement.ours
 
 
@@ -83,19 +86,100 @@ def test_command_measures_claims_in_worker_processes(
     assert "](./slow-replica.png)" in (tmp_path / "claims" / "claims.md").read_text()
 
 
-def test_exception_in_a_claim_is_reported_as_not_measured(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def raise_error(lab: ExperimentRunner) -> ClaimMeasurement:
+Experiment = Callable[[ExperimentRunner], ClaimMeasurement]
+
+
+def conclude_experiment(measure: Experiment, directory: Path, live: bool = False) -> Conclusion:
+    (directory / "rows").mkdir()
+    claim = PaperClaim("some", FIGURE, "a paper", "It is so.", (), measure, live)
+    return commands._measure_claim(claim, directory).conclusion
+
+
+def test_exception_in_a_claim_is_an_error(tmp_path: Path) -> None:
+    def measure(runner: ExperimentRunner) -> ClaimMeasurement:
         raise ValueError("no such thing")
 
-    broken = PaperClaim("broken", FIGURE, "nowhere", "Nothing.", (), raise_error)
-    monkeypatch.setattr(commands, "CLAIMS", (*CLAIMS, broken))
-    (tmp_path / "rows").mkdir()
-    result = commands._measure_and_save(tmp_path, "broken")
-    assert not result.holds
-    assert result.broke.startswith("ValueError: no such thing")
-    assert "**not measured**" in report.format_markdown([result], "claims")
+    conclusion = conclude_experiment(measure, tmp_path)
+    assert conclusion.status == "error" and "no such thing" in conclusion.reason
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(
+    ("conditions", "numbers_agree", "expected"),
+    [
+        ("holds", True, "holds"),
+        ("holds", False, "violated"),
+        ("holds unknown", True, "unknown"),
+        ("unknown", False, "unknown"),
+        ("unknown violated holds", True, "violated"),
+        ("violated error", True, "violated"),
+    ],
+)
+def test_violation_outranks_missing_evidence_which_outranks_numbers(
+    conditions: str, numbers_agree: bool, expected: str
+) -> None:
+    parsed = [Conclusion(ClaimStatus(status)) for status in conditions.split()]
+    assert conclude(parsed, numbers_agree=numbers_agree).status == expected
+
+
+@pytest.mark.parametrize(
+    ("override", "expected"),
+    [
+        ("thresholds.min_ok_ops=10", "holds"),
+        ("thresholds.min_ok_ops=100000", "unknown"),
+        ("system.bug=read-passes-own-write", "violated"),
+    ],
+)
+def test_client_order_tells_unknown_from_violated(
+    override: str, expected: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(zookeeper_claims, "SEEDS", [1])
+    monkeypatch.setattr(zookeeper_claims, "find_detecting_seed", lambda *arguments: 1)
+    monkeypatch.setattr(experiment, "load_plan", lambda path, _: load_plan(path, [override]))
+    claim = next(claim for claim in CLAIMS if claim.name == "client-order")
+    assert conclude_experiment(claim.measure, tmp_path).status == expected
+
+
+def test_numbers_from_a_run_without_its_fault_prove_nothing(tmp_path: Path) -> None:
+    def measure(runner: ExperimentRunner) -> ClaimMeasurement:
+        runner.simulate("slow-replica-raft", "time_limit=2s", check=False)
+        return ClaimMeasurement("no delay", "no delay", EXACT_COUNT)
+
+    assert conclude_experiment(measure, tmp_path).status == "unknown"
+
+
+def test_median_without_samples_is_unknown(tmp_path: Path) -> None:
+    def measure(runner: ExperimentRunner) -> ClaimMeasurement:
+        return ClaimMeasurement("1", "", EXACT_COUNT, experiment.median_latency_ms([]) == 1)
+
+    assert conclude_experiment(measure, tmp_path).status == "unknown"
+
+
+@pytest.mark.parametrize(
+    ("live", "cpu_percent", "expected"),
+    [(True, 2, "violated"), (True, 90, "unknown"), (False, 90, "violated")],
+)
+def test_live_timings_refute_a_claim_only_on_an_idle_machine(
+    live: bool, cpu_percent: int, expected: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("psutil.cpu_percent", lambda interval: cpu_percent)
+    measurement = ClaimMeasurement("1 ms", "2 ms", experiment.LIVE, numbers_agree=False)
+    assert conclude_experiment(lambda runner: measurement, tmp_path, live).status == expected
+
+
+@pytest.mark.parametrize(
+    ("status", "exit_code"), [("holds", 0), ("violated", 1), ("unknown", 2), ("error", 255)]
+)
+def test_command_fails_unless_every_claim_holds(
+    status: str, exit_code: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rows = [
+        make_claim_row(CLAIMS[0], None, Conclusion(ClaimStatus(status), "the reason")),
+        make_claim_row(CLAIMS[1], None, Conclusion()),
+    ]
+    monkeypatch.setattr(commands, "_measure_in_workers", lambda *arguments: rows)
+    assert main(["--results-dir", str(tmp_path)]) == exit_code
+    assert ("the reason" in (tmp_path / "claims/claims.md").read_text()) == bool(exit_code)
 
 
 def test_unknown_claim_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
@@ -105,7 +189,7 @@ def test_unknown_claim_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> N
 
 def test_page_marks_claim_that_does_not_hold() -> None:
     claim = PaperClaim("some", FIGURE, "a paper", "It is so.", (), lambda lab: measurement)
-    measurement = ClaimMeasurement("1", "2", EXACT_COUNT, holds=False)
+    measurement = ClaimMeasurement("1", "2", EXACT_COUNT, numbers_agree=False)
     text = report.format_markdown([make_claim_row(claim, measurement)], "claims")
     assert "| [some](claims/details.md#some) | a paper | 1 | 2 | exact count |  | **no** |" in text
     assert "0 of 1 claims hold." in text
