@@ -2,36 +2,93 @@ name: nightly
 on:
   schedule: [{cron: "17 3 * * *"}]
   workflow_dispatch:
+permissions:
+  contents: read
+concurrency: nightly  # One run at a time, because each uses the previous results.
 env:
-  CHAOS: .venv/bin/weaklink chaos plans/craq plans/demo plans/faults plans/raft plans/zookeeper plans/zookeeper/recipes --max-time 30m --junit-xml results/chaos.xml
+  PLANS: plans/craq plans/demo plans/faults plans/raft plans/zookeeper plans/zookeeper/recipes
 jobs:
-  night:
+  search:
+    name: ${{ matrix.name }}
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 150
     strategy:
       fail-fast: false
       matrix:
         include:
-          - {name: tests, run: make night BUDGET=60m}
-          - {name: sim, run: make .venv/ready && $CHAOS --driver sim}
-          - {name: live, run: make .venv/ready && $CHAOS --driver live}
+          - {name: fuzz-craq, arguments: fuzz craq --driver sim --max-time 30m}
+          - {name: fuzz-raft, arguments: fuzz raft --driver sim --max-time 30m}
+          - {name: fuzz-zookeeper, arguments: fuzz zookeeper --driver sim --max-time 30m}
+          - {name: chaos-sim, arguments: chaos $PLANS --driver sim --max-time 30m}
+          # Live plans run one at a time, and the search passes only if all of them ran.
+          - {name: chaos-live, arguments: chaos $PLANS --driver live --max-time 100m}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with: {python-version: "3.11"}
-      - uses: actions/cache/restore@v4  # saved failures are retried first
+      - run: make .venv/ready
+      - name: Restore previous results, whose failures are retried first
+        uses: actions/cache/restore@v4
         with:
           path: results
-          key: results-${{ matrix.name }}-${{ github.run_id }}
+          key: results-${{ matrix.name }}-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: results-${{ matrix.name }}-
-      - run: ${{ matrix.run }}
-      - if: always() && matrix.name != 'tests'
+      - name: Search for bugs
+        timeout-minutes: 120  # If the search hangs, this leaves time for the remaining steps.
+        run: .venv/bin/weaklink ${{ matrix.arguments }} --junit-xml results/junit.xml
+      - name: Publish the summary
+        if: always()
         run: .venv/bin/weaklink github
-      - if: always()
+      - name: Upload the triage page, index.html, with its plots and reports
+        if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.name }}-${{ github.run_attempt }}
+          if-no-files-found: error
+          path: |
+            results
+            !results/current
+            !results/latest
+            !results/*/latest
+            !results/*/*/*/data*
+      - name: Save the results for the next run
+        if: always()
         uses: actions/cache/save@v4
         with:
           path: results
-          key: results-${{ matrix.name }}-${{ github.run_id }}
+          key: results-${{ matrix.name }}-${{ github.run_id }}-${{ github.run_attempt }}
+  # The live experiments compare timings, so nothing else may run on their machine.
+  claims:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.11"}
+      - run: make .venv/ready
+      - name: Measure the claims of the lectures and papers
+        timeout-minutes: 45
+        run: .venv/bin/python -m bench.papers
+      - name: Upload the table, claims.md, with its plots
+        if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: claims-${{ github.run_attempt }}
+          if-no-files-found: error
+          path: |
+            results/claims
+            !results/claims/runs/current
+            !results/claims/runs/latest
+            !results/claims/runs/*/latest
+            !results/claims/runs/*/*/*/data*
+  tests:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.11"}
+      - run: make night BUDGET=60m
       - if: failure()
         uses: actions/upload-artifact@v4
-        with: {name: "results-${{ matrix.name }}", path: results/}
+        with: {name: "tests-${{ github.run_attempt }}", path: results/}

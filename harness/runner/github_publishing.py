@@ -101,7 +101,7 @@ def publish_results(
             except InfrastructureError as error:
                 errors.append(f"Could not file issues, which requires `issues: write`: {error}")
         triage = load_triage(results_dir)
-        write_index(results_dir)
+    write_index(results_dir)  # To add the issues, and because a search that was killed wrote none.
     summary, output = text.format_job_summary(triage, links, errors), []
     if path := os.environ.get("GITHUB_STEP_SUMMARY"):
         _append_job_summary(path, summary)

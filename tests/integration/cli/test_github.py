@@ -13,7 +13,6 @@ import sys
 import threading
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from fnmatch import fnmatch
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
@@ -23,6 +22,7 @@ import pytest
 import yaml
 from markdown_it import MarkdownIt
 
+from tests.support.github_artifacts import copy_artifact
 from tests.support.paths import ROOT
 from tests.unit.harness.store.test_triage import (
     FAILS_OFTEN,
@@ -302,16 +302,7 @@ class FakeActionsRunner:
                 self._caches[inputs["key"]] = self.job_dir / "cache"
                 shutil.copytree(workspace / inputs["path"], self.job_dir / "cache", symlinks=True)
             case "upload-artifact":
-                top, *excluded = inputs["path"].split()
-
-                def ignore(directory: str, names: list[str]) -> list[str]:
-                    inner = Path(directory).relative_to(workspace)
-                    paths = {name: f"!{inner / name}" for name in names}
-                    return [
-                        n for n in names if any(fnmatch(paths[n], pattern) for pattern in excluded)
-                    ]
-
-                shutil.copytree(workspace / top, self.job_dir / "artifact", ignore=ignore)
+                copy_artifact(workspace, inputs["path"], self.job_dir / "artifact")
             case action:
                 raise AssertionError(f"no such action: {action}")
         return 0

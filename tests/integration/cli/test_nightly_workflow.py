@@ -1,27 +1,133 @@
-"""The nightly workflow names every plan for the bundled systems, and no other."""
+"""The nightly workflow has valid commands, covers the bundled systems, and uploads its results."""
 
 from __future__ import annotations
 
+import html
+import re
 import shlex
-from itertools import takewhile
+import shutil
+from pathlib import Path
+from string import Template
+from typing import Any
+from urllib.parse import unquote, urlsplit
 
 import pytest
 import yaml
 
+from bench.papers.__main__ import measure
+from tests.support.github_artifacts import copy_artifact
 from tests.support.paths import ROOT
+from weaklink.harness.base.durations import SECOND, parse_duration
+from weaklink.harness.cli.app import app
+from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.runner import plan_loader
 from weaklink.systems import REGISTRY
 
-pytestmark = pytest.mark.quick
+WORKFLOW = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())
+JOBS = WORKFLOW["jobs"]
+SEARCHES = {it["name"]: it["arguments"] for it in JOBS["search"]["strategy"]["matrix"]["include"]}
+LIVE_RUN_OVERHEAD = 10 * SECOND  # To start the nodes, read the final state and check the history.
 
 
-def test_nightly_chaos_command_runs_all_plans_for_bundled_systems() -> None:
-    workflow = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())
-    _, command, *arguments = shlex.split(workflow["env"]["CHAOS"])
-    names = takewhile(lambda argument: not argument.startswith("--"), arguments)
-    selected = [path for name in names for path in plan_loader.find_plan_files(str(ROOT / name))]
-    plans = plan_loader.list_plans_recursively(ROOT / "plans")
-    expected = [path for path in plans if read_plan(path).system.name in REGISTRY]
-    assert command == "chaos" and expected
-    assert sorted(selected) == sorted(expected)
+def find_step(job: str, text: str) -> dict[str, Any]:
+    (step,) = (it for it in JOBS[job]["steps"] if text in it.get("run", it.get("uses")))
+    return step
+
+
+def expand_command(step: dict[str, Any], search: str) -> list[str]:
+    command = step["run"].replace("${{ matrix.arguments }}", SEARCHES[search])
+    return shlex.split(Template(command).substitute(WORKFLOW["env"]))
+
+
+def parse_command(command: list[str]) -> dict[str, Any]:
+    """Return the parameters of a command, or raise an exception if it is not valid."""
+    match command:
+        case [".venv/bin/weaklink", name, *arguments]:
+            return app.commands[name].make_context(name, arguments).params
+        case [".venv/bin/python", "-m", "bench.papers", *arguments]:
+            return measure.make_context("papers", arguments).params
+        case ["make", target, *_] if f"\n{target}:" in (ROOT / "Makefile").read_text():
+            return {}
+    raise AssertionError(f"unknown command: {command}")
+
+
+def parse_search(search: str) -> dict[str, Any]:
+    return parse_command(expand_command(find_step("search", "matrix.arguments"), search))
+
+
+def list_plan_files(search: str) -> list[Path]:
+    names = parse_search(search)["plans"]
+    return [path for name in names for path in plan_loader.find_plan_files(str(ROOT / name))]
+
+
+def follow_links(start: Path) -> set[Path]:
+    """Return the paths that a page refers to, directly or through other pages."""
+    reached, pages = {start}, [start]
+    while pages:
+        page = pages.pop()
+        for link in re.findall(r'(?:href|src)="([^"]*)"', page.read_text()):
+            url = urlsplit(html.unescape(link))
+            if url.path and url.scheme in ("", "file"):
+                target = (page.parent / unquote(url.path)).resolve()
+                if target not in reached and target.suffix == ".html":
+                    pages.append(target)
+                reached.add(target)
+    return reached
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("search", SEARCHES)
+def test_commands_are_valid_and_end_before_their_timeout(search: str) -> None:
+    for step in (step for job in JOBS.values() for step in job["steps"] if "run" in step):
+        if max_time := parse_command(expand_command(step, search)).get("max_time"):
+            assert parse_duration(max_time) < step["timeout-minutes"] * 60 * SECOND
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("system", ["craq", "raft", "zookeeper"])
+def test_bundled_system_is_fuzzed(system: str) -> None:
+    assert ["fuzz", system] in [arguments.split()[:2] for arguments in SEARCHES.values()]
+
+
+@pytest.mark.quick
+def test_chaos_has_all_plans_for_bundled_systems_and_time_to_run_them_live() -> None:
+    plans = {path: read_plan(path) for path in plan_loader.list_plans_recursively(ROOT / "plans")}
+    bundled = {path: plan for path, plan in plans.items() if plan.system.name in REGISTRY}
+    for search in ("chaos-sim", "chaos-live"):
+        assert sorted(list_plan_files(search)) == sorted(bundled)
+    needed = sum(it.time_limit + it.final_read_delay + LIVE_RUN_OVERHEAD for it in bundled.values())
+    assert 0 < needed < parse_duration(parse_search("chaos-live")["max_time"])
+
+
+@pytest.mark.quick
+def test_all_claims_are_measured() -> None:
+    parameters = parse_command(shlex.split(find_step("claims", "bench.papers")["run"]))
+    assert parameters["live"] and not parameters["names"]
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("job", ["search", "claims"])
+def test_results_are_always_uploaded(job: str) -> None:
+    assert find_step(job, "upload-artifact")["if"] == "always()"
+
+
+def test_downloaded_triage_page_has_working_links_and_the_anomaly_plot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    workspace, artifact = tmp_path / "workspace", tmp_path.resolve() / "artifact"
+    workspace.mkdir()
+    with monkeypatch.context() as patch:
+        patch.chdir(workspace)
+        patch.setenv("GITHUB_STEP_SUMMARY", str(tmp_path / "summary.md"))
+        failure = ["toy-split-brain", "--set", "expect={}", "--driver", "sim", "--seed", "1"]
+        assert main(["chaos", *failure, "--max-time", "0s", "--jobs", "1"]) == 1
+        Path("results/index.html").unlink()  # A search that is killed does not write it.
+        assert main(shlex.split(find_step("search", "weaklink github")["run"])[1:]) == 0
+    copy_artifact(workspace, find_step("search", "upload-artifact")["with"]["path"], artifact)
+    shutil.rmtree(workspace)
+
+    linked = follow_links(artifact / "index.html")
+    assert [it for it in linked if not (it.exists() and it.is_relative_to(artifact))] == []
+    assert {"failure.html", "report.html"} <= {path.name for path in linked}
+    assert re.search(r'<img [^>]*src="[^"]*\.png"', (artifact / "index.html").read_text())
