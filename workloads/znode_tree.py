@@ -5,10 +5,15 @@ of leaves (rejected if the leaf is ephemeral), and sequential znodes such as `/a
 data values are unique, so each response identifies the write that it observed. Most operations are
 chosen to succeed, given the last known state of each path. Some are chosen to fail because of their
 path or version, including in the middle of a multi.
+
+A verdict requires several successes of every operation type, but `close` and `sync` are rare, and
+most `multi` transactions abort. So that the verdict does not depend on luck, one of these that
+falls behind is chosen more often until it has caught up.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import count
 from random import Random
@@ -21,6 +26,7 @@ from weaklink.harness.base.options import OptionCode, OptionError, Probability
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op, invoke
+from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS
 from weaklink.workloads.register import (
     FINAL_READ_ATTEMPTS,
     FINAL_READ_RETRY_DELAY,
@@ -31,6 +37,9 @@ PARENTS = ("/a", "/b", "/c")
 READ_OPS = ("exists", "getData", "getChildren")
 MAX_EXTRA_ZNODES = 9  # With more sequential or nested znodes than this, deletes are favored.
 MAX_FINAL_READ_PATHS = 60  # Each path is read through every node.
+# An operation type should succeed once in this many operations, until it has DEFAULT_MIN_OK_OPS.
+OPS_PER_EXPECTED_SUCCESS = 40
+CATCH_UP_PERIOD = 5  # At most one in this many operations is chosen because its type is behind.
 
 MultiSubOp = list[Any]  # One operation within a multi.
 
@@ -63,6 +72,16 @@ class TreeOptions(WorkloadOptions):
             message = "`multis` and `closes` must add up to 1 or less"
             yield OptionError(("multis",), message, OptionCode.CONFLICT)
 
+    def list_optional_operations(self) -> list[str]:
+        """Return the operation types that have a ratio of their own, unless they never occur."""
+        reads, updates = self.read_ratio, 1 - self.read_ratio
+        ratios = {
+            "sync": reads * self.syncs,
+            "multi": updates * self.multis,
+            "close": updates * self.closes,
+        }
+        return [f for f, ratio in ratios.items() if ratio]
+
 
 class ZnodeOpGenerator:
     """Generates random znode operations, guided by the outcomes that `on_event` receives."""
@@ -75,6 +94,8 @@ class ZnodeOpGenerator:
         self._values = count(1)
         self._pending: dict[Any, Op] = {}  # The open operation of each process.
         self._synced_nodes: dict[Any, Any] = {}  # The target node of each process's last sync.
+        self._op_count = 0
+        self._successes: Counter[str] = Counter()
 
     def __call__(self, ctx: gen.Context) -> Op:
         """Return the next operation. A process that has just synced reads from the same node."""
@@ -84,6 +105,10 @@ class ZnodeOpGenerator:
                 del self._synced_nodes[process]
                 return self._random_read(process, node)
         rng, options = self._rng, self._options
+        self._op_count += 1
+        if self._op_count % CATCH_UP_PERIOD == 0 and (lagging := self._list_lagging_types()):
+            f = rng.choice(lagging)
+            return invoke(f, self._random_multi() if f == "multi" else None)
         if rng.random() >= options.read_ratio:
             return self._random_update()
         node = rng.choice(self._nodes) if rng.random() < options.random_node_ratio else UNSET
@@ -91,6 +116,12 @@ class ZnodeOpGenerator:
             path = None if rng.random() < 0.3 else rng.choice(self.tree.parents)
             return invoke("sync", path, node=node)
         return self._random_read(-1, node)
+
+    def _list_lagging_types(self) -> list[str]:
+        expected = min(DEFAULT_MIN_OK_OPS, self._op_count // OPS_PER_EXPECTED_SUCCESS)
+        return [
+            f for f in self._options.list_optional_operations() if self._successes[f] < expected
+        ]
 
     def on_event(self, event: Op) -> None:
         """Learn from a completed operation which znodes exist, and which client just synced."""
@@ -102,6 +133,7 @@ class ZnodeOpGenerator:
         invocation = self._pending.pop(event.process, None)
         if invocation is None:
             return
+        self._successes[event.f] += event.type == OK
         if event.f == "sync" and event.type == OK:
             self._synced_nodes[event.process] = invocation.node
         elif event.f not in ("sync", "close"):
@@ -240,10 +272,7 @@ def build_tree_workload(options: TreeOptions, *, nodes: Sequence[NodeId], rng: R
     source = ZnodeOpGenerator(
         [f"x{key}" for key in numbered_keys(options.keys)], nodes, options, rng
     )
-    required_ops = {"create", "delete", "setData", *READ_OPS, "sync"}
-    required_ops |= {
-        f for f, ratio in (("multi", options.multis), ("close", options.closes)) if ratio
-    }
+    required_ops = {"create", "delete", "setData", *READ_OPS, *options.list_optional_operations()}
     return Workload(
         name="tree",
         required_operations=frozenset(required_ops),

@@ -30,7 +30,7 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import Thresholds
+from weaklink.harness.plan.schema import DEFAULT_MIN_OK_OPS, Thresholds
 
 
 def _or_default(threshold: int | UnsetType, default: int) -> int:
@@ -91,7 +91,7 @@ class ThresholdChecker(StagedChecker):
     ) -> None:
         self.checker = checker
         self.name = checker.name
-        self._min_ok_ops = _or_default(thresholds.min_ok_ops, 10)
+        self._min_ok_ops = _or_default(thresholds.min_ok_ops, DEFAULT_MIN_OK_OPS)
         self._reads_per_node = _or_default(thresholds.reads_per_node, 1)
         self._min_ok_ops_during_faults = _or_default(thresholds.min_ok_ops_during_faults, 1)
         self._required_ops = tuple(required_ops)

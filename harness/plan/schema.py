@@ -236,6 +236,9 @@ _LogPattern = Annotated[
 ]
 
 
+DEFAULT_MIN_OK_OPS = 10  # For built-in workloads.
+
+
 class Thresholds(Options, kw_only=False):
     """The minimum evidence for a valid verdict. With less, the verdict is unknown.
 

@@ -65,12 +65,13 @@ REPRODUCERS = {
         workload: {name: tree, closes: 0, read_ratio: 0.2, random_node_ratio: 0}
         nodes: 2
         nemesis:
-          - {fault: packet, targets: all, duplicate: 1, duplicate_delay: 1s, at: 500ms,
-             duration: 500ms}
-          - {fault: partition, targets: leader, at: 1s, duration: 130ms}
-        concurrency: 12
+          - {fault: packet, targets: all, duplicate: 1, duplicate_delay: 2s, at: 200ms,
+             duration: 800ms}
+          - {fault: partition, targets: leader, at: 1s, duration: 200ms}
+        concurrency: 30
         rate: 100
-        time_limit: 1500ms
+        time_limit: 1210ms  # Sessions must be idle when the duplicates arrive.
+        recovery_time: 2s
         seed: 1
     """,
     "sync-reply-outlives-leader": """

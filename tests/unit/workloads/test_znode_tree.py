@@ -136,6 +136,28 @@ def test_sync_is_followed_by_read_on_same_process_and_node(history):
     assert pinned > 5
 
 
+def test_rare_operations_succeed_often_enough_for_a_verdict(seeds):
+    for seed in seeds(3):
+        workload = make_workload(seed, syncs=1e-9, multis=1e-9, closes=1e-9)
+        history = run_workload(workload, seconds=2, timeout_probability=0.1)
+        for f in ("sync", "multi", "close"):
+            assert 10 <= count_outcomes(history, f)["ok"] < 16
+
+
+def test_operations_that_never_succeed_do_not_displace_the_others():
+    history = get_invocations(run_workload(make_workload(), seconds=1, timeout_probability=1))
+    assert sum(op.f in ("sync", "multi", "close") for op in history) < len(history) / 3
+
+
+@pytest.mark.parametrize(
+    ("options", "f"),
+    [({"syncs": 0}, "sync"), ({"closes": 0}, "close"), ({"read_ratio": 1}, "multi")],
+)
+def test_disabled_operation_is_neither_generated_nor_required(options, f):
+    workload = make_workload(**options)
+    assert f not in {*workload.required_operations, *(op.f for op in run_workload(workload, 0.5))}
+
+
 def test_required_operations_depend_on_options():
     assert {"multi", "close", "sync", "create"} <= make_workload().required_operations
     assert (
