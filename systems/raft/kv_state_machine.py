@@ -8,10 +8,11 @@ snapshot can share them with the live state.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
 from hashlib import blake2b
 from typing import Any
 
-from msgspec import Struct, convert, msgpack
+from msgspec import Raw, Struct, convert, msgpack
 from msgspec.structs import asdict
 
 from weaklink.systems.raft.message import RaftEntry
@@ -85,6 +86,7 @@ class KvStateMachine:
         self.values: dict[Any, Any] = {}
         self.dedup = DeduplicationTable()
         self.digest = 0
+        self._item_hashes: dict[Any, int] = {}  # By key. Hashing a long list again is slow.
 
     def estimate_size(self, command: KvCommand) -> int:
         """Return the total length of the strings in a command, as an estimate of its size."""
@@ -154,7 +156,7 @@ class KvStateMachine:
 
     def snapshot(self) -> Iterator[bytes]:
         """Capture the values and the deduplication table, as lazily encoded chunks."""
-        values, dedup = list(self.values.items()), self.dedup.copy()
+        values, dedup = list(self.values.items()), self.dedup.snapshot()
         return (msgpack.encode(chunk) for chunk in (values, dedup))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -187,9 +189,10 @@ class KvStateMachine:
     def _set(self, key: Any, value: Any) -> None:
         """Set a key's value, and update the digest of the whole state."""
         if key in self.values:
-            self.digest ^= hash_item(key, self.values[key])
+            self.digest ^= self._item_hashes[key]
         self.values[key] = value
-        self.digest ^= hash_item(key, value)
+        self._item_hashes[key] = hash_item(key, value)
+        self.digest ^= self._item_hashes[key]
 
 
 def _string_size(value: Any) -> int:
@@ -206,7 +209,16 @@ def _can_increment(value: Any) -> bool:
     return value is None or (isinstance(value, int) and not isinstance(value, bool))
 
 
-class AppliedRequest(Struct, frozen=True, gc=False):
+class CachedEncoding(Struct, frozen=True, dict=True):
+    """An immutable part of a state, which is encoded only once for all snapshots."""
+
+    @cached_property
+    def encoded(self) -> Raw:
+        """The MessagePack encoding, which an encoder copies unchanged."""
+        return Raw(_encode(self))
+
+
+class AppliedRequest(CachedEncoding, frozen=True):
     """The log position and the result of an applied request."""
 
     position: int
@@ -247,12 +259,13 @@ class DeduplicationTable(Struct):
             del results[oldest]
             self.evicted_seq[client] = max(oldest, self.evicted_seq.get(client, -1))
 
-    def copy(self) -> DeduplicationTable:
-        """Return a copy that later additions do not affect."""
-        return DeduplicationTable(
-            {client: dict(results) for client, results in self.results.items()},
-            dict(self.evicted_seq),
-        )
+    def snapshot(self) -> dict[str, Any]:
+        """Return data that has the same encoding as this table, and ignores later additions."""
+        encoded = {
+            client: {seq: applied.encoded for seq, applied in results.items()}
+            for client, results in self.results.items()
+        }
+        return {"results": encoded, "evicted_seq": dict(self.evicted_seq)}
 
 
 def hash_item(*parts: Any) -> int:

@@ -251,7 +251,7 @@ class SnapshotRecord(Struct, Generic[CommandT], frozen=True, tag=True, array_lik
     config: RaftConfiguration
     identity: IdentityRecord
     peer_disk_ids: dict[NodeId, int]
-    archived_log: bytes = b""
+    archived_log: tuple[bytes, ...] = ()
 
 
 def raft_message_union(command_type: Any) -> Any:

@@ -1400,7 +1400,8 @@ class RaftNode(Generic[CommandT]):
         self.effects: list[Effect] = []
         self.snapshot_chunks: tuple[bytes, ...] = ()  # The state at `log.snapshot_index`.
         self.pending_restore: tuple[bytes, ...] | None = None
-        self.archived_log = b""  # A dump of the compacted entries, stored with the snapshot.
+        # A dump of the compacted entries, in batches. It is stored with the snapshot.
+        self.archived_log: tuple[bytes, ...] = ()
         self._is_hard_state_dirty = False  # The term or vote has not been persisted yet.
         self._last_leader_contact: Nanos = 0
         self._election = self.election_type(self)

@@ -345,7 +345,9 @@ class ReplicatedService(NodeStateMachine):
             array("Q", (self.machine.digest,)),
         )
         if raft.archived_log and not self._archived_entries:  # From an earlier incarnation.
-            self._archived_entries = msgpack.decode(raft.archived_log)
+            self._archived_entries = [
+                entry for batch in raft.archived_log for entry in msgpack.decode(batch)
+            ]
         self._archive_entries(len(self._applied_entries))
         self._snapshot_in_progress = None
         self._report_members(raft.config)
@@ -396,8 +398,7 @@ class ReplicatedService(NodeStateMachine):
         dump.
         """
         if self.retention.keep_log and count:
-            self._archived_entries += [
-                self._describe_entry(*applied) for applied in self._applied_entries[:count]
-            ]
-            self.raft.archived_log = msgpack.encode(self._archived_entries)
+            batch = [self._describe_entry(*applied) for applied in self._applied_entries[:count]]
+            self._archived_entries += batch
+            self.raft.archived_log += (msgpack.encode(batch),)
         del self._applied_entries[:count]

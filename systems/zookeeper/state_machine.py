@@ -13,7 +13,7 @@ from typing import Any
 from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
-from weaklink.systems.raft.kv_state_machine import hash_item
+from weaklink.systems.raft.kv_state_machine import CachedEncoding, hash_item
 from weaklink.systems.raft.message import RaftEntry
 from weaklink.systems.zookeeper.data_tree import (
     DEFAULT_MAX_TREE_BYTES,
@@ -56,7 +56,7 @@ class AppliedWrite(Struct, frozen=True, array_like=True, gc=False):
     result: ZkResult
 
 
-class ReplicatedSession(Struct, frozen=True, gc=False):
+class ReplicatedSession(CachedEncoding, frozen=True):
     """The replicated state of an open session.
 
     `connection_id` identifies its current connection, to `server`. `recent_writes` caches the last
@@ -316,7 +316,11 @@ def _encode_snapshot_chunks(
     for start in starts:
         batch = session_ids[start : start + MAX_SESSIONS_PER_CHUNK]
         yield _encode(
-            {session_id: sessions[session_id] for session_id in batch if session_id in sessions}
+            {
+                session_id: sessions[session_id].encoded
+                for session_id in batch
+                if session_id in sessions
+            }
         )
         yield _encode(
             {session_id: ephemerals[session_id] for session_id in batch if session_id in ephemerals}

@@ -199,3 +199,14 @@ def test_nothing_is_applied_twice_under_message_loss_and_compaction(
                 assert find_log_mismatches(run.history, dump, fresh_reads=True) == []
                 complete_logs += 1
     assert complete_logs >= seeds.case_count
+
+
+def test_entries_that_several_snapshots_compacted_survive_a_restart() -> None:
+    net = RaftTestCluster(snapshot_every=5, keep_log=True)
+    leader = net.elect()
+    net.write(50)
+    net.run(1 * SECOND)
+    before, compacted = net.up[leader].dump().log, net.up[leader].raft.log.snapshot_index
+    assert len(net.up[leader].raft.archived_log) > 1
+    net.restart(leader)
+    assert net.up[leader].dump().log == before[:compacted]
