@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import lru_cache
 from pathlib import Path
 from types import NoneType
 from typing import TYPE_CHECKING, Any
@@ -263,9 +264,8 @@ def parse_yaml_file(
     """
     import yaml
 
-    loader = yaml.SafeLoader(_read_text(path))
     try:
-        node = loader.get_single_node()
+        node = _compose_document(_read_text(path))
     except yaml.MarkedYAMLError as error:
         raise _syntax_error(error, path) from None
     except RecursionError:
@@ -275,7 +275,7 @@ def parse_yaml_file(
     if node is None:
         message = "the file is empty; a plan has at least `system` and `workload`"
         raise PlanError.from_location(SourceLocation(str(path)), message, OptionCode.MISSING_KEY)
-    tree = _TreeBuilder(loader, str(path), environ, issues).build(node)
+    tree = _TreeBuilder(yaml.SafeLoader(""), str(path), environ, issues).build(node)
     if not isinstance(tree.value, dict):
         message = f"expected a mapping (key: value), got {describe_value(tree.value)}"
         raise PlanError.from_location(tree.location, message, OptionCode.WRONG_TYPE)
@@ -406,6 +406,14 @@ def _expand_shorthand(node: PlanNode, path: list[str]) -> None:
 
 def _unreadable_error(path: Path, message: str) -> PlanError:
     return PlanError.from_location(SourceLocation(str(path)), message, OptionCode.UNREADABLE_FILE)
+
+
+@lru_cache(maxsize=256)
+def _compose_document(text: str) -> yaml.Node | None:
+    """Parse YAML into shared nodes. A search reads each plan twice: to select it and to load it."""
+    import yaml
+
+    return yaml.SafeLoader(text).get_single_node()
 
 
 def _read_text(path: Path) -> str:
