@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from traceback import format_exception, walk_tb
@@ -59,7 +60,6 @@ from weaklink.harness.injection.executor import NemesisExecutor, ResultCallback
 from weaklink.harness.injection.quorum_guard import QuorumGuard
 
 _STATUS_INTERVAL = 8_192  # Events between two calls of `on_status`.
-_MAX_BATCH_EVENTS = 1_000  # The most events between two tests of the event limits.
 _LIVELOCK_EVENTS = 100_000  # More events than this at a single instant count as a livelock.
 _FAULT_DURATION = 1 * MS  # From the invocation of a nemesis operation to its completion.
 _DUMP_RETRIES = 3
@@ -118,7 +118,10 @@ class SimRun:
         self._invariant_checks = 0
         self._commands: list[DriverCommand | None] = []  # None ends the run.
         self._final_dumps: dict[NodeId, NodeState] = {}
-        self._awaits_event_limit = False
+        # The event count at which `_handle_event_limit` is due. It must be exact, so that a replay
+        # with another `check_every` reaches it at the same point.
+        self._event_limit = options.max_events or sys.maxsize
+        self._is_workload_running = False
         self._stop_reason: str | None = None
         self._wake_id = 0  # Only the latest WakeCommand takes effect.
         self._streams = streams = RandomStreams(config.seed)
@@ -201,6 +204,7 @@ class SimRun:
         """Call `callback` between events, once per `interval` of simulated time."""
 
         def call(_a: None, _b: None) -> None:
+            self._sim.event_count -= 1  # An observer must not move the event limits.
             callback()
             self.call_periodically(interval, callback)
 
@@ -243,13 +247,12 @@ class SimRun:
         """
         sim, commands, check_interval = self._sim, self._commands, self._options.check_every
         check_at, status_at = check_interval, 0
-        max_events = self._options.max_events
         last_advance = (sim.now, 0)  # When time last advanced, and the event count then.
         while True:
-            sim.run(min(check_at - sim.event_count, _MAX_BATCH_EVENTS), commands)
+            sim.run(min(check_at, self._event_limit) - sim.event_count, commands)
             if commands and self._execute_commands():
                 return
-            if 0 < max_events <= sim.event_count and self._enforce_event_limits():
+            if sim.event_count >= self._event_limit and self._handle_event_limit():
                 return
             assert sim.queue, "the event queue is empty, but the interpreter has not stopped"
             if sim.now != last_advance[0]:
@@ -267,14 +270,15 @@ class SimRun:
                 on_status(DriverStatus(self.time(), self.cluster.view()))
                 status_at = sim.event_count + _STATUS_INTERVAL
 
-    def _enforce_event_limits(self) -> bool:
+    def _handle_event_limit(self) -> bool:
         """Handle a run that has reached `max_events`, and return whether the run is over."""
         options, count = self._options, self._sim.event_count
-        if count >= options.max_events + options.max_recovery_events:
+        last_event = options.max_events + options.max_recovery_events
+        if count >= last_event:
             self._stop_reason = f"the run had not finished after {count:,} simulator events"
             return True
-        if self._awaits_event_limit:
-            self._awaits_event_limit = False
+        self._event_limit = last_event if self._is_workload_running else count + 1
+        if self._is_workload_running:
             self._report_observation(observation(EVENT_LIMIT_F, count))
         return self._execute_commands()
 
@@ -296,7 +300,7 @@ class SimRun:
             elif kind is InjectCommand:
                 self._nemesis.submit(command.op)
             elif kind is StopCommand:
-                self._awaits_event_limit = False
+                self._is_workload_running = False
                 self._wake_id += 1
                 sim.schedule(sim.now + self._options.cooldown, self._finish, _DUMP_RETRIES)
             else:
@@ -309,7 +313,7 @@ class SimRun:
     def _start_workload(self, _a: None, _b: None) -> None:
         self.cluster.roles.start_reporting(self._report_observation)
         self._commands.extend(self._interpreter.start(0))
-        self._awaits_event_limit = True
+        self._is_workload_running = True
 
     def _wake(self, wake_id: int, _b: None) -> None:
         """Wake the interpreter at its requested time, unless a later request replaced `wake_id`."""

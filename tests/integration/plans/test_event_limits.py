@@ -13,9 +13,11 @@ from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import GapCode
+from weaklink.harness.drivers.sim.driver import SimRun
+from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import EVENT_LIMIT_F
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.history.op import EVENT_LIMIT_F, Op
+from weaklink.harness.runner.build import assemble_test, load_plan
 from weaklink.harness.runner.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
@@ -49,13 +51,17 @@ def test_limit_heals_faults_and_keeps_all_checks(workload: str) -> None:
     assert result.exit_code == EXIT_OK
     assert {"convergence", "availability"} <= result.results.keys()
     assert any(call.is_ok and call.invoke.time > limit.time for call in history.calls)
-    assert 3_000 <= limit.value <= 3_250 and result.metrics["events"] < 10_000
+    assert limit.value == 3_000 and result.metrics["events"] < 10_000
     assert NoteCode.EVENT_LIMIT_REACHED in {note.code for note in result.notes}
 
 
-def test_limit_is_deterministic() -> None:
-    first, second = (run(driver_options={"max_events": 3_000})[1] for _ in range(2))
-    assert first.ops == second.ops
+def test_replay_that_observes_more_reaches_the_limit_at_the_same_point() -> None:
+    plan = load_plan(PLAN | {"driver_options": {"max_events": 2_987, "check_every": 1}})
+    test, ops = assemble_test(plan), list[Op]()
+    replay = SimRun(test.driver_config, Interpreter(test.generator, plan.concurrency, ops.append))
+    replay.call_periodically(SECOND // 100, lambda: None)
+    replay.drive(lambda status: None)
+    assert ops == [*run(driver_options={"max_events": 2_987})[1].ops]
 
 
 def test_limit_that_is_not_reached_changes_nothing() -> None:
