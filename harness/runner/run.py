@@ -425,8 +425,8 @@ def _start_checks(run: _FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]
     if run.is_complete:
         gaps += run.driver_result.gaps
         gaps += run_gaps.find_skipped_checks(run.plan, {*checkers, *check_results})
-    elif reason := run.driver_result.stop_reason:
-        gaps.append(run_gaps.make_abandoned_gap(reason))
+    elif run.driver_result.stop_reason:
+        gaps.append(run_gaps.make_abandoned_gap(run.driver_result.stop_reason))
     elif run.alarm and all(it.verdict != Verdict.INVALID for it in suite.results.values()):
         gaps.append(run_gaps.make_unfinished_gap("`stop_on` ended the run without a violation"))
     return suite, check_results | run_gaps.report_gaps(gaps)
