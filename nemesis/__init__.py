@@ -14,6 +14,7 @@ from weaklink.nemesis import (
     clock,
     disk,
     exec_command,
+    file_corruption,
     http_requests,
     membership,
     network,
@@ -49,4 +50,5 @@ REGISTRY: dict[str, Callable[[Any], FaultDefinition]] = {
     "lose-unsynced": disk.lose_unsynced_fault,
     "torn-write": disk.torn_write_fault,
     "corrupt": disk.corrupt_fault,
+    "corrupt-file": file_corruption.corrupt_file_fault,
 }

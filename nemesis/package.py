@@ -289,7 +289,7 @@ def find_isolated_nodes(
 class CompositeNemesis:
     """Combines several nemeses, and routes each op to the package that it names.
 
-    It tracks the dropped links, so that each package sees the nodes that the others have isolated.
+    Each package sees the nodes that any package has isolated or corrupted.
     """
 
     def __init__(self, nemeses: Mapping[str, Nemesis]) -> None:
@@ -320,7 +320,10 @@ class CompositeNemesis:
             )
         partitions = (*self._dropped_links.values(), *self._planned_cuts.values())
         links = {link for links in partitions for link in links}
-        view = replace(view, isolated=find_isolated_nodes(view.nodes, links))
+        corrupted = frozenset[NodeId]().union(
+            *(getattr(nemesis, "corrupted_nodes", ()) for nemesis in self._nemeses.values())
+        )
+        view = replace(view, isolated=find_isolated_nodes(view.nodes, links), corrupted=corrupted)
         planned = self._nemeses[op.value["package"]].plan_actions(op, view, rng)
         if isinstance(planned, Sequence):
             cuts = (action for action in planned if isinstance(action, DropLinks))

@@ -190,7 +190,7 @@ class AvailabilityChecker:
         if self._has_custom_operations and (self._allow_late_recovery or not is_late):
             if problem := next(self._find_lasting_damage(analysis), None):
                 return problem
-            if names := _find_unresolved_errors(history, limit):
+            if names := _find_unresolved_errors(history, limit, self._placement):
                 reason = (
                     f"too few requests followed the errors of `{names[0]}` that a fault excuses"
                 )
@@ -257,10 +257,15 @@ def _describe_new_errors(found: LastingErrors, period: str) -> str:
     )
 
 
-def _find_unresolved_errors(history: History, recovery_time: Nanos) -> list[str]:
+def _find_unresolved_errors(
+    history: History, recovery_time: Nanos, placement: ClientPlacement
+) -> list[str]:
     tracker = ExcusedErrorTracker(recovery_time)
+    calls = placement.find_calls_to_damaged_nodes(history)
+    excused = {call.last_op.index for call in calls if not call.is_ok}
     for event in history.ops:
-        tracker.record(event)
+        if event.index not in excused:
+            tracker.record(event)
     return tracker.list_unresolved()
 
 

@@ -9,6 +9,7 @@ from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.harness.analysis.damaged_nodes import DamagedNodes
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.state_machine import group_replicas
@@ -40,7 +41,8 @@ class ConvergenceChecker:
         """Check that replicas that are not lagging have the same digest.
 
         The verdict is unknown if a node is lagging, if fewer than two nodes reported their state,
-        or if a node that served clients did not report it.
+        or if a node that served clients did not report it. A node with damaged files need not
+        report its state, but any state that it reports is compared.
         """
         states = {
             n: d for n, d in history.node_states.items() if n in self._nodes or not self._nodes
@@ -75,13 +77,14 @@ class ConvergenceChecker:
             return CheckResult.unknown(
                 FindingCode.REPLICA_BEHIND.finding(message, nodes=list(all_lagging)), data
             )
-        all_reported = bool(states) and set(self._nodes) == set(states)
+        damaged = DamagedNodes(history).list_at()
+        all_reported = bool(self._nodes) and set(self._nodes) <= {*states, *damaged}
         if len(states) < 2 and not all_reported:
             reporters = "no node" if not states else f"only {next(iter(states))}"
             message = f"{reporters} reported its final state"
             return CheckResult.unknown(FindingCode.REPLICA_STATE_MISSING.finding(message), data)
         if unreported := sorted(
-            {*_responding_nodes(history), *self._nodes} - set(history.node_states)
+            {*_responding_nodes(history), *self._nodes} - set(history.node_states) - damaged
         ):
             message = f"no final state was reported by {', '.join(unreported)}"
             return CheckResult.unknown(

@@ -43,6 +43,7 @@ REQUIRED_EVIDENCE: dict[str, tuple[str, ...]] = {
     "torn-write": ("tore no record: all data was synced before every kill", "torn", "synced"),
     "fill-disk": ("rejected no write", "refused"),
     "corrupt": ("damaged no record", "damaged"),
+    "corrupt-file": ("damaged no file: check its `files`, and that `{data}` has data", "damaged"),
 }
 
 

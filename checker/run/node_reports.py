@@ -15,6 +15,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
+from weaklink.harness.analysis.damaged_nodes import DamagedNodes
 from weaklink.harness.analysis.fault_intervals import (
     find_fault_intervals,
     format_fault_context,
@@ -154,6 +155,7 @@ class _LogMatch(Struct):
     before: list[str]
     after: list[str]
     count: int
+    last_at: Nanos = 0
 
 
 class ForbiddenLogChecker:
@@ -165,10 +167,17 @@ class ForbiddenLogChecker:
         """Report the first log line that matches each forbidden pattern.
 
         If there is none but a node's log could not be read, the verdict is unknown.
+        A node may log anything while its files are damaged.
         """
         ops = history.observations(LOGGED_F)
+        periods = DamagedNodes(history).periods
         reports = [
-            _explain_log_match(str(op.node), match) for op, match in _decode_values(ops, _LogMatch)
+            _explain_log_match(str(op.node), match)
+            for op, match in _decode_values(ops, _LogMatch)
+            if not any(
+                it.node == op.node and it.start < match.at and match.last_at <= it.end
+                for it in periods
+            )
         ]
         return _build_result(history, reports, {}, ops)
 

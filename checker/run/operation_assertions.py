@@ -14,6 +14,8 @@ from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
 from weaklink.checker.run.evidence import DeclaredOperation
 from weaklink.checker.run.operation_remedies import suggest_remedy
+from weaklink.checker.run.recovery import UNKNOWN_PLACEMENT, ClientPlacement
+from weaklink.harness.analysis.damaged_nodes import DamagedNodes
 from weaklink.harness.analysis.fault_windows import (
     LIVE_TIMEOUT_SHARE,
     FaultWindows,
@@ -65,6 +67,8 @@ class OperationAssertionChecker:
         recovery_time: The plan's `recovery_time` in nanoseconds, or None if it sets none.
         live_clients: The number of clients of a live run, or 0 in a simulation, which never stalls.
         is_python: Whether the operations are written in Python. This selects the remedies.
+        placement: The node of each client. A node with damaged files need not serve its clients.
+        allows_outage: Whether the other nodes need not serve theirs then either.
     """
 
     name = "operation-assertions"
@@ -76,7 +80,10 @@ class OperationAssertionChecker:
         *,
         live_clients: int = 0,
         is_python: bool = False,
+        placement: ClientPlacement = UNKNOWN_PLACEMENT,
+        allows_outage: bool = False,
     ) -> None:
+        self._placement, self._allows_outage = placement, allows_outage
         self._operations, self._recovery_time = operations, recovery_time
         self._live_clients, self._is_python = live_clients, is_python
 
@@ -93,7 +100,7 @@ class OperationAssertionChecker:
         }
         errors = [call for call in calls if call.invoke.index in codes]
         windows = FaultWindows(history, self._recovery_time)
-        excuses = self._find_excuses(errors, calls, windows)
+        excuses = self._find_excuses(errors, calls, windows, self._find_damaged_calls(history))
         false_assertions = [call for call in errors if call.last_op.code == ASSERTION_FAILED]
         failed = [call for call in false_assertions if call.invoke.index not in excuses]
         for call in false_assertions:
@@ -157,8 +164,19 @@ class OperationAssertionChecker:
             is_missed = has_checks and (report.status in (404, 410) or op.code == NO_ROWS)
         return FindingCode.OPERATION_FOUND_NOTHING if is_missed else None
 
+    def _find_damaged_calls(self, history: History) -> set[int]:
+        """Return the indices of the invocations that need not be served after file corruption."""
+        if self._allows_outage:
+            damaged = DamagedNodes(history)
+            return {it.invoke.index for it in history.calls if damaged.list_at(it.end_time)}
+        return {it.invoke.index for it in self._placement.find_calls_to_damaged_nodes(history)}
+
     def _find_excuses(
-        self, errors: Sequence[Call], calls: Sequence[Call], windows: FaultWindows
+        self,
+        errors: Sequence[Call],
+        calls: Sequence[Call],
+        windows: FaultWindows,
+        damaged_calls: set[int],
     ) -> dict[int, ErrorExcuse]:
         """Return the excuse of each of `errors` that has one, by the index of its invocation."""
         outages = find_node_outages(calls) if errors else ()
@@ -169,7 +187,7 @@ class OperationAssertionChecker:
             report = get_operation_report(op)
             if not (_has_unserved_request(op) or report.session_expired):
                 continue
-            if windows.overlaps(call.invoke.time, call.end_time):
+            if index in damaged_calls or windows.overlaps(call.invoke.time, call.end_time):
                 excuses[index] = ErrorExcuse.FAULT
             elif index in startup:
                 excuses[index] = ErrorExcuse.STARTUP

@@ -19,6 +19,7 @@ from weaklink.checker.run.value_references import (
     find_value_references,
     scalar_fields,
 )
+from weaklink.harness.analysis.damaged_nodes import DamagedNodes
 from weaklink.harness.analysis.fault_intervals import (
     FaultInterval,
     find_upgraded_periods,
@@ -66,6 +67,22 @@ class ClientPlacement(Struct, frozen=True):
             elif self.nodes and self.threads:
                 calls[self.nodes[process % self.threads % len(self.nodes)]].append(call)
         return calls
+
+    def find_calls_to_damaged_nodes(self, history: History) -> list[Call]:
+        """Return the calls that were sent to a node while its files were damaged.
+
+        A call that an intact replica redirected to such a node is not among them.
+        """
+        damaged = DamagedNodes(history)
+        if not damaged.periods:
+            return []
+        return [
+            call
+            for node, calls in self.group_calls_by_node(history).items()
+            for call in calls
+            if (node if call.served_by in ("", *self.nodes) else call.served_by)
+            in damaged.list_at(call.end_time)
+        ]
 
 
 UNKNOWN_PLACEMENT = ClientPlacement()
@@ -171,10 +188,13 @@ class RecoveryAnalysis:
         calls_by_node = placement.group_calls_by_node(history)
         self._nodes = list(calls_by_node)
         node_of = {id(call): node for node, calls in calls_by_node.items() for call in calls}
+        self._damaged_nodes = DamagedNodes(history).list_at()
+        excused = {*map(id, placement.find_calls_to_damaged_nodes(history))}
         self._attempts = [
             _Attempt(call.invoke, done, node_of.get(id(call), ""), is_served(done))
             for call in history.calls
             if (done := call.completion) is not None and was_sent(done)
+            if id(call) not in excused or is_served(done)
         ]
         self._references = list(find_value_references(history)) if faults else []
         self._upgraded_periods = find_upgraded_periods(history)
@@ -380,7 +400,10 @@ class RecoveryAnalysis:
                 continue
             # Every node that served the group must have been retried, or one may still serve it.
             tried = {attempt.invoke.node for attempt in overdue or series}
-            if UNSET in tried or {a.completion.node for a in served} - {UNSET} <= tried:
+            if (
+                UNSET in tried
+                or {a.completion.node for a in served} - {UNSET} <= tried | self._damaged_nodes
+            ):
                 last_failure = series[-1].invoke.time
                 yield Disruption(group, last_served, len(series), last_failure, is_over, is_overdue)
 
@@ -474,6 +497,7 @@ class RecoveryAnalysis:
         by_node = group_by(self._attempts, lambda attempt: attempt.node)
         if len(self._before_faults(self._attempts)) < self._min_node_baseline():
             idle = set(self._nodes) - find_serving_nodes(self._after_faults(self._attempts))
+            idle -= self._damaged_nodes
             for node in idle if len(idle) == 1 else ():
                 late = self._after_faults(by_node.get(node, ()))
                 if late and all(is_server_error(attempt.completion) for attempt in late):

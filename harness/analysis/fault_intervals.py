@@ -318,6 +318,7 @@ NODE_STATUS_BY_FAULT = {  # The status of the affected nodes, by start operation
     "lose-unsynced": "down",
     "torn-write": "down",
     "corrupt": "down",
+    "corrupt-file": "down",
 }
 
 

@@ -26,6 +26,7 @@ class NoteCode(StrEnum):
     CONTROLLER_STALLED = "controller-stalled"
     ADAPTER_METHOD_FAILED = "adapter-method-failed"
     NODE_RESTARTED = "node-restarted"
+    DAMAGED_NODE_EXITED = "damaged-node-exited"
     NO_NETWORK_ISOLATION = "no-network-isolation"
     SERVICE_UNREACHABLE = "service-unreachable"
     VARIABLE_IGNORED = "variable-ignored"

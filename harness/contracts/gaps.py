@@ -28,6 +28,7 @@ class GapCode(StrEnum):
     STUB_NOT_CALLED = "stub-not-called"
     RECOVERY_NOT_CHECKED = "recovery-not-checked"
     ERRORS_NOT_STOPPED = "errors-not-stopped"
+    NO_READ_AFTER_CORRUPTION = "no-read-after-corruption"
 
     # Campaigns
     PLANS_NOT_RUN = "plans-not-run"

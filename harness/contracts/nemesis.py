@@ -8,7 +8,7 @@ it carries evidence that the fault took effect.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Collection, Generator, Mapping, Sequence
 from random import Random
 from typing import Any, Protocol, get_args
 
@@ -34,6 +34,8 @@ COUNT_TARGETS = ("one", QUORUM_SAFE, "minority", "majority", "minority-third", "
 
 REMOVE_NODE, ADD_NODE = "remove-node", "add-node"  # Admin operations, which take a node's name.
 REPLACE_NODE = "replace-node"  # Admin operation: replace a member with a new one of the same name.
+
+CORRUPT_FILE = "corrupt-file"  # The fault, and the nemesis operation that starts it.
 
 CLIENTS = "clients"  # Represents all clients as one end of a link.
 
@@ -334,13 +336,31 @@ class CorruptRecord(Struct, frozen=True, tag=True):
     last: bool = False
 
 
+class CorruptFile(Struct, frozen=True, tag=True):
+    """An action that damages one file of a stopped program. `WipeNode` repairs it.
+
+    Attributes:
+        node: The affected node.
+        seed: Selects the file and the bytes.
+        files: A glob for the file's name, or for its path in the node's data directory.
+        bits: The number of bits to flip.
+        truncate: Whether to truncate the file instead.
+    """
+
+    node: NodeId
+    seed: int = 0
+    files: str = "*"
+    bits: int = 1
+    truncate: bool = False
+
+
 ClockAction = BumpClock | StrobeClock | ResetClock
 # These affect only the disk. `PowerFailure` also kills the node.
 DiskAction = SlowDisk | FillDisk | HealDisk | CorruptRecord
 # These do not apply to state machine systems.
 ExternalSystemAction = (
     Reconfigure | Backup | RestoreBackup | StartCommand | AwaitCommand | DisruptRequests
-    | MarkStepFault
+    | MarkStepFault | CorruptFile
 )  # fmt: skip
 Action = (
     StartNode | KillNode | TerminateNode | PowerFailure | PauseNode | ResumeNode | WipeNode
@@ -376,6 +396,7 @@ class ActionResult(Struct, frozen=True):
     - `HealDisk`: the counts of "slowed" syncs or "refused" writes; `{"ended": 1}` if the node
       exited.
     - `CorruptRecord`: `{"damaged": 1}`.
+    - `CorruptFile`: the "file", its "size", the "offsets", and the bytes "before" and "after".
 
     Attributes:
         applied: False if the action was skipped.
@@ -417,6 +438,7 @@ class ClusterView(Struct, frozen=True):
         isolated: The nodes that the plan's faults have partitioned from a majority.
         services: The nodes of each service, if there are several services.
         in_transition: The nodes that other faults are stopping or starting at this moment.
+        corrupted: The nodes whose files the plan's faults have damaged at any time in the run.
     """
 
     nodes: tuple[NodeId, ...]
@@ -429,6 +451,7 @@ class ClusterView(Struct, frozen=True):
     isolated: frozenset[NodeId] = frozenset()
     services: Mapping[str, tuple[NodeId, ...]] = {}
     in_transition: frozenset[NodeId] = frozenset()
+    corrupted: frozenset[NodeId] = frozenset()
 
     def for_service(self, service: str) -> ClusterView:
         """Return the cluster as seen by a fault that targets only one service's nodes.
@@ -442,6 +465,17 @@ class ClusterView(Struct, frozen=True):
         nodes = self.services[service]
         others = tuple(node for node in (*self.nodes, *self.managers) if node not in nodes)
         return replace(self, nodes=nodes, managers=others)
+
+    def is_minority(self, nodes: Collection[NodeId], *, among_peers_of: NodeId) -> bool:
+        """Return whether `nodes` include fewer than half of the replicas of one service.
+
+        Args:
+            nodes: Nodes of any services.
+            among_peers_of: A node of the service. Managers count as a separate service.
+        """
+        groups = (*self.services.values(), self.nodes, self.managers)
+        peers = next((group for group in groups if among_peers_of in group), ())
+        return 2 * sum(peer in nodes for peer in peers) < max(len(peers), 1)
 
     def is_running(self, node: NodeId) -> bool:
         """Return whether a node is up and not paused.
@@ -605,7 +639,9 @@ FAULT_KINDS: tuple[FaultKind, ...] = (
     FaultKind("move-shards", ("start-move",), ("stop-move",)),
     FaultKind("clock", ("bump-clock", "strobe-clock"), ("reset-clock",)),
     FaultKind(
-        "disk", ("slow-disk", "lose-unsynced", "torn-write", "corrupt", "fill-disk"), ("heal-disk",)
+        "disk",
+        ("slow-disk", "lose-unsynced", "torn-write", "corrupt", CORRUPT_FILE, "fill-disk"),
+        ("heal-disk",),
     ),
 )
 

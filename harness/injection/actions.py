@@ -26,6 +26,7 @@ from weaklink.harness.contracts.nemesis import (
     BumpClock,
     ClockAction,
     ClusterView,
+    CorruptFile,
     CorruptRecord,
     DiskAction,
     DisruptRequests,
@@ -153,6 +154,8 @@ class NodeFaults:
         """Update the active faults after `action` was applied."""
         if type(action) in FAULT_KIND_BY_ACTION:
             self.active |= {(action.node, FAULT_KIND_BY_ACTION[type(action)])}  # type: ignore[union-attr]
+        elif isinstance(action, CorruptFile):  # Unlike those faults, it can be repeated.
+            self.active |= {(action.node, DISK_CORRUPTED)}
         elif isinstance(action, ResetClock):
             self.active -= {(action.node, CLOCK_SKEWED)}
         elif isinstance(action, HealDisk):
@@ -222,7 +225,7 @@ def skip_reason(
             return reason
     if isinstance(action, ResetClock | HealDisk | SlowDisk | FillDisk | Reconfigure):
         return ""
-    if isinstance(action, StartNode | WipeNode | RestoreBackup | CorruptRecord):
+    if isinstance(action, StartNode | WipeNode | RestoreBackup | CorruptRecord | CorruptFile):
         return f"{node} is up" if up else ""
     if not up:
         return f"{node} is down"

@@ -53,6 +53,7 @@ _SEVERE_FAULTS = {
     "bump-clock": "moves clocks",
     "strobe-clock": "moves clocks",
     "corrupt": "damages files",
+    "corrupt-file": "damages files",
     "lose-unsynced": "drops unsynced writes",
     "torn-write": "tears writes",
 }

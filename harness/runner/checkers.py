@@ -8,6 +8,7 @@ from weaklink.checker import REGISTRY
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.backup_restore import RestoreAwareChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
+from weaklink.checker.run.corruption import CorruptionChecker
 from weaklink.checker.run.evidence import DeclaredOperation, EvidenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.checker.run.operation_assertions import OperationAssertionChecker
@@ -17,8 +18,9 @@ from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.client.op_templates import parse_custom_operations, parse_login
 from weaklink.harness.contracts.checker import Checker, OnlineChecker, Verdict
+from weaklink.harness.contracts.nemesis import CORRUPT_FILE
 from weaklink.harness.contracts.system import is_import_path, short_name
-from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops
+from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops, is_read
 from weaklink.harness.plan.schema import OPERATIONS, Plan
 from weaklink.harness.runner.plan_builder import BuiltPlan, CheckablePlan
 from weaklink.harness.runner.system_config import log_rules
@@ -53,11 +55,20 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
         )
     if reports_state:
         checkers["convergence"] = ConvergenceChecker(nodes)
+    placement = ClientPlacement(nodes, plan.concurrency)
+    corruptions = [fault for fault in plan.nemesis if fault.name == CORRUPT_FILE]
+    allows_outage = any(fault.options.get("allow_outage") for fault in corruptions)
+    if corruptions:
+        operations = list_declared_operations(built, required_ops)
+        reads = {name for name, operation in operations.items() if operation.is_read}
+        checkers[CorruptionChecker.name] = CorruptionChecker(lambda op: is_read(op, reads))
     if plan.has_custom_operations:
         checkers[OperationAssertionChecker.name] = OperationAssertionChecker(
             list_declared_operations(built, required_ops),
             plan.recovery_time,
             live_clients=0 if plan.driver.deterministic else plan.concurrency,
+            placement=placement,
+            allows_outage=allows_outage,
             is_python=plan.has_user_class,
         )
     is_live = not built.plan.driver.deterministic
@@ -78,10 +89,10 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
     )
     # After silent wipes, a majority may have lost its data. A correct system then stops serving.
     may_stop = any(fault.options.get("silent_wipe") for fault in plan.nemesis)
-    recovery = None if may_stop else plan.final_read_delay
+    recovery = None if may_stop or allows_outage else plan.final_read_delay
     availability = AvailabilityChecker(
         recovery_time=recovery,
-        placement=ClientPlacement(nodes, plan.concurrency),
+        placement=placement,
         allow_late_recovery=plan.recovery_time is None,
         may_end_early=plan.ops is not None and not plan.has_custom_operations,
         has_custom_operations=plan.has_custom_operations,

@@ -18,6 +18,7 @@ from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.errors import UserError, truncate_middle
 from weaklink.harness.base.log_patterns import LogPattern, PatternTimeoutError
 from weaklink.harness.contracts.driver import DriverCommand, InterpreterPort
+from weaklink.harness.contracts.nemesis import CORRUPT_FILE
 from weaklink.harness.history.antithesis_assertions import (
     ASSERTION_FILE_GLOB,
     AssertionReport,
@@ -62,6 +63,8 @@ class LogMonitor:
 
     def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         """Poll the nodes' log files if due, then pass a completion to the wrapped interpreter."""
+        if op.f == CORRUPT_FILE:  # The damage must not excuse lines that were logged earlier.
+            self.poll(now)
         self._poll_if_due(now)
         return self._interpreter.on_completion(op, now)
 
@@ -182,6 +185,7 @@ def _describe_match(
             for line in log[index + 1 : index + 1 + CONTEXT_LINES_AFTER]
         ],
         "count": len(matches),
+        "last_at": matches[-1].time,
     }
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
+from weaklink.harness.analysis.damaged_nodes import DamagedNodes
 from weaklink.harness.analysis.fault_windows import FaultWindows
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.gaps import Gap, GapCode
@@ -49,13 +50,19 @@ def find_unchecked_reads(plan: Plan, history: History) -> Iterator[Gap]:
     """Yield a gap if a built-in workload could not parse a read, and no fault explains that.
 
     An adapter's library may raise any exception until it has reconnected. A client that the plan
-    defines did get a response, which only a fault in progress can have cut short.
+    defines did get a response, which only a fault in progress can have cut short. While a file is
+    damaged, nothing explains such a read, because the response may contain the damage.
     """
     if plan.has_custom_operations or not (reads := find_unparsed_reads(history)):
         return
     has_response = get_system_traits(plan.system.name).plan_defines_client
     windows = FaultWindows(history, 0 if has_response else plan.recovery_time)
-    if reads := [it for it in reads if not windows.overlaps(it.invoke.time, it.end_time)]:
+    damaged = DamagedNodes(history)
+    if reads := [
+        it
+        for it in reads
+        if damaged.list_at(it.invoke.time) or not windows.overlaps(it.invoke.time, it.end_time)
+    ]:
         yield Gap(
             GapCode.READS_NOT_CHECKED,
             describe_unparsed_reads(reads),

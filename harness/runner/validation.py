@@ -30,6 +30,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
+    CORRUPT_FILE,
     CUSTOM_FAULT,
     EXTERNAL_SYSTEM_ACTIONS,
     QUORUM_SAFE,
@@ -270,7 +271,17 @@ def check_fault(
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
     for error in check_triggers(fault.options, system):
         yield OptionError((*path, *error.path), error.message, error.code)
-    yield from _check_targets(path, fault, nemesis, system)
+    target_errors = [*_check_targets(path, fault, nemesis, system)]
+    yield from target_errors
+    if fault.name == CORRUPT_FILE and not (target_errors or fault.options.get("allow_outage")):
+        from weaklink.nemesis.file_corruption import exceeds_minority
+
+        if exceeds_minority(fault.options, system):
+            message = (
+                "this would damage at least half of the replicas, after which a correct system "
+                "may stop: target a minority of 3 or more nodes, or set `allow_outage: true`"
+            )
+            yield OptionError(path, message, OptionCode.CONFLICT)
 
 
 def _check_targets(
@@ -422,7 +433,7 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
         if fault.name == "corrupt":
             problem = f"the record format and recovery procedure of {name!r} are unknown"
             message = (
-                f"corrupt supports only state machine systems: {problem}; use torn-write instead"
+                f"corrupt supports only state machine systems: {problem}; use corrupt-file instead"
             )
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
         if fault.name in ("slow-disk", "fill-disk") and disk_backend == "syscalls":
@@ -545,6 +556,7 @@ def check_checkers(
     running |= {short_name(name) for name in plan.checkers}
     running |= {*plan.property_names, *properties}
     running |= {"operation-assertions"} if plan.has_custom_operations else set()
+    running |= {"corruption" for fault in plan.nemesis if fault.name == CORRUPT_FILE}
     running |= {"convergence"} if system is None or system.reports_state else set()
     for name, verdict in plan.expect.items():
         path = ("expect", name)

@@ -33,11 +33,14 @@ from weaklink.harness.contracts.external_system import (
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
+    DISK_CORRUPTED,
+    DISK_FULL,
     Action,
     ActionResult,
     AwaitCommand,
     Backup,
     ClockAction,
+    CorruptFile,
     CorruptRecord,
     DiskAction,
     DisruptRequests,
@@ -139,6 +142,7 @@ class ExternalCluster(LiveCluster):
         self._request_fault_tags: set[str] = set()  # A subset of `link_fault_tags`.
         self._step_reached = asyncio.Event()  # Set while a step fault waits for the nemesis.
         self._bypass_monitor: BypassMonitor | None = None
+        self._damaged_exits: dict[NodeId, RunNote] = {}  # The first of each node.
 
     async def open(self) -> None:
         """Check the required programs, set up the hosts and network, and start all nodes."""
@@ -333,14 +337,29 @@ class ExternalCluster(LiveCluster):
         """Return whether a node may be unable to reach its peers."""
         peers = (other for other in self._nodes.values() if other is not member)
         return bool(self.link_fault_tags) or not all(
-            peer.is_active() and not peer.killed for peer in peers
+            (peer.is_active() and not peer.killed) or self._is_dispensable(peer) for peer in peers
+        )
+
+    def _list_damaged_nodes(self) -> set[NodeId]:
+        return {node for node, fault in self.node_faults.active if fault == DISK_CORRUPTED}
+
+    def _is_dispensable(self, member: ClusterMember) -> bool:
+        """Return whether a node is in a damaged minority, and no fault is holding it down.
+
+        It may never return, so its absence must not excuse the failures of other nodes.
+        """
+        damaged = self._list_damaged_nodes()
+        return (
+            member.name in damaged
+            and not (member.killed or member.paused)
+            and self.view().is_minority(damaged, among_peers_of=member.name)
         )
 
     async def record_node_failure(self, node: NodeId, error: InfrastructureError) -> None:
         """Handle a node that crashed or did not start, as described by `error`.
 
         If the plan sets `restart_on_exit`, an exited node is restarted. Otherwise the failure is
-        recorded against the node.
+        recorded against the node, unless a fault has damaged its files.
 
         Two cases count as infrastructure errors instead: another program took the node's port, or
         other nodes were down or partitioned.
@@ -356,6 +375,11 @@ class ExternalCluster(LiveCluster):
                         **error.info.fields,
                     )
         restarts = self._decide_restart(node, error.info.fields.get("exit_status"))
+        if node in self._list_damaged_nodes() and error.code != ErrorCode.PORT_IN_USE:
+            self._note_damaged_exit(node, error.info)
+            if member.process is None and restarts:
+                self._restarter.schedule(member)
+            return
         if member.process is None and restarts is False:
             hints = filter(None, (error.info.fields.get("hint"), RESTART_HINT))
             error = error.with_context(hint="\n".join(hints))
@@ -371,6 +395,12 @@ class ExternalCluster(LiveCluster):
         else:
             context = "other nodes were down or partitioned at the time"
             self.infrastructure_errors.append(error.info.with_context(context, peers_down=True))
+
+    def _note_damaged_exit(self, node: NodeId, error: ErrorInfo) -> None:
+        message = f"{error.message}, which is allowed after `corrupt-file`"
+        detail = error.fields.get("fatal_error") or f"see {node}/node.log"
+        note = RunNote(NoteCode.DAMAGED_NODE_EXITED, f"{message}: {detail}")
+        self._damaged_exits.setdefault(node, note)
 
     def _decide_restart(self, node: NodeId, exit_status: int | None) -> bool | None:
         """Return whether to restart a node that exited.
@@ -404,7 +434,12 @@ class ExternalCluster(LiveCluster):
         Network, clock and disk faults count, and so does a paused node. A killed node counts only
         if it has a port that other nodes may connect to.
         """
-        return bool(self.link_fault_tags or self.node_faults.active) or any(
+        has_node_fault = any(
+            fault != DISK_CORRUPTED
+            or not (self._nodes[node].is_active() or self._is_dispensable(self._nodes[node]))
+            for node, fault in self.node_faults.active
+        )
+        return bool(self.link_fault_tags or has_node_fault) or any(
             member.paused or (member.killed and self._listens(name))
             for name, member in self._nodes.items()
         )
@@ -490,8 +525,18 @@ class ExternalCluster(LiveCluster):
             )
         return await super().apply_disk_fault(action)
 
+    async def _corrupt_file(self, action: CorruptFile) -> ActionResult:
+        if (action.node, DISK_FULL) in self.node_faults.active:
+            return ActionResult(False, f"{action.node}'s disk is full")
+        await self.sync_remote_logs()  # The damage must not excuse lines that were logged earlier.
+        if evidence := await self._disks.corrupt_file(self._nodes[action.node], action):
+            return ActionResult(True, "", evidence)
+        return ActionResult(False, f"{action.node} has no data in files that match {action.files}")
+
     async def run_admin_action(self, action: ExternalSystemAction) -> ActionResult:
         """Apply an action that only external systems support, or raise InfrastructureError."""
+        if isinstance(action, CorruptFile):
+            return await self._corrupt_file(action)
         if isinstance(action, DisruptRequests):
             self.network.interception.disrupt_requests(action)
             self._request_fault_tags.add(action.tag)
@@ -574,7 +619,7 @@ class ExternalCluster(LiveCluster):
         These are adapter methods that always failed, missing network isolation, automatic restarts,
         and outside services that the nodes could not reach.
         """
-        failures = [*self._adapter_failures.notes()]
+        failures = [*self._adapter_failures.notes(), *self._damaged_exits.values()]
         failures += self._working_directories.notes
         if isinstance(self.hosts, LocalHosts) and self.hosts.fallback_reason:
             message = (

@@ -12,6 +12,7 @@ from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
+    CORRUPT_FILE,
     REPLACE_NODE,
     TRIGGER_NODE,
 )
@@ -131,9 +132,11 @@ class FaultSampler:
         self._base_faults = [
             fault for other in plans for fault in other.nemesis if not is_cluster_specific(fault)
         ]
-        self._standard_kinds = (
-            (*STANDARD_KINDS, "replace") if REPLACE_NODE in system.supports else STANDARD_KINDS
+        # A replacement would destroy another copy of the data, in addition to the corrupted ones.
+        may_replace = REPLACE_NODE in system.supports and all(
+            fault.name != CORRUPT_FILE for fault in plan.nemesis
         )
+        self._standard_kinds = (*STANDARD_KINDS, "replace") if may_replace else STANDARD_KINDS
         kinds = {*self._standard_kinds, *(fault.name for fault in self._base_faults)}.difference(
             system.capabilities.excluded_faults
         )

@@ -20,6 +20,7 @@ from tests.integration.live.test_log_role_assertion_checks import (
     assert_restart_violations_reported,
     fake_node_plan,
 )
+from tests.support.builders.quorum_store import make_quorum_store_plan
 from tests.support.live.driver_on_hosts import LiveDriverOnHosts
 from tests.support.live.leaked_processes import wait_for_leaked_processes
 from tests.support.live.retry_inconclusive import run_until_conclusive
@@ -131,6 +132,13 @@ def test_lost_host_ends_the_run_with_one_error_and_its_history_is_kept(
 def test_remote_logs_and_assertions_are_checked(sshd: SshTestServers, tmp_path: Path) -> None:
     plan = load_plan(fake_node_plan("broken") | {"driver": "live", "hosts": [*sshd.hosts]})
     assert_restart_violations_reported(run_plan(plan, RunOptions(results_dir=tmp_path)))
+
+
+def test_remote_node_may_refuse_a_corrupt_file(sshd: SshTestServers, tmp_path: Path) -> None:
+    plan = make_quorum_store_plan(driver="live", hosts=[*sshd.hosts])
+    result = run_plan(plan, RunOptions(results_dir=tmp_path))
+    assert result.exit_code == 0
+    assert result.results["faults-applied"].data["disk corrupt-file"]["refused"] == 1
 
 
 def test_remote_nodes_get_clean_environment_and_commands_are_logged(

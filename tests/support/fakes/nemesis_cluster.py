@@ -21,6 +21,7 @@ from weaklink.harness.contracts.nemesis import (
     Backup,
     BumpClock,
     ClusterView,
+    CorruptFile,
     CorruptRecord,
     DisruptRequests,
     DropLinks,
@@ -149,6 +150,8 @@ class FakeFaultCluster:
             return ActionResult(True, "", {"moved_ms": 5})
         elif isinstance(action, ResetClock):
             return ActionResult(True, "", {"off_ms": 5})
+        elif isinstance(action, CorruptFile):
+            return ActionResult(True, "", {"file": "log"})
         elif isinstance(action, CorruptRecord):
             return ActionResult(True, "", {"damaged": 1})
         elif (

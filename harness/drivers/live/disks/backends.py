@@ -12,13 +12,20 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections.abc import Sequence
+from typing import Any
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.nemesis import FillDisk, Nemesis, PowerFailure, SlowDisk
+from weaklink.harness.contracts.nemesis import (
+    CorruptFile,
+    FillDisk,
+    Nemesis,
+    PowerFailure,
+    SlowDisk,
+)
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.disks import fuse, seccomp, simulated_programs
+from weaklink.harness.drivers.live.disks import file_damage, fuse, seccomp, simulated_programs
 from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE, REJECTED_WRITES_SLOT
 from weaklink.harness.drivers.live.hosts.host import (
     SIGNAL_TIMEOUT_S,
@@ -159,6 +166,22 @@ class ExternalDisks:
         discard = BACKEND_MODULES[self.backend].discard_unsynced
         lost: dict[str, int] = await member.host.call(discard, member.directory, torn, fraction)
         return {"lost": lost.pop("files"), **lost}
+
+    async def corrupt_file(self, member: ClusterMember, action: CorruptFile) -> dict[str, Any]:
+        """Damage a file of a node that is down, and return the result of `damage_file`."""
+        evidence = await member.host.call(
+            file_damage.damage_file,
+            member.directory,
+            action.files,
+            action.seed,
+            action.bits,
+            action.truncate,
+            self.backend == DiskBackend.FUSE,
+        )
+        if evidence and self.backend in IN_PLACE_BACKENDS:
+            # These track only the node's own syncs, so a power failure would undo the damage.
+            await self.sync_data(member, await self.mount(member))
+        return evidence
 
     async def has_rejected_write(self, member: ClusterMember) -> bool:
         """Return whether the node's disk has rejected a write because it is full."""

@@ -128,6 +128,7 @@ def test_forbidden_line_counts_unless_allowed_or_logged_during_shutdown(
             "before": ["don't panic", "panic: no space left"],
             "after": ["  at main.go", "panic: again", "connection refused"],
             "count": 2,
+            "last_at": 8,
         }
     ]
 

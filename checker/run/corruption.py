@@ -1,0 +1,57 @@
+"""Check that a run observed the system's data after its files were damaged."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from weaklink.harness.analysis.damaged_nodes import DamagedNodes
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.nemesis import CORRUPT_FILE
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import Op
+
+
+class CorruptionChecker:
+    """Reports a gap unless each type of read succeeded after the last damaged node restarted.
+
+    A system that serves nothing returns no wrong data, so the other checks would pass it.
+
+    Args:
+        is_read: Returns whether an invocation only reads. If none does, every operation counts.
+    """
+
+    name = "corruption"
+
+    def __init__(self, is_read: Callable[[Op], bool]) -> None:
+        self._is_read = is_read
+
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+        """Count the successful reads after the restart, and those that damaged nodes served."""
+        nodes = sorted({period.node for period in DamagedNodes(history).periods})
+        if not nodes:  # `faults-applied` reports this.
+            return CheckResult(Verdict.VALID, None, {"evidence": "no file was damaged"})
+        restart = max(it.end for it in find_fault_intervals(history) if it.f == CORRUPT_FILE)
+        reads = [it for it in history.calls if self._is_read(it.invoke)]
+        later = [it for it in reads or history.calls if it.is_ok and it.invoke.time >= restart]
+        noun, names = "read" if reads else "operation", ", ".join(nodes)
+        retried = {it.invoke.f for it in reads if it.invoke.time >= restart}
+        stopped = ({it.invoke.f for it in reads if it.is_ok} & retried) - {
+            it.invoke.f for it in later
+        }
+        if stopped or not later:
+            noun = f"`{min(stopped)}`" if stopped else noun
+            gap = Gap(
+                GapCode.NO_READ_AFTER_CORRUPTION,
+                f"no {noun} succeeded after the damage to {names}, so the data was not checked",
+                "A node may refuse to use damaged files. Check in its log that this is why.",
+            )
+            return CheckResult(Verdict.VALID, gaps=(gap,))
+        from_damaged = sum(call.served_by in nodes for call in later)
+        evidence = (
+            f"{pluralize(len(later), noun)} succeeded after the damage, {from_damaged:,} at {names}"
+        )
+        data = {"ok": len(later), "ok_at_damaged_nodes": from_damaged, "evidence": evidence}
+        return CheckResult(Verdict.VALID, None, data)

@@ -1,0 +1,152 @@
+"""The `corrupt-file` fault, which damages a file of a program or a database.
+
+It corresponds to Jepsen's `bitflip` and `truncate-file` nemeses. Unlike `corrupt` in disk.py, it
+knows neither the file's format nor a repair procedure, so the damage outlasts the fault.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from random import Random
+from typing import Annotated, Any, Literal
+
+from msgspec import UNSET, Meta, UnsetType
+
+from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.contracts.nemesis import (
+    CORRUPT_FILE,
+    Action,
+    ActionPlan,
+    ActionResult,
+    ClusterView,
+    CorruptFile,
+    KillNode,
+    StartNode,
+)
+from weaklink.harness.contracts.system import System, all_node_ids
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.nemesis import fault_report, target
+from weaklink.nemesis.base import get_action_nodes
+from weaklink.nemesis.disk import HEAL_DISK
+from weaklink.nemesis.membership import ActionGenerator
+from weaklink.nemesis.options import FaultDefinition, TargetedOptions
+
+
+class CorruptFileOptions(TargetedOptions):
+    """Kill nodes, damage a file in their data directories, and restart them with the damage.
+
+    Attributes:
+        mode: `bitflip` inverts bits, and `truncate` cuts the file off within its data.
+        files: A glob that matches a file's name, or its path relative to the data directory.
+        bits: How many bits `bitflip` inverts, each in a different byte. The default is 1.
+        allow_outage: Allow damage to more than a minority of the replicas, and allow the whole
+            system to stop serving afterwards. Wrong data is still a violation.
+    """
+
+    mode: Literal["bitflip", "truncate"] = "bitflip"
+    files: str = "*"
+    bits: Annotated[int, Meta(ge=1, le=100)] | UnsetType = UNSET
+    allow_outage: bool = False
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each invalid option of the fault."""
+        yield from super().find_errors()
+        if self.mode == "truncate" and self.bits is not UNSET:
+            yield OptionError(("bits",), "applies only to `mode: bitflip`", OptionCode.CONFLICT)
+        if {"", ".", "..", "{data}"}.intersection(self.files.split("/")):
+            message = 'expected a glob relative to the data directory, such as "wal/*.log"'
+            yield OptionError(("files",), message)
+
+
+class FileCorruptionNemesis:
+    """Kills nodes and damages one file of each. Healing tries once to restart them.
+
+    Attributes:
+        corrupted_nodes: The nodes that this fault has damaged, or is about to damage.
+    """
+
+    required_actions: frozenset[type] = frozenset({KillNode, CorruptFile, StartNode})
+    required_operations: frozenset[str] = frozenset()
+
+    def __init__(self, options: CorruptFileOptions) -> None:
+        self._options = options
+        self.corrupted_nodes = self._damaged = frozenset[NodeId]()
+        self._killed: tuple[NodeId, ...] = ()
+        self._skip_reason = ""
+
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
+        """Return the actions that kill and damage the targets, or that restart them."""
+        if op.f == HEAL_DISK:
+            return [StartNode(node) for node in self._killed]
+        nodes: list[NodeId] = []
+
+        def may_damage(node: NodeId) -> bool:
+            damaged = {*view.corrupted, *nodes, node}
+            return self._options.allow_outage or view.is_minority(damaged, among_peers_of=node)
+
+        selected, self._skip_reason = target.select_nodes(
+            op, view, rng, lambda node: view.is_running(node) and may_damage(node)
+        )
+        for node in selected:
+            if may_damage(node):
+                nodes.append(node)
+            else:
+                self._skip_reason = f"with {node}, more than a minority would be damaged"
+        self.corrupted_nodes = self._damaged.union(nodes)
+        return self._corrupt({node: rng.getrandbits(32) for node in nodes})
+
+    def _corrupt(self, seeds: Mapping[NodeId, int]) -> ActionGenerator:
+        options = self._options
+        for node, seed in seeds.items():
+            if (yield KillNode(node)).applied:
+                truncate = options.mode == "truncate"
+                yield CorruptFile(node, seed, options.files, options.bits or 1, truncate)
+
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
+        """Report the restarts, or else each node's damage under its name in the evidence."""
+        if op.f == HEAL_DISK:
+            self._killed = ()
+            return fault_report.complete_stop(
+                op, "disk", results, targets=get_action_nodes(actions)
+            )
+        applied = [(a, r) for a, r in zip(actions, results, strict=True) if r.applied]
+        killed = [a.node for a, _ in applied if isinstance(a, KillNode)]
+        damage = {a.node: r.evidence for a, r in applied if isinstance(a, CorruptFile)}
+        self._killed = (*self._killed, *killed)
+        self.corrupted_nodes = self._damaged = self._damaged.union(damage)
+        return fault_report.complete_start(
+            op,
+            "disk",
+            results,
+            targets=killed,
+            description=", ".join(
+                f"{node} {damage[node]['file'] if node in damage else 'not damaged'}"
+                for node in killed
+            ),
+            skip_reason=self._skip_reason,
+            evidence={"damaged": len(damage), **damage} if damage else {},
+        )
+
+
+def corrupt_file_fault(options: CorruptFileOptions) -> FaultDefinition:
+    """Define the `corrupt-file` fault, which flips bits in a file or truncates it."""
+    return FaultDefinition(FileCorruptionNemesis(options), CORRUPT_FILE, HEAL_DISK)
+
+
+def exceeds_minority(options: Mapping[str, Any], system: System) -> bool:
+    """Return whether one injection of a fault with these `options` must hit half of a service."""
+    up = frozenset(all_node_ids(system))
+    view = ClusterView(system.nodes, system.managers, up, frozenset(), {}, services=system.services)
+
+    def replace_role(name: str) -> str:
+        keyword = target.split_service(name)[1]
+        is_count = keyword in ("all", "majority", "minority", "minority-third")
+        return name if is_count or target.is_node_name(name) else name.removesuffix(keyword) + "one"
+
+    for alternative in target.list_alternatives(target.get_targets(options)):
+        group = [replace_role(name) for _, name in target.names_with_paths(alternative)]
+        nodes = target.resolve_nodes(group, view, Random(0))
+        if not all(view.is_minority(nodes, among_peers_of=node) for node in nodes):
+            return True
+    return False

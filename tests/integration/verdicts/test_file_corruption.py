@@ -1,0 +1,97 @@
+"""A damaged node may refuse to work. Wrong data and failures of other nodes are violations."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.builders.quorum_store import CORRUPTION, make_quorum_store_plan
+from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.store.run_result import RunResult
+
+LATER_AT_N2 = "if node == 'n2' and time.monotonic() > started + 7: "
+OPERATIONS = {
+    "operations": {"add": {"post": "/7"}, "look": {"get": "/"}},
+}
+
+
+@pytest.fixture(autouse=True)
+def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("weaklink.harness.runner.run._render_report", lambda *_, **__: [])
+
+
+def run_store(**options: Any) -> RunResult:
+    return run_plan(make_quorum_store_plan(**options), RunOptions(results_dir=Path("results")))
+
+
+def list_problems(result: RunResult) -> dict[str, str]:
+    return {name: it.verdict for name, it in result.results.items() if it.verdict != "valid"}
+
+
+@pytest.mark.parametrize("driver", ["sim", "live"])
+def test_store_without_checksums_fails(driver: str) -> None:
+    assert list_problems(run_store(on_damage="pass", driver=driver))["lost-writes"] == "invalid"
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"driver": "live"}, {"system": {"restart": "always"}}, {"workload": OPERATIONS}],
+    ids=["sim", "live", "restarted", "custom operations"],
+)
+def test_store_that_refuses_to_start_passes(options: dict[str, Any]) -> None:
+    result = run_store(**options)
+    assert list_problems(result) == {}
+    assert result.results["corruption"].data["ok_at_damaged_nodes"] == 0
+    assert NoteCode.DAMAGED_NODE_EXITED in {note.code for note in result.notes}
+
+
+@pytest.mark.parametrize("on_request", ["", "is_failing and os._exit(1)"])
+def test_store_that_starts_but_does_not_serve_passes(on_request: str) -> None:
+    assert list_problems(run_store(on_damage="is_failing = True", on_request=on_request)) == {}
+
+
+@pytest.mark.parametrize(
+    ("on_request", "check"),
+    [
+        (LATER_AT_N2 + "os._exit(1)", "node-crashes"),
+        (LATER_AT_N2 + "is_failing = True", "availability"),
+        (LATER_AT_N2 + "print('bad checksum', flush=True)", "logs"),
+        ("node == 'n1' and print('bad checksum', flush=True)", "logs"),
+    ],
+)
+def test_damage_excuses_neither_other_nodes_nor_earlier_events(on_request: str, check: str) -> None:
+    assert list_problems(run_store(on_request=on_request))[check] == "invalid"
+
+
+def test_run_without_later_reads_passes_only_if_the_gap_is_accepted() -> None:
+    options = {"nodes": 1, "workload": OPERATIONS, "nemesis": [CORRUPTION | {"allow_outage": True}]}
+    assert list_problems(run_store(**options)) == {"corruption": "unknown"}
+    assert run_store(**options, accept_gaps=["no-read-after-corruption"]).exit_code == 0
+
+
+def test_fault_that_finds_no_file_makes_the_run_unknown() -> None:
+    result = run_store(nemesis=[CORRUPTION | {"files": "*.db"}])
+    assert list_problems(result) == {"faults-applied": "unknown"}
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"driver": "live"}, {"driver": "live", "driver_options": {"disk_backend": "syscalls"}}],
+    ids=["sim", "live", "syscalls"],
+)
+def test_damage_survives_a_power_failure(options: dict[str, Any]) -> None:
+    power_failure = {"fault": "lose-unsynced", "targets": "n1", "duration": "100ms"}
+    trigger = {"trigger": {"logs": "damage found"}, "trigger_delay": "1s", "not_before": "1s"}
+    result = run_store(
+        on_damage="is_failing = True; print('damage found', flush=True)",
+        nemesis=[CORRUPTION, power_failure | trigger],
+        time_limit="12s",
+        **options,
+    )
+    assert list_problems(result) == {}
+    assert result.results["corruption"].data["ok_at_damaged_nodes"] == 0
