@@ -36,6 +36,7 @@ from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 from weaklink.nemesis.process import ProcessNemesis
 
 HEAL_DISK = "heal-disk"
+_CHAIN_ROLES = ("head", "middle", "tail")
 
 
 class DiskNemesis(NodeFaultNemesis):
@@ -116,11 +117,13 @@ def make_torn_write_nemesis() -> ProcessNemesis:
     )
 
 
+def _has_chains(view: ClusterView) -> bool:
+    return any(role.name in _CHAIN_ROLES for role in view.roles.values())
+
+
 def _is_alone_in_chain(node: NodeId, view: ClusterView) -> bool:
     """Return whether a chain has shrunk to `node`. Unlike a quorum, it needs no majority."""
-    members = {
-        name: role for name, role in view.roles.items() if role.name in ("head", "middle", "tail")
-    }
+    members = {name: role for name, role in view.roles.items() if role.name in _CHAIN_ROLES}
     own = members.pop(node, None)
     return own is not None and not any(
         name in view.up and role.group == own.group and role.epoch >= own.epoch
@@ -173,7 +176,7 @@ class CorruptionNemesis:
         kills = self._kill_nemesis.plan_actions(op, view, rng)
         nodes = [action.node for action in kills if isinstance(action, KillNode)]
         return self._corrupt(
-            nodes if self._last_record else self._limit_to_minority(nodes, view), rng
+            nodes if self._last_record else self._limit_to_minority(nodes, view), view, rng
         )
 
     def _limit_to_minority(self, nodes: Sequence[NodeId], view: ClusterView) -> Sequence[NodeId]:
@@ -200,14 +203,21 @@ class CorruptionNemesis:
             return []
         return replicas[: max(0, tolerated_failures)]
 
-    def _corrupt(self, nodes: Sequence[NodeId], rng: Random) -> ActionGenerator:
+    def _corrupt(self, nodes: Sequence[NodeId], view: ClusterView, rng: Random) -> ActionGenerator:
         """Yield the actions that kill each node, corrupt a stored record, and restart it.
 
         With the `last_record` option, a corrupted node is not restarted here. The node stays down
         until the fault is healed.
+
+        A node of a chain is removed before it is corrupted. Until then, other faults can still make
+        it the chain's last node.
         """
+        removes_first = bool(self.required_operations) and _has_chains(view)
         for node in nodes:
             if not (yield KillNode(node)).applied:
+                continue
+            if removes_first and not (yield from self._wipe_nemesis.remove_member(node, view)):
+                yield StartNode(node)
                 continue
             result = yield CorruptRecord(node, rng.random(), self._last_record)
             if not self._last_record or not result.applied:
@@ -229,8 +239,10 @@ class CorruptionNemesis:
         ]
         # Tell the kill nemesis which nodes it must restart later.
         self._kill_nemesis.complete_op(op, [a for a, _ in kills], [r for _, r in kills])
-        evidence = fault_report.sum_evidence(results)
-        reported = [r for a, r in pairs if isinstance(a, CorruptRecord)] or [r for _, r in pairs]
+        evidence = fault_report.count_evidence(actions, results)
+        reported = [r for a, r in pairs if isinstance(a, CorruptRecord)] or [
+            r for r in results if not r.applied
+        ]
         suffix = "last record damaged" if self._last_record else "record damaged"
         description = " ".join((*damaged, suffix))
         return fault_report.complete_start(

@@ -56,7 +56,7 @@ def complete_start(
         blocked: Maps each node to the nodes whose messages it drops.
     """
     applied = any(result.applied for result in results)
-    reasons = [result.reason for result in results if result.reason]
+    reasons = dict.fromkeys(result.reason for result in results if result.reason)
     return _make_completion(
         op,
         FaultReport(
@@ -94,7 +94,7 @@ def complete_stop(
         skip_reason: The reason to report if the state is "skipped".
         evidence: Counts that show the fault's effect. The default is the sum over `results`.
     """
-    reasons = [result.reason for result in results if result.reason]
+    reasons = dict.fromkeys(result.reason for result in results if result.reason)
     return _make_completion(
         op,
         FaultReport(

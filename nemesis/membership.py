@@ -225,18 +225,24 @@ class KillAndWipeNemesis:
         """
         waiting = [node for node in self._removed if node in view.up]
         for node in killed:
-            # Remove it even if it does not appear to be a member, since the view may be stale.
-            removal = yield from retry_action(make_remove_action(node), self._max_attempts)
-            was_member = node in (view.members or view.nodes)
-            if was_member and node not in self._removed and is_possibly_applied(removal):
-                # If it was not a member, another package removed it and will add it back.
-                self._removed = (*self._removed, node)
-            if removal.applied:
+            if (yield from self.remove_member(node, view)):
                 yield WipeNode(node)
             if (yield StartNode(node)).applied and node in self._removed:
                 yield from self._rejoin(node)
         for node in waiting:
             yield from self._rejoin(node)
+
+    def remove_member(
+        self, node: NodeId, view: ClusterView
+    ) -> Generator[Action, ActionResult, bool]:
+        """Yield the actions that remove `node` until the fault heals; return whether it is out."""
+        # Remove it even if it does not appear to be a member, since the view may be stale.
+        removal = yield from retry_action(make_remove_action(node), self._max_attempts)
+        # The package that has already removed a node will add it back.
+        was_removed = node in view.removed and node not in (view.members or view.nodes)
+        if not was_removed and node not in self._removed and is_possibly_applied(removal):
+            self._removed = (*self._removed, node)
+        return removal.applied
 
     def _rejoin(self, node: NodeId) -> ActionGenerator:
         """Yield the action that adds `node` back to the cluster, retrying if it fails."""

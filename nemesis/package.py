@@ -29,6 +29,7 @@ from weaklink.harness.contracts.nemesis import (
     ShapeLinks,
     StartCommand,
     StartNode,
+    find_fault_kind,
 )
 from weaklink.harness.contracts.steps import STEP_TRIGGER_PREFIX
 from weaklink.harness.generator import FOREVER
@@ -46,8 +47,6 @@ from weaklink.nemesis.options import FaultDefinition, FaultOptions
 _NODELESS_ACTIONS = frozenset(
     {DropLinks, ShapeLinks, DisruptRequests, HealLinks, StartCommand, AwaitCommand}
 )
-# These operations only stop nodes. Their faults change the membership when they heal.
-_STOPPING_OPS = ("kill", "corrupt", "replace")
 
 
 class NemesisPackage(Struct, frozen=True):
@@ -341,10 +340,12 @@ class CompositeNemesis:
 
     def _find_admin_subject(self, op: Op) -> str | None:
         """Return what `op` asks the cluster to change, if anything."""
-        operations = self._nemeses[op.value["package"]].required_operations
-        if not operations or op.f in _STOPPING_OPS:
+        nemesis, kind = self._nemeses[op.value["package"]], find_fault_kind(op.f)
+        # A fault that stops nodes does so on time, and replaces the members when it heals.
+        stops_nodes = StartNode in nemesis.required_actions and kind and op.f in kind.start_ops
+        if stops_nodes or not nemesis.required_operations:
             return None
-        return "shards" if BEGIN_MOVE in operations else "members"
+        return "shards" if BEGIN_MOVE in nemesis.required_operations else "members"
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Return the completion of the fault operation `op`, given its actions' results.

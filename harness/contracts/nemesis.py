@@ -439,6 +439,7 @@ class ClusterView(Struct, frozen=True):
         services: The nodes of each service, if there are several services.
         in_transition: The nodes that other faults are stopping or starting at this moment.
         corrupted: The nodes whose files the plan's faults have damaged at any time in the run.
+        removed: The nodes that faults may have removed from the cluster, and have yet to add again.
     """
 
     nodes: tuple[NodeId, ...]
@@ -452,6 +453,7 @@ class ClusterView(Struct, frozen=True):
     services: Mapping[str, tuple[NodeId, ...]] = {}
     in_transition: frozenset[NodeId] = frozenset()
     corrupted: frozenset[NodeId] = frozenset()
+    removed: frozenset[NodeId] = frozenset()
 
     def for_service(self, service: str) -> ClusterView:
         """Return the cluster as seen by a fault that targets only one service's nodes.

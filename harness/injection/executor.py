@@ -165,7 +165,9 @@ class NemesisExecutor:
             for step in other.steps
             if step.result is None and isinstance(step.action, _LifecycleAction)
         )
-        view = replace(self._get_view(), in_transition=in_transition)
+        view = replace(
+            self._get_view(), in_transition=in_transition, removed=self._guard.possibly_removed
+        )
         operation.plan = self._nemesis.plan_actions(operation.op, view, self._rng)
         if not isinstance(operation.plan, Generator):
             operation.steps = [_ActionProgress(action) for action in operation.plan]

@@ -37,7 +37,7 @@ class QuorumGuard:
         self._departures_at_wipe: dict[NodeId, int] = {}
         self._corrupted: set[NodeId] = set()
         self._removed: set[NodeId] = set()
-        self._possibly_removed: set[NodeId] = set()  # Includes `_removed`.
+        self.possibly_removed: frozenset[NodeId] = frozenset()  # Includes `_removed`.
         self._in_progress: list[Action] = []
 
     def skip_reason(self, action: Action, planned: Iterable[Action], view: ClusterView) -> str:
@@ -51,7 +51,7 @@ class QuorumGuard:
         if not affected or 2 * len(_find_erased(planned)) >= len(view.nodes):
             return ""
         lost = self._find_members_without_data().intersection(view.nodes)
-        leaving = self._possibly_removed | _find_subjects(REMOVE_NODE, self._in_progress)
+        leaving = self.possibly_removed | _find_subjects(REMOVE_NODE, self._in_progress)
         if affected <= lost or (removes and (removes <= leaving or not lost)):
             return ""
         # In the worst case, only the removals of the members that have their data take effect.
@@ -71,11 +71,11 @@ class QuorumGuard:
         self._in_progress.remove(action)
         removes = _find_subjects(REMOVE_NODE, [action])
         if result.applied or result.evidence.get("type") == INFO:
-            self._possibly_removed |= removes
+            self.possibly_removed |= removes
         if not result.applied:
             return
         self._removed |= removes
-        self._possibly_removed -= _find_subjects(ADD_NODE, [action])
+        self.possibly_removed -= _find_subjects(ADD_NODE, [action])
         if isinstance(action, WipeNode):
             self._corrupted.discard(action.node)
             if self._demotes_wiped_members and action.node in (view.members or view.nodes):

@@ -225,6 +225,40 @@ def check_view_has_latest_membership() -> ScenarioCoroutine:
     yield from poll_until(lambda snapshot: snapshot.members == ("n2",), get_view)
 
 
+# Concurrent faults
+
+
+def check_pending_admin_op_delays_no_other_fault() -> ScenarioCoroutine:
+    """Check that an admin operation can wait for a node that a later nemesis operation resumes."""
+    yield from inject(PauseNode("n2"))
+    (blocked,), (other, _) = yield [
+        InjectActions((RunAdminOp(invoke("echo", 1, node="n2")),)),
+        InjectActions((RunAdminOp(invoke("echo", 2, node="n1")), ResumeNode("n2"))),
+    ]
+    assert blocked.evidence == {"type": OK, "value": 1}, blocked
+    assert other.evidence == {"type": OK, "value": 2}, other
+
+
+def check_kill_during_restart_kills_new_process() -> ScenarioCoroutine:
+    """Check that a kill waits for the restart of its node, which can then start once more."""
+    yield from expect_ok("put", 5, node="n1")
+    restarted, killed = yield [
+        InjectActions((TerminateNode("n1"), StartNode("n1"))),
+        InjectActions((KillNode("n1"),)),
+    ]
+    assert all(result.applied for result in (*restarted, *killed)), (restarted, killed)
+    assert "n1" not in (yield GetView()).up
+    yield from inject(StartNode("n1"))
+    assert (yield from expect_ok("list", node="n1")) == [5]
+
+
+def check_simultaneous_equal_actions_apply_once() -> ScenarioCoroutine:
+    """Check that the second of two equal actions sees the effect of the first, and is skipped."""
+    for action in (KillNode("n1"), StartNode("n1"), DropLinks("a", N1_TO_N2), HealLinks("a")):
+        (first,), (second,) = yield [InjectActions((action,))] * 2
+        assert first.applied and not second.applied, (action, first, second)
+
+
 # Clocks and disks
 
 
@@ -861,6 +895,11 @@ CONFORMANCE_CHECKS: Mapping[str, tuple[ConformanceCheck, ...]] = {
         check_paused_node_can_be_killed,
         check_terminate_stops_node,
         check_inapplicable_actions_are_skipped,
+    ),
+    "concurrency": (
+        check_pending_admin_op_delays_no_other_fault,
+        check_kill_during_restart_kills_new_process,
+        check_simultaneous_equal_actions_apply_once,
     ),
     "clocks": (
         check_clock_bump_and_reset,

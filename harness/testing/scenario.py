@@ -7,8 +7,9 @@
         yield WaitFor(200 * MS)
         scenario_result = yield EndRun()
 
-The steps in a list run concurrently, each on the thread given by its index. The last one may be an
-InjectActions. A process retires after an info completion.
+The steps in a list run concurrently, each on the thread given by its index. Several may be
+InjectActions, of which only the last step may have a delay. A process retires after an info
+completion.
 """
 
 from __future__ import annotations
@@ -144,7 +145,7 @@ class _ScenarioInterpreter:
             return self._resume(None, now)
         delayed = self.step[-1] if isinstance(self.step, Sequence) else self.step
         assert isinstance(delayed, InjectActions)
-        return (self._make_command(0, InjectActions(delayed.actions), now),)
+        return (self._make_command(-1, InjectActions(delayed.actions), now),)
 
     def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         """Add an observed event, such as a role change, to the history. Return no commands."""
@@ -165,7 +166,7 @@ class _ScenarioInterpreter:
         result = op if thread >= 0 else view if isinstance(self.step, GetView) else value
         if not isinstance(self.step, Sequence):
             return self._resume(result, now)
-        self.results[thread] = result  # The nemesis (-1) is always last in a list.
+        self.results[thread if thread >= 0 else op.key] = result
         self.pending_count -= 1
         return self._resume(self.results, now) if not self.pending_count else ()
 
@@ -207,7 +208,8 @@ class _ScenarioInterpreter:
         if isinstance(step, InjectActions) and step.after:
             return WakeCommand(now + step.after)
         actions = step.actions if isinstance(step, InjectActions) else ()
-        op = info(invoke("act", actions, process=NEMESIS, time=now), UNSET)
+        # The key identifies the step among concurrent ones.
+        op = info(invoke("act", actions, process=NEMESIS, key=thread, time=now), UNSET)
         self._record(op)
         return InjectCommand(structs.replace(op, value=pickle.dumps(actions)))
 

@@ -77,6 +77,7 @@ class FakeFaultCluster:
         self.roles = dict(roles or {})
         self.members = self.nodes
         self.wiped_members: set[str] = set()  # Wiping a current member is always a bug.
+        self.guard = QuorumGuard({}, demotes_wiped_members=False)
         self.membership_outcomes: list[str] = []
         self.disks = dict.fromkeys(self.nodes, 10)
         self.unstartable: set[str] = set()  # Nodes that fail to restart.
@@ -210,7 +211,7 @@ class FakeFaultCluster:
         NemesisExecutor(
             nemesis,
             self.rng,
-            QuorumGuard({}, demotes_wiped_members=False),
+            self.guard,
             get_view=self.view,
             get_time=lambda: op.time,
             apply=lambda action, on_result: self.apply_action(action),

@@ -9,7 +9,12 @@ from tests.support.fakes.nemesis_cluster import FakeFaultCluster, make_fault_pac
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.harness.contracts.nemesis import KillNode, StartNode, WipeNode
-from weaklink.nemesis.membership import KillAndWipeNemesis, make_add_action, make_remove_action
+from weaklink.nemesis.membership import (
+    KillAndWipeNemesis,
+    MembershipNemesis,
+    make_add_action,
+    make_remove_action,
+)
 
 
 def test_killed_node_is_removed_wiped_started_and_added() -> None:
@@ -51,7 +56,7 @@ def test_killed_majority_is_not_wiped_until_quorum_is_restored() -> None:
 
 def test_node_removed_by_another_package_is_not_added_back() -> None:
     cluster, fault = FakeFaultCluster(5), KillAndWipeNemesis()
-    cluster.apply_action(make_remove_action("n1"))
+    cluster.inject_fault(MembershipNemesis(), "shrink", ["n1"])
     cluster.inject_fault(fault, "kill", ["n1"])
     assert cluster.inject_fault(fault, "start").evidence["wiped"] == 1
     assert "n1" not in cluster.members and "n1" in cluster.up

@@ -1,0 +1,173 @@
+"""Whole runs in which faults start and heal while others are pending."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from weaklink.harness.analysis.fault_intervals import NemesisEvent, nemesis_events
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.store.run_directory import load_run
+
+BASE_PLAN = {
+    "name": "concurrent",
+    "system": "raft",
+    "nodes": 5,
+    "driver": "sim",
+    "workload": {"name": "register", "keys": 1},
+    "seed": 1,
+    "rate": 30,
+    "time_limit": "5s",
+    "thresholds": {"min_ok_ops_during_faults": 0, "reads_per_node": 0, "all_faults_applied": False},
+}
+
+
+def make_plan(*faults: str, **fields: Any) -> Plan:
+    nemesis = [yaml.safe_load(f"{{fault: {fault}}}") for fault in faults]
+    return load_plan(BASE_PLAN | fields | {"nemesis": nemesis})
+
+
+def run_passing(plan: Plan, directory: Path) -> list[NemesisEvent]:
+    """Run a plan, assert that it passes and notes any delay, and return its faults."""
+    result = run_plan(plan, RunOptions(results_dir=directory, retention=Retention.HISTORIES))
+    assert not {name: check.message for name, check in result.results.items() if check.exit_code}
+    assert result.directory is not None
+    events = nemesis_events(load_run(result.directory).history)
+    has_note = any(note.code == NoteCode.FAULT_DELAYED for note in result.notes)
+    assert has_note == any(event.delay >= 10 * MS for event in events)
+    return events
+
+
+def select(events: list[NemesisEvent], f: str) -> list[NemesisEvent]:
+    return [event for event in events if event.f == f]
+
+
+def is_during(inner: NemesisEvent, outer: NemesisEvent) -> bool:
+    assert inner.completed_at and outer.completed_at
+    return outer.invoked_at < inner.invoked_at and inner.completed_at < outer.completed_at
+
+
+@pytest.mark.quick
+def test_leader_is_killed_on_time_during_a_removal(tmp_path: Path) -> None:
+    plan = make_plan(
+        "packet, targets: all, delay: 90ms, at: 1500ms, duration: 2s",
+        "membership, targets: follower, at: 2s, duration: 1s",
+        "kill, targets: leader, at: 2120ms, duration: 300ms",
+    )
+    events = run_passing(plan, tmp_path)
+    (kill,), (shrink,) = select(events, "kill"), select(events, "shrink")
+    assert kill.invoked_at == 2120 * MS and kill.state == "installed" and is_during(kill, shrink)
+    assert run_passing(plan, tmp_path) == events
+
+
+def test_bundled_plan_kills_leaders_during_removals_and_additions(tmp_path: Path) -> None:
+    events = run_passing(load_plan(find_bundled_plan("raft-reconfigure-kill")), tmp_path)
+    kills = [kill for kill in select(events, "kill") if kill.state == "installed"]
+    assert {it.f for it in events for kill in kills if is_during(kill, it)} == {"shrink", "grow"}
+
+
+def test_end_of_run_heals_the_fault_that_blocks_a_pending_addition(tmp_path: Path) -> None:
+    plan = make_plan(
+        "membership, targets: n5, at: 1s, duration: 3s",
+        "partition, targets: n5, at: 3s, duration: 60s",
+    )
+    events = run_passing(plan, tmp_path)
+    grow = select(events, "grow")[0]
+    assert grow.nodes == ("n5",) and is_during(select(events, "stop-partition")[0], grow)
+    assert events[-1].invoked_at < 7 * SECOND
+
+
+def test_late_faults_say_what_they_waited_for(tmp_path: Path) -> None:
+    plan = make_plan(
+        "membership, targets: n5, at: 1s, duration: 100ms, every: 1s",
+        "membership, targets: n4, at: 1500ms, duration: 100ms",
+        "pause, targets: all, at: 1000010us, duration: 1500ms",
+    )
+    first, other, repeated, *_ = select(run_passing(plan, tmp_path), "shrink")
+    assert (first.nodes, first.delay) == (("n5",), 0)
+    assert (other.nodes, other.delayed_by) == (("n4",), "membership-1") and other.delay > SECOND
+    assert repeated.delay >= repeated.invoked_at - 2 * SECOND > 0
+
+
+def test_wipe_spares_a_member_that_a_shrunken_cluster_needs(tmp_path: Path) -> None:
+    plan = make_plan(
+        "membership, targets: n3, at: 1s, duration: 2s",
+        "kill, targets: n1, silent_wipe: true, at: 2s, duration: 100ms, every: 2s",
+        nodes=3,
+    )
+    while_shrunken, afterwards, *_ = select(run_passing(plan, tmp_path), "start")
+    assert "wiped" not in while_shrunken.evidence and "wiped" in afterwards.evidence
+
+
+def test_node_that_was_removed_as_a_learner_is_added_again(tmp_path: Path) -> None:
+    plan = make_plan(
+        "packet, targets: n5, delay: 50ms, at: 500ms, duration: 3s",
+        "kill, targets: n5, silent_wipe: true, at: 1s, duration: 100ms",
+        "kill, wipe: true, trigger: member-removed, not_before: 1s, duration: 500ms",
+    )
+    assert select(run_passing(plan, tmp_path), "start")[1].evidence["added"] == 1
+
+
+@pytest.mark.parametrize("fault", ["partition", "pause"])
+def test_corruption_spares_the_last_usable_node_of_a_chain(fault: str, tmp_path: Path) -> None:
+    plan = make_plan(
+        f"{fault}, targets: n1, at: 1s, duration: 2s",
+        "corrupt, targets: n2, at: 1300ms, duration: 2s",
+        system={"name": "craq", "chains": 2},
+        workload={"name": "register", "keys": 6},
+        nodes=4,
+    )
+    assert select(run_passing(plan, tmp_path), "corrupt")[0].state == "skipped"
+
+
+# A single-value store that takes two seconds to recover its file.
+SLOW_STORE_SOURCE = """
+import os, pathlib, socketserver, sys, time
+file = pathlib.Path(sys.argv[2], "value")
+time.sleep(2 * file.exists())
+
+class Handler(socketserver.StreamRequestHandler):
+    def handle(self):
+        for words in map(bytes.split, self.rfile):
+            if words[0] == b"set":
+                file.with_name("new").write_bytes(words[1])
+                os.replace(file.with_name("new"), file)
+            self.wfile.write(b"is %s\\n" % file.read_bytes() if file.exists() else b"none\\n")
+
+socketserver.ThreadingTCPServer.allow_reuse_address = True
+socketserver.ThreadingTCPServer(("", int(sys.argv[1])), Handler).serve_forever()
+"""
+
+
+def test_slow_start_of_a_program_delays_only_faults_on_its_node(tmp_path: Path) -> None:
+    (tmp_path / "store.py").write_text(SLOW_STORE_SOURCE)
+    read = {"send": "get\n", "response": "is {value}\n", "not_found_on": "none"}
+    system = {
+        "command": [sys.executable, str(tmp_path / "store.py"), "{client}", "{data}"],
+        "client": {"text": {"read": read, "write": {**read, "send": "set {value}\n"}}},
+    }
+    plan = make_plan(
+        "restart, targets: n1, at: 1s",
+        "kill, targets: n1, at: 1500ms, duration: 100ms",
+        "packet, targets: n1, at: 2s, duration: 500ms",
+        system=system,
+        nodes=1,
+        concurrency=1,
+    )
+    events = run_passing(plan, tmp_path / "results")
+    (kill,), (packet,) = select(events, "kill"), select(events, "start-packet")
+    restarted = select(events, "restarted")[0]
+    assert is_during(packet, restarted) and not packet.delay
+    assert (kill.state, kill.delayed_by) == ("installed", "restart")
+    # The network fault could keep the node from ever coming up, so the restart stops waiting.
+    assert kill.delay < SECOND
