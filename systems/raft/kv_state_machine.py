@@ -225,7 +225,7 @@ class AppliedRequest(CachedEncoding, frozen=True):
     result: Any
 
 
-class DeduplicationTable(Struct):
+class DeduplicationTable(Struct, dict=True):
     """The cached results that make each request execute at most once.
 
     The table is part of the replicated state, so it is identical on all nodes.
@@ -237,6 +237,11 @@ class DeduplicationTable(Struct):
 
     results: dict[str, dict[int, AppliedRequest]] = {}
     evicted_seq: dict[str, int] = {}
+
+    @cached_property
+    def _encoded_results(self) -> dict[str, Raw]:
+        """The encoded results of each client that has not written since the last snapshot."""
+        return {}
 
     def find(self, client: str, seq: int) -> AppliedRequest | None:
         """Return the cached result of a request, or None if there is none."""
@@ -252,6 +257,7 @@ class DeduplicationTable(Struct):
 
         If the client then has too many cached results, evict its oldest.
         """
+        self._encoded_results.pop(client, None)
         results = self.results.setdefault(client, {})
         results[seq] = applied
         if len(results) > MAX_CACHED_RESULTS:
@@ -261,10 +267,11 @@ class DeduplicationTable(Struct):
 
     def snapshot(self) -> dict[str, Any]:
         """Return data that has the same encoding as this table, and ignores later additions."""
-        encoded = {
-            client: {seq: applied.encoded for seq, applied in results.items()}
-            for client, results in self.results.items()
-        }
+        cache = self._encoded_results
+        for client in self.results.keys() - cache.keys():
+            results = {seq: applied.encoded for seq, applied in self.results[client].items()}
+            cache[client] = Raw(_encode(results))
+        encoded = {client: cache[client] for client in self.results}
         return {"results": encoded, "evicted_seq": dict(self.evicted_seq)}
 
 

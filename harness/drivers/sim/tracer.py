@@ -455,7 +455,7 @@ def _list_attributes(obj: Any) -> Iterable[tuple[Any, Any]]:
         return obj.items()
     if isinstance(obj, Random):
         return ()
-    with suppress(TypeError):
+    if hasattr(obj, "__dict__") and not isinstance(obj, Struct):  # A struct's has only caches.
         return list(vars(obj).items())
     names = getattr(obj, "__struct_fields__", None) or getattr(obj, "__slots__", ())
     return [(name, getattr(obj, name, None)) for name in names]

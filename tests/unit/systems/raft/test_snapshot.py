@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 import pytest
+from msgspec import msgpack
 
 from tests.support.builders.raft_network import RaftTestCluster, state_digests
 from tests.support.oracles.register_log_replay import find_log_mismatches
 from tests.support.random_faults import register_op_factory, run_stress_test
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.systems.raft.kv_state_machine import KvGet, KvResult, Put
+from weaklink.systems.raft.kv_state_machine import (
+    AppliedRequest,
+    DeduplicationTable,
+    KvGet,
+    KvResult,
+    Put,
+)
 from weaklink.systems.raft.kv_store import KvWrite
 from weaklink.systems.raft.message import InstallSnapshot, SnapshotRecord
 from weaklink.systems.raft.replicated_service import MAX_SNAPSHOT_DEFERRAL_FACTOR
@@ -210,3 +217,12 @@ def test_entries_that_several_snapshots_compacted_survive_a_restart() -> None:
     assert len(net.up[leader].raft.archived_log) > 1
     net.restart(leader)
     assert net.up[leader].dump().log == before[:compacted]
+
+
+def test_cached_encoding_of_the_deduplication_table_is_never_stale() -> None:
+    table, snapshots = DeduplicationTable(), []
+    for seq in range(120):  # Enough to evict results.
+        table.add(f"c{seq % 3}", seq, AppliedRequest(seq, KvResult([seq])))
+        snapshots.append((table.snapshot(), msgpack.encode(table)))
+    assert table.evicted_seq
+    assert all(msgpack.encode(snapshot) == expected for snapshot, expected in snapshots)
