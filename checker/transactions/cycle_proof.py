@@ -18,6 +18,7 @@ from weaklink.checker.transactions.dependency_graph import (
     DIRECT_VISIBILITY_LEVELS,
     READS_FROM,
     REAL_TIME,
+    REPLACED,
     SESSION,
     WITHIN_TXN,
     DependencyGraph,
@@ -31,6 +32,7 @@ STEP_KIND_AND_RULE = {  # maps an edge kind to the `kind` and `rule` of a ProofS
     SESSION: ("session", ""),
     REAL_TIME: ("time", ""),
     dependency_graph.VERSION_ORDER: ("ww", ""),
+    REPLACED: ("ww", "replaced"),
     WRITE_ORDER: ("ww", "order"),
     ANTI_DEPENDENCY: ("rw", "overwritten"),
     NO_CONFLICT: ("ww", "apart"),
@@ -49,6 +51,7 @@ class ProofStep(Struct, frozen=True):
     `rule` gives the reason for the step:
 
     - "": The history shows it directly.
+    - "replaced": `target` read `key` from `source`, and then wrote it.
     - "order": `reader` read `key` from `target`, and `premises` leads to `reader` from `source`,
       which also wrote `key`.
     - "overwritten": `source` read `key` from `writer` (or read the initial value), and `premises`
@@ -298,7 +301,7 @@ class _CycleProver:
             INITIAL_WRITER,
             INITIAL_WRITER,
         )
-        if kind in (READS_FROM, WRITE_ORDER, ANTI_DEPENDENCY):
+        if kind in (READS_FROM, REPLACED, WRITE_ORDER, ANTI_DEPENDENCY):
             reader, key, writer = (int(column[cause]) for column in reads_from.reads)
         txns = source // per_txn, target // per_txn, reader, writer
         a, b, reader, writer = (

@@ -34,7 +34,7 @@ from weaklink.checker.transactions.reads_from import (
 )
 
 # Edge kinds, numbered after the inferred kinds WRITE_ORDER, ANTI_DEPENDENCY and NO_CONFLICT.
-WITHIN_TXN, READS_FROM, VERSION_ORDER, SESSION, REAL_TIME, GUESS, REFUTED = range(3, 10)
+WITHIN_TXN, READS_FROM, VERSION_ORDER, SESSION, REAL_TIME, GUESS, REFUTED, REPLACED = range(3, 11)
 
 MAX_CHAIN_COVER_ROUNDS = 4  # saturation rounds in which the chain cover is recomputed
 MAX_SESSION_CHAINS = 100  # With more session chains, a smaller chain cover is tried.
@@ -127,6 +127,8 @@ class DependencyGraph:
         if level.isolation != isolation_levels.READ_UNCOMMITTED:
             rows = np.flatnonzero(writer != INITIAL_WRITER)
             self._add_precedence(writer[rows], reader[rows], READS_FROM, rows)
+        else:
+            self._add_replacement_edges()
         self.node_count = self.events_per_txn * self.txn_count + self.time_node_count
         self.base_edge_count = self.edge_count  # the edges that do not depend on write order
 
@@ -162,8 +164,8 @@ class DependencyGraph:
         VERSION_ORDER or GUESS.
 
         `cause` records why the edge exists, so that a cycle can be explained later. Depending on
-        `kind`, `cause` is the key, the index of a proof that the opposite order is impossible, or
-        -1.
+        `kind`, `cause` is the key, a read, the index of a proof that the opposite order is
+        impossible, or -1.
         """
         self._add_edges(
             self.end_event(a),
@@ -177,6 +179,20 @@ class DependencyGraph:
         edges = np.empty((4, max(2 * len(self.edges.source), min_capacity, 64)), np.int32)
         edges[:, : self.edge_count] = [column[: self.edge_count] for column in self.edges]
         self.edges = EdgeColumns(*edges)
+
+    def _add_replacement_edges(self) -> None:
+        """Add a ww edge from the writer of a value to each reader that then wrote the same key.
+
+        Only read uncommitted needs these edges, because the other levels have wr edges in their
+        place. At that level, a read does not show that an indeterminate writer committed. Keys
+        whose lists reveal the whole version order need no inference.
+        """
+        reads_from = self.reads_from
+        reader, key, writer = reads_from.reads
+        is_committed = (writer != INITIAL_WRITER) & (reads_from.ret[writer] != FOREVER)
+        is_ordered = np.isin(key, reads_from.version_order[0])
+        rows = np.flatnonzero(reads_from.precedes_write & is_committed & ~is_ordered)
+        self.add_write_order(writer[rows], reader[rows], REPLACED, rows)
 
     def _add_real_time_edges(self) -> None:
         """Add edges that order T1 before T2 whenever T1 returned before T2 was called.

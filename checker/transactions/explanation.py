@@ -187,7 +187,10 @@ class AnomalyExplainer:
             return "G-single" + suffix, patterns.get(suffix, "") if len(steps) == 2 else ""
         if "wr" in kinds:
             return "G1c" + suffix, ""
-        is_lost = any(step.kind == "ww" and self._find_ordering_read(step)[2] < 0 for step in steps)
+        is_lost = any(
+            step.kind == "ww" and step.rule != "replaced" and self._find_ordering_read(step)[2] < 0
+            for step in steps
+        )
         return "G0" + suffix, "lost-write" if is_lost else ""
 
     def _explain_overwrite(self, step: ProofStep) -> str:
@@ -267,6 +270,12 @@ class AnomalyExplainer:
             gap = self._call(step.target).invoke.time - self._call(step.source).end_time
             when = f"{format_duration(gap)} " if self._txns.history.is_timed else ""
             return f"{a} had returned {when}before {b} was called", when.strip()
+        if step.rule == "replaced":
+            key = self._format_key(step.key)
+            _, seen = self._format_read(step.target, step.key, step.source)
+            written = _format_value(self._written_values(step.target, step.key)[-1])
+            clause = f"{b} wrote {written} to {key} after reading {a}'s {seen}"
+            return clause, f"{key}: {seen}, then {written}"
         if step.kind == "ww":
             return self._describe_write_order(
                 step, a, b

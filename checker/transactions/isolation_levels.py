@@ -8,7 +8,8 @@ unique, so every read identifies its writer. There are three kinds of dependency
 - *rw*: a reader starts before the version that it read is overwritten.
 
 A level holds if some order of each key's writers creates no cycle that this level or a weaker one
-forbids.
+forbids. In that order, a transaction that reads a key and then writes it follows the writer whose
+value it read.
 
 | Level | Forbidden cycles |
 |---|---|

@@ -75,6 +75,7 @@ class ReadsFrom(Struct, frozen=True, dict=True):
         ret: By transaction, the rank of its return.
         reads: The columns (reader, key, writer) of the external reads, in transaction order. The
             writer may be INITIAL_WRITER.
+        precedes_write: By row of `reads`, whether the reader wrote that key afterwards.
         writes: The columns (writer, key), with one row for each pair.
         version_order: The columns (key, writer), in the order that list reads reveal. Any other
             writers of such a key come later.
@@ -88,6 +89,7 @@ class ReadsFrom(Struct, frozen=True, dict=True):
     call: Column
     ret: Column
     reads: tuple[Column, ...]
+    precedes_write: Column
     writes: tuple[Column, ...]
     version_order: tuple[Column, ...]
     key_count: int
@@ -108,9 +110,12 @@ class ReadsFrom(Struct, frozen=True, dict=True):
 
         order = np.argsort(new_id[self.reads[0]], kind="stable")
         reader, key, writer = (column[order] for column in self.reads)
+        *reads, precedes_write = filter_rows(
+            new_id[reader], key, new_id[writer], self.precedes_write[order]
+        )
         return ReadsFrom(
             self.txn_id[txns], self.committed[txns], self.process[txns], self.call[txns],
-            self.ret[txns], filter_rows(new_id[reader], key, new_id[writer]),
+            self.ret[txns], tuple(reads), precedes_write,
             filter_rows(new_id[self.writes[0]], self.writes[1]),
             filter_rows(self.version_order[0], new_id[self.version_order[1]]), self.key_count,
         )  # fmt: skip
@@ -186,15 +191,16 @@ class ReadsFromBuilder:
         external_reads = (
             self._external_list_reads if txns.is_list_append else self._external_register_reads
         )
-        rows = self._reads_from_rows(*external_reads(np.flatnonzero(txns.is_read)))
+        reads, writer = self._reads_from_rows(*external_reads(np.flatnonzero(txns.is_read)))
         final = np.flatnonzero(txns.is_write & (self.next_write < 0) & self.committed[txns.txn])
         return ReadsFrom(
-            np.arange(len(txns)), self.committed, txns.process, txns.call, txns.ret, rows,
+            np.arange(len(txns)), self.committed, txns.process, txns.call, txns.ret,
+            (txns.txn[reads], txns.key[reads], writer), self.next_write[reads] >= 0,
             (txns.txn[final], txns.key[final]), self.version_order, len(txns.key_names),
             sorted(self.anomalies, key=lambda anomaly: anomaly.read),
         )  # fmt: skip
 
-    def _reads_from_rows(self, reads: Column, values: Column) -> tuple[Column, Column, Column]:
+    def _reads_from_rows(self, reads: Column, values: Column) -> tuple[Column, Column]:
         """Match reads with the transactions that wrote the values that they returned.
 
         `reads` holds the index of each read, and `values` the ID of the value that it returned.
@@ -202,7 +208,7 @@ class ReadsFromBuilder:
         committed.
 
         Returns:
-            Three parallel arrays: the reading transaction, the key, and the writing transaction.
+            Two parallel arrays: the index of the read, and the transaction that wrote its value.
                 They cover only reads of an initial value or of another transaction's write.
         """
         txn = self.txns.txn
@@ -224,7 +230,7 @@ class ReadsFromBuilder:
         self.add_anomalies(
             "unrepeatable", writer != writer[first[group]], reads, reads[first[group]]
         )
-        return txn[reads], self.txns.key[reads], writer
+        return reads, writer
 
     def find_writes(
         self, reads: Column, values: Column, index: Any = -1, report: Any = True

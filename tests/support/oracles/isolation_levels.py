@@ -127,8 +127,10 @@ class VisibilityOracle:
         isolation = self.level.isolation
         if not self.predecessors[t] <= set(order):
             return None
-        if isolation == READ_UNCOMMITTED or self.txns[t].outcome != "ok":
+        if self.txns[t].outcome != "ok":
             visible = set()
+        elif isolation == READ_UNCOMMITTED:
+            visible = self._replaced_writers(t)
         elif isolation in (READ_COMMITTED, MONOTONIC_ATOMIC_VIEW):
             visible = self._visible_set_per_read(t, order)
         else:
@@ -147,6 +149,15 @@ class VisibilityOracle:
             visible = set(order)
         latest_writer = {key: u for u in order if u in visible for key in self.writes[u]}
         return visible if self.reads_match(t, latest_writer) else None
+
+    def _replaced_writers(self, t: int) -> set[int]:
+        """Return the acknowledged transactions whose values `t` read and then overwrote."""
+        writers = {
+            self.writer.get((key, value), t)
+            for (f, key, value), later in combinations(self.txns[t].micro_ops, 2)
+            if f == "r" and later[:2] == ("w", key)
+        }
+        return {u for u in writers if u != t and self.txns[u].outcome == "ok"}
 
     def _visible_set_per_read(self, t: int, order: CommitOrder) -> set[int] | None:
         """Return the writers that `t` read from if each read has its own view, or None.
@@ -202,8 +213,8 @@ def has_garbage_read(txns: Sequence[OracleTransaction]) -> bool:
 
 def satisfies_level(txns: Sequence[OracleTransaction], level: IsolationLevel) -> bool:
     """Return whether a legal schedule has all ok transactions and any indeterminate subset."""
-    if level.isolation == READ_UNCOMMITTED:
-        return not has_garbage_read(txns)
+    if level.isolation == READ_UNCOMMITTED and has_garbage_read(txns):
+        return False
     definite = [t for t, txn in enumerate(txns) if txn.outcome == "ok"]
     indeterminate = [t for t, txn in enumerate(txns) if txn.outcome == "info"]
     search = (
@@ -390,6 +401,36 @@ def _corrupt_reads(
     return OracleTransaction(txn.process, txn.call, txn.ret, txn.outcome, micro_ops)
 
 
+def generate_interleaved_txns(seed: int, *, write_locks: bool) -> list[OracleTransaction]:
+    """Interleave the micro-operations of four transactions on a store that writes in place.
+
+    With `write_locks`, a writer holds its locks until it ends. That is the classic implementation
+    of read uncommitted.
+    """
+    rng, txns = Random(seed), []
+    values: dict[str, int | None] = dict.fromkeys("xy"[: rng.randint(1, 2)])
+    calls: dict[int, int] = {}
+    micro_ops: dict[int, list[Any]] = {t: [] for t in range(4)}
+    undo: dict[int, dict[str, int | None]] = {t: {} for t in micro_ops}
+    now = 0
+    while undo:
+        now, t, f, key = now + 2, rng.choice([*undo]), rng.choice("rw"), rng.choice([*values])
+        calls.setdefault(t, now)
+        if len(micro_ops[t]) == 5 or (micro_ops[t] and rng.random() < 0.1):
+            old_values, outcome = undo.pop(t), rng.choices(["ok", "info", "fail"], [8, 1, 1])[0]
+            if outcome == "fail" or (outcome == "info" and rng.random() < 0.5):
+                values |= old_values
+            ret = FOREVER if outcome == "info" else now
+            txns.append(OracleTransaction(t, calls[t], ret, outcome, micro_ops[t]))
+        elif f == "r":
+            micro_ops[t].append((f, key, values[key]))
+        elif not (write_locks and any(key in undo[u] for u in undo if u != t)):
+            undo[t].setdefault(key, values[key])
+            values[key] = now
+            micro_ops[t].append((f, key, now))
+    return sorted(txns, key=lambda txn: txn.call)
+
+
 def generate_unconstrained_txns(seed: int) -> list[OracleTransaction]:
     """Generate 8 multi-key writers and readers of arbitrary versions, one per session.
 
@@ -449,6 +490,7 @@ def _shuffle_into_sessions(rng: Random, txn_ops: list[list[Any]]) -> list[Oracle
 
 __all__ = [
     "OracleTransaction",
+    "generate_interleaved_txns",
     "generate_nearly_serial_txns",
     "generate_txns",
     "generate_unconstrained_txns",

@@ -125,6 +125,17 @@ class RegisterProofVerifier:
             step.reader, premises, key, self.final_write(step.target, key)
         )
 
+    def replaced(self, step: ProofStep, _: Sequence[ProofStep]) -> None:
+        key, a, b = self.keys[step.key], self.txns[step.source], self.txns[step.target]
+        assert step.kind == "ww" and a is not b and a.outcome == b.outcome == "ok"
+        written = {v for f, k, v in a.micro_ops if f != "r" and k == key}
+        accesses = [(f, v) for f, k, v in b.micro_ops if k == key]
+        assert any(
+            written.intersection(seen if isinstance(seen, (list, tuple)) else [seen])
+            for (first, seen), (second, _) in combinations(accesses, 2)
+            if first == "r" and second != "r"
+        )
+
     def overwritten(self, step: ProofStep, premises: Sequence[ProofStep]) -> None:
         key = self.keys[step.key]
         self.final_write(step.target, key)

@@ -424,3 +424,8 @@ def test_elements_among_the_readers_own_appends_are_checked(
 def test_dirty_write_that_only_its_writer_reads_is_explained_by_that_read() -> None:
     history = txn_history(list_txn(0, 0, 9, "ax1 ax2 rx132"), list_txn(1, 0, 9, "ax3"))
     assert check_history(history, level="read-committed").message.count("T1 read [1, 3, 2]") == 2
+
+
+def test_dirty_write_is_found_although_the_lists_disagree() -> None:
+    history = txn_history(list_txn(0, 0, 9, "ax1 rx21 ax3"), list_txn(1, 0, 9, "ax2 rx12 ax4"))
+    assert check_history(history, level="read-uncommitted").data["names"] == {"G0": 1}

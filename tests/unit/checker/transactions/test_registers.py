@@ -81,6 +81,27 @@ def test_reports_strongest_satisfied_level(sessions: tuple[str, ...], strongest:
     assert check_sessions(*sessions, level=strongest.replace(" ", "-")).verdict == Verdict.VALID
 
 
+@pytest.mark.parametrize(
+    ("sessions", "anomaly"),
+    [
+        (("wx21 rx70 wx22", "rx21 wx70 rx22 wx71"), "G0"),
+        (("wx1 ry2 wy1", "wy2 rx1 wx2"), "G0"),
+        (("wx1 ry2 wy1", "wy2 rz3 wz2", "wz3 rx1 wx3"), "G0"),
+        (("rx2 wx1 | wx2",), "G0-process"),
+        (("rx2 wx1 | info wx2",), None),  # The second transaction may have aborted.
+        (("wx1 ry2", "wy2 rx1"), None),  # Only the reads are dirty.
+        (("wx1 wx3", "rx1 wx2"), None),  # The second write may have waited for a lock.
+        (("wx1 rx2 wx3", "wx2"), None),  # The first write may have been buffered.
+    ],
+)
+def test_write_follows_the_version_that_its_transaction_read(
+    sessions: tuple[str, ...], anomaly: str | None
+) -> None:
+    result = check_sessions(*sessions, level="strong session read uncommitted")
+    assert result.verdict == (Verdict.INVALID if anomaly else Verdict.VALID)
+    assert result.data["names"] == ({anomaly: 1} if anomaly else {})
+
+
 def test_cycle_is_reported_with_message_and_edges() -> None:
     result = check_sessions(*WRITE_SKEW)
     assert result.message == (

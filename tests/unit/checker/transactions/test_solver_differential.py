@@ -80,6 +80,20 @@ def test_small_histories_agree_with_brute_force(seeds: Seeds) -> None:
     assert all(few < satisfied[level.name] < seeds.case_count - few for level in LEVELS), satisfied
 
 
+def test_dirty_writes_agree_with_brute_force(seeds: Seeds) -> None:
+    cases = (
+        isolation_levels.generate_interleaved_txns(seed, write_locks=False) for seed in seeds(40)
+    )
+    satisfied = Counter(name for txns in cases for name in assert_all_levels_agree(txns))
+    assert 0 < satisfied["read uncommitted"] < seeds.case_count
+
+
+def test_store_with_write_locks_satisfies_read_uncommitted(seeds: Seeds) -> None:
+    for seed in seeds(100):
+        txns = isolation_levels.generate_interleaved_txns(seed, write_locks=True)
+        assert [*assert_levels_agree(txns, [parse_level("strong read uncommitted")])]
+
+
 def test_read_atomic_does_not_require_transitive_visibility() -> None:
     txns = [
         OracleTransaction(2, 1, 6, "ok", [("r", "y", 12)]),
