@@ -81,6 +81,7 @@ class TimeBudget:
         self._cpu_clock, self._wall_clock = cpu_clock, wall_clock
         self.limit = limit
         self._configured_limit = limit  # For messages. An explanation has a smaller `limit`.
+        self._is_explanation_share = False  # Whether `limit` ends before the configured one.
         self._cpu_start = cpu_clock()
         self.wall_deadline = wall_clock() + wall_clock_limit(limit)
         self._memory_usage = memory_usage
@@ -103,7 +104,7 @@ class TimeBudget:
         """Return a finding for the time or memory limit that was reached, or None if none was."""
         spent = self.spent
         if spent >= self.limit:
-            return time_limit_reached(self._configured_limit)
+            return self._cpu_limit_reached()
         if self._wall_clock() >= self.wall_deadline:
             return self._wall_clock_limit_reached()
         if self._memory_usage and spent >= self._next_memory_poll:
@@ -118,7 +119,7 @@ class TimeBudget:
     def find_overrun(self) -> Finding | None:
         """Return a finding for a limit that is exceeded by more than its margin, or None."""
         if self.spent >= self.limit + TIME_MARGIN:
-            return time_limit_reached(self._configured_limit)
+            return self._cpu_limit_reached()
         if self._wall_clock() >= self.wall_deadline + WALL_CLOCK_GRACE:
             return self._wall_clock_limit_reached()
         if self._memory_usage and self._memory_ceiling is not None:
@@ -132,10 +133,21 @@ class TimeBudget:
         share = _explanation_time(self.limit) + op_count * EXPLANATION_TIME_PER_OP
         part.charge(-spent)
         part.limit = min(share, max(self.limit - spent, 0) + TIME_MARGIN // 2)
+        part._is_explanation_share = share < self.limit - spent
         part._next_memory_poll = MEMORY_POLL_INTERVAL
         if part._memory_ceiling is not None:
             part._memory_ceiling += MEMORY_MARGIN // 2
         return part
+
+    def _cpu_limit_reached(self) -> Finding:
+        if not self._is_explanation_share:
+            return time_limit_reached(self._configured_limit)
+        finding = time_limit_reached(self.limit)
+        rule = (
+            f"{EXPLANATION_TIME_SHARE:.0%} of the check's limit, and at least "
+            f"{format_duration(MIN_EXPLANATION_TIME)}"
+        )
+        return replace(finding, message=f"{finding.message} for explanations ({rule})")
 
     def _wall_clock_limit_reached(self) -> Finding:
         limit = wall_clock_limit(self._configured_limit)

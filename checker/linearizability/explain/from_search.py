@@ -104,23 +104,24 @@ def _counterexample_from_ids(
     """Build a counterexample around the operations whose IDs are in `required_ids`.
 
     `cuts` supplies the model and the key's operations. Writes from `nearby_ops` are added for
-    context, and are marked as optional: they may or may not take effect. Writes are added only up
-    to a total of MAX_LISTED_OPS operations.
+    context, and are marked as optional: they may or may not take effect. If they exceed a total of
+    MAX_LISTED_OPS operations, only the latest writes of the returned values are added.
     """
     others = [
         make_optional(op)
         for op in nearby_ops
         if op.op_id not in required_ids and not cuts.is_observer(op)
     ]
-    ops = [op for op in cuts.ops if op.op_id in required_ids] + others[::-1][
-        : MAX_LISTED_OPS - len(required_ids)
-    ]
-    start_states = [cuts.model.initial()]
-    ops.sort(key=lambda op: op.call)
-    useful_ids = {
-        op.op_id for op in drop_irrelevant_ops(cuts.model, ops, start_states)
-    } | required_ids
-    return Counterexample([op for op in ops if op.op_id in useful_ids], start_states)
+    required, start_states = (
+        [op for op in cuts.ops if op.op_id in required_ids],
+        [cuts.model.initial()],
+    )
+    relevant = drop_irrelevant_ops(cuts.model, required + others, start_states)
+    others = [op for op in reversed(relevant) if op.op_id not in required_ids]
+    if len(others) > (room := MAX_LISTED_OPS - len(required)):
+        results = {strict_key(op.result) for op in required if op.result is not None}
+        others = [op for op in others if strict_key(op.value) in results] or others
+    return Counterexample(sorted(required + others[:room], key=lambda op: op.call), start_states)
 
 
 def _expand_for_linearization(cuts: HistoryCuts, example: Counterexample) -> Counterexample | None:

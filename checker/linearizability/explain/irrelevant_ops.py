@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from itertools import islice
 from typing import Any
 
 from weaklink.checker.linearizability.encode.operations import Operation, classify_ops
 from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model, strict_key
 
-MAX_OP_CLASSES = 3_000  # The work is quadratic in the number of classes.
+MAX_STEPS = (
+    1_000_000  # Of the model. The work can be the number of states times that of operations.
+)
 
 
 def drop_irrelevant_ops(
@@ -16,11 +22,12 @@ def drop_irrelevant_ops(
     ops: Sequence[Operation],
     start_states: Sequence[Any],
     optional_ids: Collection[int] = (),
+    max_steps: int = MAX_STEPS,
 ) -> list[Operation]:
     """Drop the optional operations that cannot help any linearization from `start_states`.
 
     An operation is optional if it is indeterminate or its ID is in `optional_ids`. Nothing is
-    dropped if there are too many operation classes, or if the model does not define `kind`.
+    dropped if the model does not define `kind`, and nothing more after `max_steps` of its steps.
 
     An optional operation may be omitted from a linearization, but omitting it from a *history* can
     make a legal history illegal, because it may explain a read. These can safely be dropped:
@@ -37,29 +44,38 @@ def drop_irrelevant_ops(
       there is none. Without the run, a blind operation is still legal and leads to the same state.
       The largest such set is found by repeatedly removing updates whose resulting state an
       operation outside the set can observe.
+    - Surplus updates, which have enough substitutes. A *substitute* for u is indeterminate, has
+      the same resulting state s, is blind or equal to u, and is preceded by no return that does not
+      precede u. It can take the place of u in any linearization that does not contain it yet. In a
+      shortest linearization, a run of optional operations reaches s at most once, and ends at a
+      required operation that is not blind. The operation after s is not blind either. So it is
+      enough to have a substitute for each non-blind operation that is required, or else for each
+      one that is legal in s.
 
     Dropping operations can make others irrelevant, so this repeats until nothing changes.
     """
-    if not model.overrides(Model.kind) or len(classify_ops(ops)[0]) > MAX_OP_CLASSES:
+    if not model.overrides(Model.kind):
         return list(ops)
     droppable_ids = {op.op_id for op in ops if not op.is_certain or op.op_id in optional_ids}
     remaining = [
         op for op in ops if op.op_id not in droppable_ids or _op_kind(model, op) != OBSERVER
     ]
-    while True:
-        useful = _drop_unobserved(
-            model, _drop_impossible(model, remaining, start_states, droppable_ids), droppable_ids
-        )
-        if len(useful) == len(remaining):
-            return remaining
-        remaining = useful
+    pruner = _OptionalOpPruner(model, droppable_ids, max_steps)
+    with suppress(_StepLimitError):
+        previous_count = None
+        while len(remaining) != previous_count:
+            previous_count = len(remaining)
+            remaining = pruner.drop_unobserved(remaining)
+            remaining = pruner.drop_surplus(remaining)
+            remaining = pruner.drop_impossible(remaining, start_states)
+    return remaining
 
 
 def _op_kind(model: Model, op: Operation) -> int:
     return model.kind(op.f, op.value, op.result)
 
 
-def _resulting_state(model: Model, op: Operation) -> Any:
+def get_resulting_state(model: Model, op: Operation) -> Any:
     """Return the state that an update always leads to, or None if no such state is known."""
     kind = _op_kind(model, op)
     if kind == BLIND:
@@ -67,59 +83,91 @@ def _resulting_state(model: Model, op: Operation) -> Any:
     return model.resulting_state(op.f, op.value, op.result) if kind == UPDATE else None
 
 
-def _drop_impossible(
-    model: Model,
-    ops: Sequence[Operation],
-    start_states: Sequence[Any],
-    optional_ids: Collection[int],
-) -> Sequence[Operation]:
-    """Return `ops` without the optional operations that can never be legal.
-
-    An operation is optional if its ID is in `optional_ids`. Such an operation is dropped if `model`
-    rejects it in every reachable state. A state is reachable if some sequence of `ops` leads to
-    that state from one of `start_states`.
-    """
-    reached = {strict_key(state): state for state in start_states}
-    waiting = [op for op in ops if _op_kind(model, op) != OBSERVER]
-    unvisited = list(reached.values())
-    while unvisited:
-        state, still_waiting = unvisited.pop(), []
-        for op in waiting:
-            if not _is_legal_in(model, op, state):
-                still_waiting.append(op)
-            elif (next_state := _resulting_state(model, op)) is None:
-                return ops  # The operation could lead to any state.
-            elif strict_key(next_state) not in reached:
-                reached[strict_key(next_state)] = next_state
-                unvisited.append(next_state)
-        waiting = still_waiting
-    impossible_ids = {op.op_id for op in waiting if op.op_id in optional_ids}
-    return [op for op in ops if op.op_id not in impossible_ids]
+def group_by_resulting_state(
+    model: Model, ops: Iterable[Operation]
+) -> list[tuple[Any, list[Operation]]]:
+    """Return each state that some of `ops` always lead to, with those operations in order."""
+    groups: dict[Any, tuple[Any, list[Operation]]] = {}
+    for op in ops:
+        if (state := get_resulting_state(model, op)) is not None:
+            groups.setdefault(strict_key(state), (state, []))[1].append(op)
+    return list(groups.values())
 
 
-def _is_legal_in(model: Model, op: Operation, state: Any) -> bool:
-    return model.step(state, op.f, op.value, op.result) is not None
+class _StepLimitError(Exception):
+    """Pruning has used up its steps of the model."""
 
 
-def _drop_unobserved(
-    model: Model, ops: Sequence[Operation], optional_ids: Collection[int]
-) -> list[Operation]:
-    """Drop the operations in `optional_ids` whose effect no remaining operation can observe."""
-    # Each resulting state, with the operations that lead to it, latest call first.
-    writers_by_state: dict[Any, tuple[Any, list[Operation]]] = {}
-    visible = []
-    for op in sorted(ops, key=lambda op: -op.call):
-        if op.op_id in optional_ids and (state := _resulting_state(model, op)) is not None:
-            writers_by_state.setdefault(strict_key(state), (state, []))[1].append(op)
-        else:
-            visible.append(op)
-    for observer in visible:  # The list grows during iteration.
-        for state, writers in (
-            writers_by_state.values() if _op_kind(model, observer) != BLIND else ()
-        ):
-            while (
-                writers and writers[-1].call < observer.ret and _is_legal_in(model, observer, state)
-            ):
-                visible.append(writers.pop())
-    visible_ids = {op.op_id for op in visible}
-    return [op for op in ops if op.op_id in visible_ids]
+class _OptionalOpPruner:
+    """Applies the rules of `drop_irrelevant_ops` to the operations with IDs in `optional_ids`."""
+
+    def __init__(self, model: Model, optional_ids: Collection[int], max_steps: int) -> None:
+        self._model, self._optional_ids, self._remaining_steps = model, optional_ids, max_steps
+
+    def drop_impossible(self, ops: list[Operation], start_states: Sequence[Any]) -> list[Operation]:
+        """Drop the operations that are illegal in every state reachable from `start_states`."""
+        reached = {strict_key(state): state for state in start_states}
+        waiting = [op for op in ops if _op_kind(self._model, op) != OBSERVER]
+        unvisited = list(reached.values())
+        while unvisited:
+            state, still_waiting = unvisited.pop(), []
+            for op in waiting:
+                if not self._is_legal_in(op, state):
+                    still_waiting.append(op)
+                elif (next_state := get_resulting_state(self._model, op)) is None:
+                    return ops  # The operation could lead to any state.
+                elif strict_key(next_state) not in reached:
+                    reached[strict_key(next_state)] = next_state
+                    unvisited.append(next_state)
+            waiting = still_waiting
+        impossible_ids = {op.op_id for op in waiting if op.op_id in self._optional_ids}
+        return [op for op in ops if op.op_id not in impossible_ids]
+
+    def drop_unobserved(self, ops: list[Operation]) -> list[Operation]:
+        """Drop the updates whose effect no remaining operation can observe."""
+        groups = self._group_by_resulting_state(sorted(ops, key=lambda op: -op.call))
+        grouped_ids = {op.op_id for _, writers in groups for op in writers}
+        visible = [op for op in ops if op.op_id not in grouped_ids]
+        for observer in visible:  # The list grows during iteration.
+            for state, writers in groups if _op_kind(self._model, observer) != BLIND else ():
+                if writers and self._is_legal_in(observer, state):
+                    while writers and writers[-1].call < observer.ret:
+                        visible.append(writers.pop())
+        visible_ids = {op.op_id for op in visible}
+        return [op for op in ops if op.op_id in visible_ids]
+
+    def drop_surplus(self, ops: list[Operation]) -> list[Operation]:
+        """Drop the updates that have a substitute for every use of their resulting state."""
+        model, returns = self._model, sorted(op.ret for op in ops)
+        dependents = [op for op in ops if _op_kind(model, op) != BLIND]
+        max_runs = sum(op.op_id not in self._optional_ids for op in dependents)
+
+        def substitutes_first(op: Operation) -> tuple[int, bool, bool, int]:
+            is_blind = _op_kind(model, op) == BLIND
+            return bisect_left(returns, op.call), op.is_certain, not is_blind, -op.call
+
+        surplus_ids = set()
+        for state, writers in self._group_by_resulting_state(sorted(ops, key=substitutes_first)):
+            if all(op.is_certain for op in writers[:-1]):
+                continue
+            users = (op for op in dependents if self._is_legal_in(op, state))
+            max_uses = len(list(islice(users, max_runs)))
+            blind_count, count_by_class = 0, Counter[int]()
+            for op, class_id in zip(writers, classify_ops(writers)[1], strict=True):
+                if blind_count + count_by_class[class_id] >= max_uses:
+                    surplus_ids.add(op.op_id)
+                elif _op_kind(model, op) == BLIND:
+                    blind_count += not op.is_certain
+                else:
+                    count_by_class[class_id] += not op.is_certain
+        return [op for op in ops if op.op_id not in surplus_ids]
+
+    def _group_by_resulting_state(self, ops: list[Operation]) -> list[tuple[Any, list[Operation]]]:
+        optional = (op for op in ops if op.op_id in self._optional_ids)
+        return group_by_resulting_state(self._model, optional)
+
+    def _is_legal_in(self, op: Operation, state: Any) -> bool:
+        self._remaining_steps -= 1
+        if self._remaining_steps < 0:
+            raise _StepLimitError
+        return self._model.step(state, op.f, op.value, op.result) is not None

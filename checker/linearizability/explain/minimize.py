@@ -8,7 +8,7 @@ Keeping more operations never removes a contradiction. Operations are therefore 
 contradict each other, and `minimize_subset` then removes the unnecessary ones. The relaxed search
 is tried first: it is fast at any concurrency, and its linearizations show which operation to keep
 next. It cannot handle objects with many states, such as queues. For those, each candidate is
-rechecked with the regular algorithms.
+rechecked with the regular algorithms. For registers, windows.py also tries candidates with gaps.
 """
 
 from __future__ import annotations
@@ -32,13 +32,15 @@ from weaklink.checker.linearizability.explain.relaxed_search import (
 )
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.explain.string_abstraction import drop_unobservable_ops
+from weaklink.checker.linearizability.explain.windows import WindowedFinder
 from weaklink.harness.contracts.checker import CheckBudget
 
 MAX_OPS_AFTER_CUT = 3_000  # Completed operations, for the relaxed search.
 # Operations added to a candidate, without and with an anchor.
 MAX_ADDED_OPS, MAX_ADDED_OPS_WITH_ANCHOR = (40, 12)
 MAX_PAIRS = 150  # Applies separately to operations that precede and that overlap the last one.
-MAX_CONFIGURATIONS = 20_000  # Applies separately to all pairs and to all anchors.
+# These apply separately to all pairs and to all anchors.
+MAX_CONFIGURATIONS, MAX_STEPS = (20_000, 200_000)
 MAX_CANDIDATES = 5  # The smallest of these is used.
 SMALL_ENOUGH_OPS = 3  # A counterexample of this size ends the search.
 MAX_RECHECK_WORK = 300_000  # For all rechecks together.
@@ -58,12 +60,13 @@ def minimize_counterexample(
     finder = CounterexampleFinder(cuts, last_op, budget)
     example = finder.find_smallest(finder.anchor_seeds(), MAX_ADDED_OPS_WITH_ANCHOR)
     if example is None:
-        from_start = (
-            finder.search_backwards(len(cuts.ops)) if len(cuts.ops) <= SHORT_HISTORY_OPS else None
-        )
-        example = _smallest(
-            [from_start, finder.find_smallest(finder.pair_seeds(), 0) or finder.search_backwards(1)]
-        )
+        is_short = len(cuts.ops) <= SHORT_HISTORY_OPS
+        windowed = WindowedFinder(cuts, last_op, budget).find() if cuts.is_register else None
+        from_start = finder.search_backwards(len(cuts.ops)) if is_short else None
+        from_suffix = finder.find_smallest(finder.pair_seeds(), 0)
+        if from_suffix is None and (is_short or not windowed or len(windowed.ops) > MAX_LISTED_OPS):
+            from_suffix = finder.search_backwards(1)
+        example = _smallest([from_start, from_suffix, windowed])
     return example or minimize_by_rechecking(cuts, last_op, budget)
 
 
@@ -118,7 +121,7 @@ class CounterexampleFinder:
         stops after the first few counterexamples. Returns None if it finds none.
         """
         examples: list[Counterexample] = []
-        visited = 0
+        visited = step_count = 0
         for cut, seed_ops in seeds:
             if (
                 not cut.start_states
@@ -132,8 +135,10 @@ class CounterexampleFinder:
                 if self._refine_until_conflict(search, seed_ops, added, max_added):
                     examples.append(self._minimize(search, seed_ops, added))
             visited += search.visited
+            step_count += search.step_count
             if (
                 visited > MAX_CONFIGURATIONS
+                or step_count > MAX_STEPS
                 or len(examples) >= MAX_CANDIDATES
                 or (examples and len(examples[-1].ops) <= SMALL_ENOUGH_OPS)
             ):

@@ -32,7 +32,7 @@ from weaklink.checker.linearizability.explain.string_abstraction import (
     abstract_model,
 )
 from weaklink.checker.linearizability.search.state_table import TransitionCache
-from weaklink.checker.models.base import Model
+from weaklink.checker.models.base import BLIND, Model
 
 MAX_CONFIGURATIONS = 4_000  # Per call of `find_order`.
 
@@ -44,18 +44,25 @@ class RelaxedSearchLimitError(Exception):
 class RelaxedSearch:
     """Searches for linearizations of kept operations after a cut, with all other updates free.
 
-    States are represented by their IDs in a TransitionCache.
+    If `relevant_ops` is given, only its updates are free. States are represented by their IDs in a
+    TransitionCache.
     """
 
     def __init__(
-        self, model: Model, cut: Counterexample, is_observer: Callable[[Operation], bool]
+        self,
+        model: Model,
+        cut: Counterexample,
+        is_observer: Callable[[Operation], bool],
+        relevant_ops: Sequence[Operation] | None = None,
     ) -> None:
         self._model, self.cut, self._is_observer = abstract_model(model, cut.ops), cut, is_observer
-        self._updates = sorted((op for op in cut.ops if not is_observer(op)), key=_call_rank)
+        free_ops = cut.ops if relevant_ops is None else relevant_ops
+        self._updates = sorted((op for op in free_ops if not is_observer(op)), key=_call_rank)
         op_classes, class_ids = classify_ops(cut.ops)
         self._class_by_id = dict(zip((op.op_id for op in cut.ops), class_ids, strict=True))
         self._table = TransitionCache(self._model, op_classes)
         self.visited = 0  # Configurations visited so far.
+        self.step_count = 0  # Transitions looked up so far.
 
     def is_nonlinearizable(self, kept: Sequence[Operation]) -> bool:
         """Return whether the operations in `kept` certainly have no linearization.
@@ -80,14 +87,26 @@ class RelaxedSearch:
         """
         kept, free_updates = sorted(kept, key=_call_rank), self._group_free_updates(kept)
         required_mask = sum(op.is_certain << i for i, op in enumerate(kept))
+        indeterminate_bits = [1 << i for i, op in enumerate(kept) if not op.is_certain]
         # This bound holds if each update leads to a single state.
         max_states = len(self.cut.start_states) + len(free_updates) + len(kept)
         if isinstance(self._model, AbstractStringModel):
             max_states = MAX_CONFIGURATIONS  # The states are all prefixes of observed strings.
+        conditional_updates = [group for group in free_updates if not self._is_blind(group[0])]
+        expanded_masks: set[int] = set()
         earliest: dict[tuple[int, int], int] = {}
         # Ordered by earliest time, then by the most kept operations linearized.
         heap: list[tuple[int, int, int, LinearizationPath]] = []
         tiebreak, max_visited = count(), self.visited + MAX_CONFIGURATIONS
+
+        def is_dominated(node: LinearizationPath) -> bool:
+            """Return whether the state is reached earlier, or with an indeterminate op to spare."""
+            mask, state, time = node.done_mask, node.state, node.earliest_rank
+            return earliest[mask, state] < time or any(
+                earliest.get((mask ^ bit, state), FOREVER) <= time
+                for bit in indeterminate_bits
+                if mask & bit
+            )
 
         def push(nodes: list[LinearizationPath]) -> None:
             for node in nodes:
@@ -108,14 +127,23 @@ class RelaxedSearch:
         )
         while heap:
             node = heappop(heap)[-1]
-            if earliest[node.done_mask, node.state] < node.earliest_rank:
+            if is_dominated(node):
                 continue
             if node.done_mask & required_mask == required_mask:
                 return node
             self.visited += 1
             if self.visited > max_visited or len(self._table.states) > max_states:
                 raise RelaxedSearchLimitError
-            push(self._successors(node, kept, free_updates))
+            successors = self._successors(
+                node,
+                kept,
+                conditional_updates if node.done_mask in expanded_masks else free_updates,
+            )
+            # A blind update has the same effect in every state, so it is tried only once for each
+            # set of kept operations, at the earliest time.
+            if any(successor.done_mask == node.done_mask for successor in successors):
+                expanded_masks.add(node.done_mask)
+            push(successors)
         return None
 
     def _group_free_updates(self, kept: Sequence[Operation]) -> list[list[Operation]]:
@@ -162,7 +190,7 @@ class RelaxedSearch:
                         next_state, node.done_mask | bit, op, node, max(time, op.call)
                     )
                 )
-                if op.call <= time and self._is_observer(op):
+                if op.is_certain and op.call <= time and self._is_observer(op):
                     return nodes[-1:]  # Delaying a legal observer never helps.
         for same_class in free_updates:
             if (next_state := self._step(node.state, same_class[0])) in (-1, node.state):
@@ -209,6 +237,9 @@ class RelaxedSearch:
             or (op.is_certain and not (use_counts[op.op_id] or can_insert(op)))
         ]
 
+    def _is_blind(self, op: Operation) -> bool:
+        return bool(self._model.kind(op.f, op.value, op.result) == BLIND)
+
     def _can_continue(self, state: int, nodes: Sequence[LinearizationPath]) -> bool:
         """Return whether the rest of a linearization stays legal if it starts in `state`.
 
@@ -223,6 +254,7 @@ class RelaxedSearch:
 
     def _step(self, state: int, op: Operation) -> int:
         """Return the ID of the state after `op`, or -1 if `op` is illegal."""
+        self.step_count += 1
         return self._table.next(state, self._class_by_id[op.op_id])
 
 

@@ -24,6 +24,7 @@ from weaklink.checker.linearizability.encode.operations import (
     FOREVER,
     Operation,
     as_of_rank,
+    classify_ops,
     select_ops,
 )
 from weaklink.checker.linearizability.explain.bounded_check import BoundedChecker
@@ -31,9 +32,13 @@ from weaklink.checker.linearizability.explain.counterexample import (
     MAX_LISTED_OPS,
     SHORT_HISTORY_OPS,
     Counterexample,
+    observed_values,
     stores_value,
 )
-from weaklink.checker.linearizability.explain.irrelevant_ops import drop_irrelevant_ops
+from weaklink.checker.linearizability.explain.irrelevant_ops import (
+    drop_irrelevant_ops,
+    get_resulting_state,
+)
 from weaklink.checker.linearizability.explain.messages.phrases import describe_op
 from weaklink.checker.models.base import (
     OBSERVER,
@@ -43,6 +48,7 @@ from weaklink.checker.models.base import (
     as_model,
     is_bundled,
 )
+from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.lock import FencedLockModel, LeasedLockModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel, VersionedRegisterModel
 from weaklink.harness.contracts.checker import Anomaly, CheckBudget
@@ -53,8 +59,8 @@ from weaklink.harness.history.op import FAIL, OK, OP_TYPES
 
 MAX_RECHECK_WORK = 40_000  # Operations and configurations, for all rechecks together.
 MIN_BISECTION_RECHECKS = 20  # Bisection cannot succeed if the work limit allows fewer.
-# With more operation classes, finding the irrelevant operations takes too long.
-MAX_PRUNED_CLASSES = 100
+MAX_PRUNING_STEPS = 20_000  # For finding the irrelevant operations of one recheck.
+MAX_SUSPECTS = 12  # Listing more attempts to write a value would bury the conflict itself.
 OMITTED_RESPONSES_NOTE = (
     "the violation may also depend on the responses to other operations{}, which are not shown"
 )
@@ -116,6 +122,16 @@ class ResponseMinimizer:
             return {*shown_ids, *ids}
         if others.intersection(likely_ids) and self._is_sufficient({*shown_ids, *likely_ids}):
             others.intersection_update(likely_ids)
+        elif (
+            likely_ids
+            and self._prefix_length > SHORT_HISTORY_OPS
+            and (writer_ids := self._find_writers(likely_ids))
+        ):
+            # Rechecks with most responses of a long history are slow, and rarely end with a few.
+            suspects = {*shown_ids, *likely_ids, *writer_ids}
+            if len(suspects) > MAX_SUSPECTS or not self._is_sufficient(suspects):
+                return {*shown_ids, *others}
+            others &= suspects
         elif self._prefix_length * MIN_BISECTION_RECHECKS > MAX_RECHECK_WORK and likely_ids:
             return {*shown_ids, *others}
         candidates = sorted(others, key=lambda op_id: (op_id in likely_ids, op_id))
@@ -123,6 +139,19 @@ class ResponseMinimizer:
             candidates, lambda subset: self._is_sufficient({*shown_ids, *subset}), MAX_LISTED_OPS
         )
         return {*shown_ids, *kept_ids}
+
+    def _find_writers(self, op_ids: Collection[int]) -> set[int]:
+        """Return the IDs of all attempts to write a value that `op_ids` saw in a register."""
+        is_register = type(self._model) in (RegisterModel, CasRegisterModel, KvModel)
+        if not is_register or len(op_ids) > MAX_LISTED_OPS:
+            return set()
+        values = [value for op_id in op_ids for value in observed_values(self._op_by_id[op_id])]
+        return {
+            op.op_id
+            for copies in self._indeterminate_by_class
+            if any(stores_value(copies[0].f, copies[0].value, value) for value in values)
+            for op in copies
+        }
 
     def _prove_stale_read(self, completed_ids: set[int]) -> set[int] | None:
         """Return sufficient responses for a stale read of a register, without any recheck.
@@ -167,7 +196,6 @@ class ResponseMinimizer:
         outcome were unknown. The result is True if the history is still non-linearizable, and False
         if it is linearizable or the work limit is reached.
         """
-        self._checker.remaining_work -= len(self._op_by_id)
         if self._checker.is_exhausted:
             return False
         # The specialized model depends on which operations took effect, and thus on which failed.
@@ -192,8 +220,8 @@ class ResponseMinimizer:
                 _rerank(list(self._ops_with_responses(model, kept_ids))),
                 [model.initial()],
             )
-            if len({(op.f, op.value) for op in ops}) <= MAX_PRUNED_CLASSES:
-                ops = drop_irrelevant_ops(model, ops, start_states)
+            self._checker.remaining_work -= max(len(ops), len(self._indeterminate_by_class))
+            ops = drop_irrelevant_ops(model, ops, start_states, max_steps=MAX_PRUNING_STEPS)
             return bool(self._checker.is_nonlinearizable(model, Counterexample(ops, start_states)))
         except Exception:  # A custom model need not handle UNKNOWN if all operations completed.
             if is_bundled(model):
@@ -204,25 +232,39 @@ class ResponseMinimizer:
         """Yield the key's operations as if only those in `kept_ids` had a response.
 
         All other operations get an unknown outcome. A read-only operation with an unknown outcome
-        is left out, because it constrains nothing.
+        is left out, because it constrains nothing. So are the surplus copies of an update (see
+        `drop_irrelevant_ops`), which makes a recheck of a long history cheap.
         """
-        indeterminate = [
-            Operation(op.f, op.value, UNKNOWN, op.call, FOREVER, op_id)
-            for op_id, op in self._op_by_id.items()
-            if op_id not in kept_ids and op_id not in self._failed_by_id
-        ]
-        for op_id, op_class in self._failed_by_id.items():
-            if op_id not in kept_ids:
-                indeterminate.append(
-                    Operation(*op_class, self._failed_call_rank(op_id), FOREVER, op_id)
-                )
-        if model is not self._model and model.operations is not None:
-            indeterminate = [op for op in indeterminate if op.f in model.operations]
-        yield from (op for op in indeterminate if model.kind(op.f, op.value, UNKNOWN) != OBSERVER)
+        supported = None if model is self._model else model.operations
+        for copies in self._indeterminate_by_class:
+            first = copies[0]
+            if supported is not None and first.f not in supported:
+                continue
+            if model.kind(first.f, first.value, UNKNOWN) != OBSERVER:
+                max_uses = None if get_resulting_state(model, first) is None else len(kept_ids)
+                yield from islice((op for op in copies if op.op_id not in kept_ids), max_uses)
         yield from (
             as_of_rank(self._op_by_id[op_id], self._last_op.ret)
             for op_id in kept_ids & self._op_by_id.keys()
         )
+
+    @cached_property
+    def _indeterminate_by_class(self) -> list[list[Operation]]:
+        """All operations without their responses, in groups of equal ones sorted by call."""
+        ops = [
+            Operation(op.f, op.value, UNKNOWN, op.call, FOREVER, op_id)
+            for op_id, op in self._op_by_id.items()
+            if op_id not in self._failed_by_id
+        ]
+        ops += (
+            Operation(*op_class, self._failed_call_rank(op_id), FOREVER, op_id)
+            for op_id, op_class in self._failed_by_id.items()
+        )
+        ops.sort(key=lambda op: op.call)
+        groups: dict[int, list[Operation]] = {}
+        for op, class_id in zip(ops, classify_ops(ops)[1], strict=True):
+            groups.setdefault(class_id, []).append(op)
+        return list(groups.values())
 
     def _failed_call_rank(self, op_id: int) -> int:
         """Return the event number at which the failed operation `op_id` was called.

@@ -20,7 +20,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Operation, classify_ops
+from weaklink.checker.linearizability.encode.operations import Operation, classify_ops, select_ops
 from weaklink.checker.linearizability.explain.counterexample import (
     OTHER_STATE,
     Counterexample,
@@ -32,6 +32,7 @@ from weaklink.checker.linearizability.search.common import EventScan
 from weaklink.checker.linearizability.search.depth_first import reachable_states_by_step
 from weaklink.checker.linearizability.search.state_table import StateTable
 from weaklink.checker.models.base import BLIND, UNKNOWN, Model, strict_key
+from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 
 EXHAUSTIVE_SEARCH_SLICES = 200  # The work limit for exploring all linearizations.
@@ -48,7 +49,10 @@ class HistoryCuts:
 
     def __init__(self, model: Model, ops: Sequence[Operation]) -> None:
         self.model, self.ops = model, ops
-        self.is_register = type(model) in (RegisterModel, CasRegisterModel)
+        self.is_register = type(model) in (RegisterModel, CasRegisterModel) or (
+            type(model) is KvModel
+            and not select_ops(ops, lambda f, _: f in ("append", "increment"))
+        )
         self.by_return = sorted(ops, key=attrgetter("ret"), reverse=True)
 
     def cut_at(self, rank: int) -> Counterexample:
@@ -121,7 +125,7 @@ class HistoryCuts:
             replace(example, ops=self._ops_since(example.start_rank)), example.ops
         ).ops
         early_ids = frozenset(op.op_id for op in ops if not example.starts_before(op))
-        return self._replace_ops(replace(example, optional_ids=early_ids), ops)
+        return self.replace_ops(replace(example, optional_ids=early_ids), ops)
 
     def drop_irrelevant(
         self, example: Counterexample, optional_ids: Collection[int]
@@ -131,12 +135,12 @@ class HistoryCuts:
         An operation is removed only if its ID is in `optional_ids`, and it cannot affect whether
         the counterexample is linearizable.
         """
-        return self._replace_ops(
+        return self.replace_ops(
             example,
             drop_irrelevant_ops(self.model, example.ops, example.start_states, optional_ids),
         )
 
-    def _replace_ops(self, example: Counterexample, ops: list[Operation]) -> Counterexample:
+    def replace_ops(self, example: Counterexample, ops: list[Operation]) -> Counterexample:
         """Return a copy of the counterexample `example` whose operations are `ops`.
 
         If the counterexample is for a register and starts in the middle of the history, its

@@ -213,12 +213,6 @@ def test_sleeping_model_is_interrupted_at_the_wall_clock_limit() -> None:
     assert report["message"].startswith("wall-clock time limit of 1 s")
 
 
-def test_explanation_reports_the_configured_limit() -> None:
-    explanation = budget.TimeBudget(lambda: 0, 5 * SECOND).for_explanation(1000)
-    explanation.charge(4 * SECOND)
-    assert explanation.exceeded_limit() == budget.time_limit_reached(5 * SECOND)
-
-
 def test_output_of_a_model_does_not_corrupt_the_json() -> None:
     process = check_with_user_model("Noisy")
     assert json.loads(process.stdout)["verdict"] == "invalid"

@@ -137,6 +137,16 @@ def test_explanation_ends_before_the_check_is_interrupted(spent: int, allowed: i
     assert budget.exceeded_limit() and not process.budget.find_overrun()
 
 
+@pytest.mark.parametrize("spent, reached", [(0, 3 * SECOND), (4 * SECOND, 5 * SECOND)])
+def test_explanation_reports_the_limit_that_it_reached(spent: int, reached: int) -> None:
+    process = FakeProcess()
+    process.time = spent
+    budget = explanation_budget(process.budget, 0)
+    process.time += 3 * SECOND
+    finding = budget.exceeded_limit()
+    assert finding is not None and finding.details["limit_ns"] == reached
+
+
 def test_remaining_keys_leave_time_for_the_explanation() -> None:
     process = FakeProcess()
     with reserve_explanation_time(process.budget):
