@@ -46,6 +46,7 @@ class QuorumGuard:
         `planned` has the known actions of the same operation. An operation that erases half of all
         nodes by itself does so on purpose, and is not restricted.
         """
+        self._check_demotions(view)
         erases, removes = _find_erased([action]), _find_subjects(REMOVE_NODE, [action])
         affected = (erases | removes).intersection(view.nodes) - self._removed
         if not affected or 2 * len(_find_erased(planned)) >= len(view.nodes):
@@ -83,13 +84,19 @@ class QuorumGuard:
         else:
             self._corrupted |= _find_erased([action])
 
+    def _check_demotions(self, view: ClusterView) -> None:
+        """Stop protecting a system that elects a wiped member, since that would hide its bug."""
+        if not self._find_wiped_members().isdisjoint(view.nodes_with_role("leader")):
+            self._demotes_wiped_members = False
+            self._departures_at_wipe.clear()
+
+    def _find_wiped_members(self) -> set[NodeId]:
+        wipes = self._departures_at_wipe.items()
+        return {node for node, count in wipes if self._departures.get(node, 0) == count}
+
     def _find_members_without_data(self) -> set[NodeId]:
-        wiped = {
-            node
-            for node, count in self._departures_at_wipe.items()
-            if self._departures.get(node, 0) == count
-        }
-        return (wiped | self._corrupted | _find_erased(self._in_progress)) - self._removed
+        erased = self._find_wiped_members() | self._corrupted | _find_erased(self._in_progress)
+        return erased - self._removed
 
 
 def _find_erased(actions: Iterable[Action]) -> set[NodeId]:

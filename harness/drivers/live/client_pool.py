@@ -180,9 +180,9 @@ class LiveClientPool:
         else:
             client_id = f"admin{len(self._admin_completions) + 1}"
             client = self._create_client(client_id, home_node, self._config.system.client)
-        completion = self._admin_completions[client.name] = self._loop.create_future()
+        self._admin_completions[client.name] = self._loop.create_future()
         self._apply_effects(client, client.state_machine.invoke(op, self._clock.now()))
-        return await completion
+        return await self._admin_completions[client.name]
 
     def close(self) -> None:
         """Stop all timers and close all connections."""

@@ -6,8 +6,10 @@ from collections import Counter
 from itertools import combinations
 from random import Random
 
+from msgspec.structs import replace
+
 from tests.support.seeds import Seeds
-from weaklink.harness.contracts.nemesis import Action, ActionResult, ClusterView, WipeNode
+from weaklink.harness.contracts.nemesis import Action, ActionResult, ClusterView, Role, WipeNode
 from weaklink.harness.injection.quorum_guard import QuorumGuard
 from weaklink.nemesis.membership import make_remove_action
 
@@ -65,3 +67,11 @@ def test_one_injection_may_wipe_a_majority() -> None:
     wipes = [WipeNode(node) for node in NODES[:3]]
     assert try_action(guard, wipes[0]) and try_action(guard, wipes[1])
     assert not guard.skip_reason(wipes[2], wipes, VIEW)
+
+
+def test_system_that_elects_a_wiped_member_is_not_protected() -> None:
+    guard = QuorumGuard({}, demotes_wiped_members=True)
+    assert try_action(guard, WipeNode("n1")) and try_action(guard, WipeNode("n2"))
+    for leader, is_skipped in (("n4", True), ("n1", False)):
+        view = replace(VIEW, roles={leader: Role("leader", 2)})
+        assert bool(guard.skip_reason(WipeNode("n3"), (), view)) == is_skipped
