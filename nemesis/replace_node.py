@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import cycle, islice
 from random import Random
 
 from weaklink.harness.base.durations import Nanos
@@ -21,7 +22,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS, Op, invoke
 from weaklink.harness.injection.actions import choose_admin_node
 from weaklink.nemesis import fault_report
-from weaklink.nemesis.membership import ActionGenerator, retry_action
+from weaklink.nemesis.membership import MAX_ATTEMPTS, ActionGenerator
 from weaklink.nemesis.options import FaultDefinition
 from weaklink.nemesis.rolling_restart import (
     DEFAULT_DOWNTIME,
@@ -35,7 +36,9 @@ class ReplaceNemesis:
     """Stops nodes (`replace`), and swaps each for a new member (`replaced`).
 
     The new member has the same name and an empty disk. If the cluster rejects the replacement,
-    perhaps because of another fault, the node stays down until the next stop op.
+    perhaps because of another fault, the node stays down until the next stop op. No node is
+    stopped while another one is down, because such nodes could add up to a majority, which the
+    cluster could never replace.
 
     A node has `grace_period` to exit on SIGTERM before it is killed.
     """
@@ -54,20 +57,26 @@ class ReplaceNemesis:
         """
         planned = self._restart.plan_actions(op, view, rng)
         if op.f == "replace":
-            return planned
+            down = [n for n in view.nodes if n not in view.up or n in view.in_transition]
+            if down:
+                self._restart.skip_reason = f"no member is replaced while {down[0]} is down"
+            return () if down else planned
         nodes = [start.node for start in planned if isinstance(start, StartNode)]
-        return self._replace_nodes(nodes, choose_admin_node(view))
+        return self._replace_nodes(nodes, view)
 
-    def _replace_nodes(self, nodes: Sequence[NodeId], admin_node: NodeId) -> ActionGenerator:
+    def _replace_nodes(self, nodes: Sequence[NodeId], view: ClusterView) -> ActionGenerator:
         """Yield the actions that replace each stopped node with a new, empty member of that name.
 
-        The replacement requests are sent to `admin_node`.
+        Each retry goes to another member, because a fault may have stopped the previous one.
         """
+        contacts = dict.fromkeys((choose_admin_node(view), *filter(view.is_running, view.nodes)))
         for node in nodes:
-            request = invoke(REPLACE_NODE, node, process=NEMESIS, node=admin_node)
-            if (yield from retry_action(RunAdminOp(request))).applied:
-                yield WipeNode(node)
-                yield StartNode(node, wait_until_ready=True)
+            for contact in islice(cycle(contacts), MAX_ATTEMPTS):
+                request = invoke(REPLACE_NODE, node, process=NEMESIS, node=contact)
+                if (yield RunAdminOp(request)).applied:
+                    yield WipeNode(node)
+                    yield StartNode(node, wait_until_ready=True)
+                    break
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Build the history entry that completes one step of a node replacement.

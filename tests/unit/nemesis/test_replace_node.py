@@ -39,3 +39,13 @@ def test_replace_request_goes_to_another_running_member():
     run_fault_packages(cluster, [make_fault_package("replace", targets="n1", at="1s")], 9 * SECOND)
     (replacement,) = (action for action in cluster.actions if isinstance(action, RunAdminOp))
     assert replacement.op.node in ("n2", "n3")
+
+
+def test_failed_replacements_do_not_stop_further_members():
+    cluster = FakeFaultCluster(3)
+    cluster.membership_outcomes = ["fail"] * 12
+    packages = [make_fault_package("replace", name, interval="1s") for name in "ab"]
+    run_fault_packages(cluster, packages, 30 * SECOND)
+    assert cluster.is_healed
+    first, retry, *_ = (action for action in cluster.actions if isinstance(action, RunAdminOp))
+    assert first.op.node != retry.op.node
