@@ -1,0 +1,1 @@
+"""Measure how quickly `weaklink fuzz` finds mechanically generated bugs."""
