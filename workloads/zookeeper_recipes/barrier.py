@@ -299,6 +299,7 @@ def barrier(options: BarrierOptions, *, nodes: Sequence[NodeId], rng: Random) ->
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(BarrierParticipant, settings),
         workload_operations=frozenset({"enter", "compute", "leave"}),
+        min_clients=size,
     )
 
 

@@ -369,6 +369,7 @@ class OpAdapter(RecipeClient):
 
 
 NEMESIS_BIT = 1
+FINAL_CONTENDERS = 6
 FINAL_ACQUIRE_ATTEMPTS = 5  # Per lock, at the end of a run.
 
 
@@ -392,6 +393,7 @@ class LockOpGenerator:
         # The operations that remain in each process's current cycle.
         self._remaining_ops: dict[Any, list[str]] = {}
         self._key_by_process: dict[Any, Any] = {}  # The lock that each process holds or awaits.
+        self.acquired_count = 0
 
     def __call__(self, ctx: gen.Context) -> Op | None:
         """Return a free client's next lock operation: acquire, protected work, or release."""
@@ -433,6 +435,7 @@ class LockOpGenerator:
         if event.type == INFO:
             self._remaining_ops.pop(process, None)
         elif event.f == self.acquire_f:
+            self.acquired_count += event.type == OK
             self._remaining_ops[process] = (
                 [*self._critical_ops, self.release_f] if event.type == OK else []
             )
@@ -495,13 +498,28 @@ class FinalLockOpGenerator:
             self._pending_keys = [key for key in self._pending_keys if key != event.key]
 
 
-def final_lock_generator(lock_ops: LockOpGenerator, keys: Sequence[Any]) -> gen.Generator:
+def final_lock_generator(
+    lock_ops: LockOpGenerator, keys: Sequence[Any], min_acquires: int = 0
+) -> gen.Generator:
     """Return a generator for the end of a run: release all locks, then take each once more.
 
     `lock_ops` is the workload's main generator, which knows the holders. `keys` are the locks.
+    In between, a few clients contend for one lock until `min_acquires` acquires have succeeded.
     """
+    attempts = count()
+
+    def contend(ctx: gen.Context) -> Op | None:
+        process = ctx.processes[bit_indices(ctx.free)[0]]
+        if (op := lock_ops.next_op_for(process)) is not None:
+            return op
+        if lock_ops.acquired_count >= min_acquires or next(attempts) >= 2 * min_acquires:
+            return None
+        return lock_ops.start_acquire(process, keys[0])
+
+    contention = FeedbackGenerator(lock_ops, gen.each_thread(contend))
     final_ops = FinalLockOpGenerator(lock_ops, keys)
     return gen.phases(
         gen.to_generator(lock_ops.next_final_release),
+        gen.on_threads(range(FINAL_CONTENDERS), contention),
         gen.on_threads([0], FeedbackGenerator(final_ops, gen.to_generator(final_ops))),
     )

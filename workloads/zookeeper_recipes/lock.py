@@ -358,6 +358,8 @@ class LockRecipeOptions(HolderOptions):
         parts: The number of znodes that each lock protects.
         repair: With several `parts`, make a new holder first complete an interrupted update.
         writes: The number of writes in a critical section.
+        min_acquires: If fewer acquires have succeeded at the time limit, clients contend for the
+            rest after the faults are healed.
     """
 
     kind: LockKind = "scalable"
@@ -366,6 +368,7 @@ class LockRecipeOptions(HolderOptions):
     parts: Annotated[int, Meta(ge=1, le=len(PART_NAMES))] = 1
     repair: bool = False
     writes: Annotated[int, Meta(ge=1, le=100)] = 2
+    min_acquires: Annotated[int, Meta(ge=0)] = 0
 
     def find_errors(self) -> Iterator[OptionError]:
         if self.parts > 1 and self.pause_probability:
@@ -391,7 +394,7 @@ def lock(options: LockRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) ->
         name="lock",
         required_operations=REQUIRED_OPERATIONS,
         generator=FeedbackGenerator(lock_ops, gen.to_generator(lock_ops)),
-        final_generator=final_lock_generator(lock_ops, keys),
+        final_generator=final_lock_generator(lock_ops, keys, options.min_acquires),
         checkers=checkers,
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(LOCK_CLIENTS[kind], settings),
