@@ -432,6 +432,7 @@ class RaftElection:
         the announcement of its disk ID. Such a node repeats the announcement instead.
         """
         raft = self.raft
+        self._last_contact = min(self._last_contact, now)  # The clock may have stepped back.
         remaining = self._last_contact + self._randomized_timeout - now
         if raft.identity.kind == UNENROLLED:
             raft.identity.enroll()

@@ -22,7 +22,7 @@ def base_plans(pattern: str) -> list[Plan]:
 
 def test_plans_that_expect_an_anomaly_are_not_base_plans() -> None:
     names = {plan.name for plan in base_plans("clock-*.yaml")}
-    assert names == {"clock-raft-index", "clock-zookeeper"}
+    assert names == {"clock-raft-index", "clock-raft-step-back", "clock-zookeeper"}
 
 
 def test_each_seed_generates_a_distinct_plan_that_round_trips(seeds: Seeds, tmp_path: Path) -> None:
