@@ -125,7 +125,9 @@ class SimRun:
         self._stop_reason: str | None = None
         self._wake_id = 0  # Only the latest WakeCommand takes effect.
         self._streams = streams = RandomStreams(config.seed)
-        network = SimNetwork(streams.create("network"), options.latency, options.jitter)
+        network = SimNetwork(
+            streams.create("network", is_busy=True), options.latency, options.jitter
+        )
         self._sim = sim = StateMachineSimulator(
             network,
             streams.create("disk"),

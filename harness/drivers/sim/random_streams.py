@@ -2,10 +2,35 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from random import Random
+from typing import Any
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.rng import random_stream
+
+
+class _LazilySeededRandom(Random):
+    """Applies a new seed only at the next draw. Seeding costs as much as a hundred draws."""
+
+    _pending_seed: int | None = None
+
+    def seed_later(self, seed: int) -> None:
+        self._pending_seed, self.gauss_next = seed, None
+
+    def seed(self, a: Any = None, version: int = 2) -> None:
+        self._pending_seed = None
+        super().seed(a, version)
+
+    def random(self) -> float:
+        if self._pending_seed is not None:
+            self.seed(self._pending_seed)
+        return super().random()
+
+    def getrandbits(self, k: int, /) -> int:
+        if self._pending_seed is not None:
+            self.seed(self._pending_seed)
+        return super().getrandbits(k)
 
 
 class RandomStreams:
@@ -13,17 +38,24 @@ class RandomStreams:
 
     def __init__(self, seed: int | str) -> None:
         self._seed = seed
-        self._streams: dict[str, tuple[Random, int]] = {}  # Each with its first draw.
+        # The function that reseeds each stream, and the stream's first draw.
+        self._streams: dict[str, tuple[Callable[[int], None], int]] = {}
 
-    def create(self, owner: str, name: str = "") -> Random:
+    def create(self, owner: str, name: str = "", *, is_busy: bool = False) -> Random:
         """Return a new seeded random generator for `owner`, such as a node or the network.
 
         The seed is derived from the run's seed and from `name`, which defaults to `owner`. If
         `owner` already had a generator, later calls to `reseed` affect only the new one.
+        A stream that `is_busy` has faster draws, but is slower to reseed.
         """
-        name = name or owner
-        rng = random_stream(self._seed, name)
-        self._streams[owner] = rng, random_stream(self._seed, name).getrandbits(64)
+        rng = random_stream(self._seed, name or owner)
+        state, first_draw = rng.getstate(), rng.getrandbits(64)
+        if is_busy:
+            self._streams[owner] = rng.seed, first_draw
+        else:
+            rng = _LazilySeededRandom(0)
+            self._streams[owner] = rng.seed_later, first_draw
+        rng.setstate(state)
         return rng
 
     def reseed(self, now: Nanos) -> None:
@@ -31,5 +63,5 @@ class RandomStreams:
 
         Later random values then do not depend on how many were consumed earlier.
         """
-        for rng, first_draw in self._streams.values():
-            rng.seed(first_draw << 64 | now)
+        for seed, first_draw in self._streams.values():
+            seed(first_draw << 64 | now)
