@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
-from weaklink.harness.history.formatting import join_truncated, pluralize
+from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.run_result import RunResult
 
@@ -39,7 +39,7 @@ _EXPECTED_OF_RANDOM_PLANS = frozenset(
 def find_plans_not_run(plans: Sequence[Plan], indexes: Collection[int]) -> Iterator[Gap]:
     """Yield a gap for the plans at `indexes`, which is accepted only if they all accept it."""
     if missed := [plans[index] for index in sorted(indexes)]:
-        names = join_truncated([plan.name for plan in missed])
+        names = ", ".join(plan.name for plan in missed)
         yield Gap(
             GapCode.PLANS_NOT_RUN,
             f"{pluralize(len(missed), 'plan')} of {len(plans):,} never ran: {names}",

@@ -30,7 +30,8 @@ from weaklink.harness.search.campaign_result import CampaignResult, RandomizedSe
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
 from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent, SearchNotice
 from weaklink.harness.search.random_plans import (
-    KEEP_BASE_PERIOD,
+    ROUNDS_PER_ORDER,
+    choose_base_index,
     generate_plan,
     get_generated_values,
     list_fuzzable_settings,
@@ -65,9 +66,13 @@ class _FuzzSource(CaseSource[CampaignResult]):
         self._first_seed = options.choose_first_seed()
         if self.overrides.seed is None:
             # Align the seeds so that no shard skips a kind of plan that the others run.
-            self._first_seed -= self._first_seed % (len(self.plans) * KEEP_BASE_PERIOD)
+            self._first_seed -= self._first_seed % (len(self.plans) * ROUNDS_PER_ORDER)
         self._seeds = options.executor.select_shard(count(self._first_seed))
-        self._not_run = options.select_required_plans(len(self.plans), self._first_seed)
+        round_start = self._first_seed - self._first_seed % len(self.plans)
+        self._not_run = {
+            choose_base_index(len(self.plans), round_start + position)
+            for position in options.select_required_plans(len(self.plans), self._first_seed)
+        }
         self._verdicts = [*map(BasePlanVerdicts, self.plans)]
         self._recording_gaps: list[Gap] = []
 
@@ -82,7 +87,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
         settings = get_generated_values(plan, self.plans)
         result = _excuse_rejected_settings(plan, settings, result)
         if plan.path is None:  # Otherwise it is the saved plan of an earlier failure.
-            base_index = plan.seed % len(self.plans)
+            base_index = choose_base_index(len(self.plans), plan.seed)
             self._not_run.discard(base_index)
             self._verdicts[base_index].add(result)
         return RunAssessment(result, settings=settings)

@@ -11,7 +11,9 @@ Runs that each omit most features find more bugs than runs that enable all of th
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
+from enum import Enum, auto
 from random import Random
 
 from msgspec.structs import replace
@@ -20,40 +22,54 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.steps import StepEvent
-from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.cluster_config import (
-    configure_for_follow_ups,
+    ensure_lock_contention,
     randomize_config,
     try_changes,
 )
-from weaklink.harness.search.random_plans.fault_schedules import FaultSampler, is_cluster_specific
-
-# The strategies: keep the base plan, take the cluster and faults of another plan, isolate one node
-# of an otherwise healthy cluster, or mix faults of all kinds.
-KEEP_BASE, CROSSOVER, ISOLATE_NODE, MIXED_FAULTS = "stays", "crossed", "isolated", "mixed"
-FOLLOW_UP = "follow-up"  # Inject a second fault while the cluster reacts to the first.
-WEIGHTED_STRATEGIES = (
-    CROSSOVER,
-    CROSSOVER,
-    ISOLATE_NODE,
-    ISOLATE_NODE,
-    ISOLATE_NODE,
-    MIXED_FAULTS,
-    MIXED_FAULTS,
-    MIXED_FAULTS,
+from weaklink.harness.search.random_plans.fault_schedules import (
+    FaultSampler,
+    is_cluster_specific,
+    spare_admin_requests,
 )
-KEEP_BASE_PERIOD = 4  # Each base plan uses KEEP_BASE once in this many rounds.
+from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
+from weaklink.harness.search.random_plans.run_size import choose_run_size
+
+
+class FuzzStrategy(Enum):
+    """How the faults of a generated plan are chosen."""
+
+    KEEP_BASE = auto()  # Keep the base plan's cluster and faults, and add up to two faults.
+    KEEP_FAULTS = auto()  # The same, but with a random cluster.
+    ISOLATE_NODE = auto()  # Isolate one node at a time, with clients on both sides.
+    MIXED_FAULTS = auto()  # Mix faults of all kinds, with unrelated schedules.
+    FOLLOW_UP = auto()  # Inject a second fault while the cluster reacts to the first.
+    CHURN = auto()  # Repeat several faults about as fast as the cluster recovers.
+
+
+PROCESS_STRATEGY_WEIGHTS = {
+    FuzzStrategy.KEEP_FAULTS: 2,
+    FuzzStrategy.ISOLATE_NODE: 3,
+    FuzzStrategy.MIXED_FAULTS: 3,
+}
+SIM_STRATEGY_WEIGHTS = {
+    FuzzStrategy.KEEP_BASE: 1,
+    FuzzStrategy.KEEP_FAULTS: 1,
+    FuzzStrategy.MIXED_FAULTS: 1,
+    FuzzStrategy.ISOLATE_NODE: 7,
+    FuzzStrategy.FOLLOW_UP: 5,
+    FuzzStrategy.CHURN: 10,
+}
+KEEP_BASE_PERIOD = 4  # A base plan that needs KEEP_BASE gets it once in this many rounds.
+ROUNDS_PER_ORDER = 16 * KEEP_BASE_PERIOD
 # The fraction of process-sim runs that delay threads and messages to search for schedules.
 SCHEDULE_SEARCH_PROBABILITY = 0.3
 # Periodic reseeding keeps a failure reproducible when the shrinker removes earlier events.
 RESEED_OPTIONS = {"reseed": "25ms"}
-MAX_EVENTS = 40_000  # Bounds the main phase of a `sim` run to about a second of CPU time.
-# The fraction of the MIXED_FAULTS and ISOLATE_NODE runs in `sim` that use FOLLOW_UP instead.
-FOLLOW_UP_PROBABILITY = 0.6
 MAX_FAULT_ATTEMPTS = 20  # Sampled faults are retried, because some systems reject some faults.
 
 
@@ -78,18 +94,26 @@ def list_fuzzable_settings(plan: Plan) -> list[str]:
     ]
 
 
+def choose_base_index(plan_count: int, seed: int) -> int:
+    """Return the index of the base plan for `seed`.
+
+    Consecutive seeds cycle through all plans, in an order that changes every ROUNDS_PER_ORDER
+    rounds. Short campaigns therefore do not all miss the same plans.
+    """
+    round_number, position = divmod(seed, plan_count)
+    return Random(round_number // ROUNDS_PER_ORDER).sample(range(plan_count), plan_count)[position]
+
+
 def generate_plan(
     plans: Sequence[Plan], seed: int, steps: Mapping[str, Sequence[StepEvent]] = {}
 ) -> Plan:
     """Return a random variation of one of the base `plans`, determined by `seed`.
 
-    Consecutive seeds cycle through the base plans. Most variations change both the configuration
-    and the faults. One in every KEEP_BASE_PERIOD variations of a base plan keeps both, and only
-    adds a few faults. `steps` has the recorded steps of applications, by the name of the base plan.
+    `steps` has the recorded steps of applications, by the name of the base plan.
     """
     rng = Random(seed)
-    round_number, base_index = divmod(seed, len(plans))
-    base, keeps_base = plans[base_index], (round_number + base_index) % KEEP_BASE_PERIOD == 0
+    base_index = choose_base_index(len(plans), seed)
+    base = plans[base_index]
     plan = replace(
         base,
         name=_generated_plan_name(base),
@@ -105,36 +129,20 @@ def generate_plan(
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
     current = ResolvedPlan(plan)
     driver = current.driver
-    strategy = KEEP_BASE if keeps_base else rng.choice(WEIGHTED_STRATEGIES)
-    if driver is DriverKind.SIM and strategy in (ISOLATE_NODE, MIXED_FAULTS):
-        # A separate stream leaves the plans of all other seeds as they were.
-        is_follow_up = Random(f"{FOLLOW_UP} {seed}").random() < FOLLOW_UP_PROBABILITY
-        strategy = FOLLOW_UP if is_follow_up else strategy
-    base_faults: Sequence[ComponentSpec] = base.nemesis
-    if strategy == CROSSOVER and driver is DriverKind.SIM and not is_import_path(plan.system.name):
-        current, base_faults = _cross_with_other_plan(current, plans, rng)
-    if not keeps_base:
-        current = randomize_config(
-            current, plans, rng, maximize_observation=strategy in (ISOLATE_NODE, FOLLOW_UP)
-        )
-    if strategy == FOLLOW_UP:
-        current = configure_for_follow_ups(current.with_changes(time_limit=base.time_limit), rng)
-    plan, options = current.plan, current.plan.driver_options
+    strategy = _choose_strategy(base, driver, seed // len(plans) + base_index, rng)
+    if strategy is not FuzzStrategy.KEEP_BASE:
+        is_isolation = strategy is FuzzStrategy.ISOLATE_NODE
+        current = randomize_config(current, plans, rng, maximize_observation=is_isolation)
+    keeps_faults = strategy in (FuzzStrategy.KEEP_BASE, FuzzStrategy.KEEP_FAULTS)
+    options = current.plan.driver_options
     if driver.capabilities.controls_schedule and rng.random() < SCHEDULE_SEARCH_PROBABILITY:
         options = {"schedule_depth": rng.choice((1, 2, 2, 2, 3)), **options}
-    if driver is DriverKind.SIM:
-        options = {**RESEED_OPTIONS, "max_events": MAX_EVENTS, **options}
     current = current.with_changes(driver_options=options)
-    # The probability of keeping each fault of the base plan.
-    keep_probability = {ISOLATE_NODE: 0, FOLLOW_UP: 0, MIXED_FAULTS: rng.choice((0, 0.5))}.get(
-        strategy, 1
-    )
-    has_base_cluster = (
-        plan.system == base.system and plan.nodes >= base.nodes and plan.overrides == base.overrides
-    )
-    for fault in base_faults:
-        if rng.random() < keep_probability and (has_base_cluster or not is_cluster_specific(fault)):
-            current = _add_fault_if_valid(current, fault)
+    if driver is DriverKind.SIM:
+        current = current.with_changes(driver_options={**RESEED_OPTIONS, **options})
+        current = choose_run_size(ensure_lock_contention(current), rng, keeps_length=keeps_faults)
+    keep_probability = {FuzzStrategy.MIXED_FAULTS: rng.choice((0, 0.5))}.get(strategy, keeps_faults)
+    current = _keep_base_faults(current, base, keep_probability, rng)
     sources = plans if driver is DriverKind.SIM else [base]
     sampler = FaultSampler(current, sources, rng, steps.get(base.name, ()))
     return _add_random_faults(current, strategy, sampler, rng)
@@ -159,74 +167,67 @@ def _generated_plan_name(base: Plan) -> str:
     return f"fuzz-{base.name}"
 
 
+def _choose_strategy(base: Plan, driver: DriverKind, turn: int, rng: Random) -> FuzzStrategy:
+    """Choose a strategy. `turn` increases by one with each run of `base`."""
+    is_sim = driver is DriverKind.SIM
+    # A program may reject random settings, and some faults are valid only in their own cluster.
+    needs_base = not is_sim or any(map(is_cluster_specific, base.nemesis))
+    if needs_base and turn % KEEP_BASE_PERIOD == 0:
+        return FuzzStrategy.KEEP_BASE
+    weights = SIM_STRATEGY_WEIGHTS if is_sim else PROCESS_STRATEGY_WEIGHTS
+    return rng.choice([*Counter(weights).elements()])
+
+
+def _keep_base_faults(
+    current: ResolvedPlan, base: Plan, probability: float, rng: Random
+) -> ResolvedPlan:
+    plan = current.plan
+    has_base_cluster = (
+        plan.system == base.system and plan.nodes >= base.nodes and plan.overrides == base.overrides
+    )
+    kept = [
+        fault
+        for fault in base.nemesis
+        if rng.random() < probability and (has_base_cluster or not is_cluster_specific(fault))
+    ]
+    return _add_valid_faults(current, kept)
+
+
 def _add_random_faults(
-    current: ResolvedPlan, strategy: str, sampler: FaultSampler, rng: Random
+    current: ResolvedPlan, strategy: FuzzStrategy, sampler: FaultSampler, rng: Random
 ) -> Plan:
     """Return `current` with random faults added. The `strategy` decides how many and which."""
-    if strategy == FOLLOW_UP:
-        for fault in sampler.sample_follow_up():
-            current = _add_fault_if_valid(current, fault)
-        if current.plan.nemesis:
-            return current.plan
-        strategy = MIXED_FAULTS  # The system excludes these faults.
-    if strategy == ISOLATE_NODE:
-        for fault in (sampler.sample_isolation(), sampler.sample_triggered_kill())[
-            : rng.choice((1, 2))
-        ]:
-            current = _add_fault_if_valid(current, fault)
-    extra_counts = {
-        KEEP_BASE: (0, 1, 2),
-        CROSSOVER: (0, 1, 2),
-        ISOLATE_NODE: (0,),
-        MIXED_FAULTS: (1, 2, 2, 3, 4),
-    }[strategy]
+    extra_counts: Sequence[int] = (0,)
+    match strategy:
+        case FuzzStrategy.FOLLOW_UP:
+            faults = sampler.sample_around_failovers(FollowUpSampler.sample_episodes)
+        case FuzzStrategy.CHURN:
+            faults = sampler.sample_around_failovers(FollowUpSampler.sample_churn)
+        case FuzzStrategy.ISOLATE_NODE if current.driver is DriverKind.SIM:
+            faults = sampler.sample_around_failovers(FollowUpSampler.sample_isolation)
+        case FuzzStrategy.ISOLATE_NODE:
+            faults = [sampler.sample_isolation(), sampler.sample_triggered_kill()]
+            del faults[rng.choice((1, 2)) :]
+        case _:
+            extra_counts = (1, 2, 2, 3, 4) if strategy is FuzzStrategy.MIXED_FAULTS else (0, 1, 2)
+            faults = []
+    current = _add_valid_faults(current, faults)
     target_count = max(1, len(current.plan.nemesis) + rng.choice(extra_counts))
     for _ in range(MAX_FAULT_ATTEMPTS):
         if len(current.plan.nemesis) < target_count:
-            current = _add_fault_if_valid(current, sampler.sample_any())
-    if current.driver is DriverKind.SIM:
-        for probability, sample_fault in (
-            (0.25, sampler.sample_duplication),
-            (0.4 * (strategy != KEEP_BASE), sampler.sample_slow_network),
-        ):
-            if rng.random() < probability:
-                current = _add_fault_if_valid(current, sample_fault())
-    return current.plan
+            current = _add_valid_faults(current, [sampler.sample_any()])
+    if current.driver is DriverKind.SIM and strategy is not FuzzStrategy.KEEP_BASE:
+        network = sampler.sample_around_failovers(FollowUpSampler.sample_network)
+        current = _add_valid_faults(current, network)
+    return replace(current.plan, nemesis=spare_admin_requests(current.plan.nemesis))
 
 
-def _cross_with_other_plan(
-    current: ResolvedPlan, plans: Sequence[Plan], rng: Random
-) -> tuple[ResolvedPlan, Sequence[ComponentSpec]]:
-    """Mix `current` with one of `plans`, chosen at random, as in genetic crossover.
-
-    The choice first picks a kind of fault and then a plan that has that kind. Rare kinds are
-    therefore as likely as common ones.
-
-    Returns:
-        `(mixed plan, faults)`. The mixed plan is `current` with the other plan's node count and
-            additional system options. The faults are those of the other plan, for the caller to
-                add.
-    """
-    plan = current.plan
-    kinds = sorted(
-        {
-            fault.name
-            for candidate in plans
-            for fault in candidate.nemesis
-            if not is_cluster_specific(fault)
-        }
-    )
-    kind = rng.choice(kinds or [""])
-    other = rng.choice(
-        [candidate for candidate in plans if kind in (f.name for f in candidate.nemesis)] or [plan]
-    )
-    options = {**other.system.options, **plan.system.options}
-    crossed = try_changes(
-        current, nodes=other.nodes, system=ComponentSpec(plan.system.name, options)
-    )
-    return crossed, [fault for fault in other.nemesis if not is_cluster_specific(fault)]
-
-
-def _add_fault_if_valid(current: ResolvedPlan, fault: ComponentSpec) -> ResolvedPlan:
-    """Return `current` with `fault` added, or unchanged if the result could not run."""
-    return try_changes(current, nemesis=(*current.plan.nemesis, fault))
+def _add_valid_faults(current: ResolvedPlan, faults: Sequence[ComponentSpec]) -> ResolvedPlan:
+    """Return `current` with those of `faults` added with which it can run."""
+    if not faults:
+        return current
+    variant = try_changes(current, nemesis=(*current.plan.nemesis, *faults))
+    if variant is not current or len(faults) == 1:
+        return variant
+    middle = len(faults) // 2
+    return _add_valid_faults(_add_valid_faults(current, faults[:middle]), faults[middle:])

@@ -36,6 +36,8 @@ MIN_CLUSTER_SIZE = 2  # The smallest cluster that still needs agreement.
 LOW_THRESHOLDS = (1, 2, 3, 5, 8, 13, 30)  # For example, log entries between snapshots.
 MIN_FUZZED_THRESHOLD = 10  # A smaller value is reached anyway, or is not a threshold.
 MAX_DURATION_GROWTH = 0.03  # The maximum relative increase of a duration in `perturb_durations`.
+COMMON_DURATION_RANGE = (80 * MS, 250 * MS)
+ADJACENT_DURATIONS_PROBABILITY = 0.5
 # Time limits of the harness, not of the system.
 HARNESS_TIMEOUTS = frozenset({"timeout", "startup_timeout"})
 
@@ -114,27 +116,25 @@ def resample_durations(settings: SettingValues, rng: Random) -> dict[str, Settin
     """Return random new values for duration settings, with very different ratios.
 
     Use this only for systems that reject unsafe combinations of settings. The aim is to make safety
-    margins as small as the system allows. Either some durations are shortened, or most are moved
-    close to a common value.
+    margins as small as the system allows. All move toward a common value, which also makes
+    each failover cost fewer heartbeats. One may then be placed just above or below another, or its
+    half or double.
 
     No duration grows much beyond a second, so that the system still recovers in time. A duration
     that was far below another stays below it. Only the client timeout may grow much more, so that
     clients receive responses after a fault.
     """
     durations = _select_durations(settings)
-    short = [time for time in durations.values() if time <= SECOND]
-    anchor, attraction = (
-        rng.choice(short) if short and rng.random() < 0.5 else 0,
-        rng.uniform(0.5, 1),
-    )
-    new: dict[str, float] = {**durations}
-    for name in (name for name in durations if rng.random() < 0.65):
-        factor = (
-            (anchor / durations[name]) ** attraction * rng.uniform(0.9, 1.1)
-            if anchor
-            else log_uniform(rng, 0.2, 1)
-        )
-        new[name] *= max(0.2, factor)
+    anchor, attraction = log_uniform(rng, *COMMON_DURATION_RANGE), rng.uniform(0.2, 0.8)
+    new = {
+        name: time * (anchor / time) ** attraction * log_uniform(rng, 0.7, 1.4)
+        for name, time in durations.items()
+    }
+    if len(durations) > 1 and rng.random() < ADJACENT_DURATIONS_PROBABILITY:
+        name, other = rng.sample([*durations], 2)
+        adjacent = new[other] * rng.choice((0.5, 1, 1, 2)) * rng.uniform(0.9, 1.1)
+        if 0.2 * durations[name] <= adjacent <= max(SECOND, durations[name]):
+            new[name] = adjacent
     for name in sorted(durations, key=durations.__getitem__, reverse=True):
         new[name] = min(
             [
@@ -147,7 +147,7 @@ def resample_durations(settings: SettingValues, rng: Random) -> dict[str, Settin
             ]
         )
     if "timeout" in settings and rng.random() < 0.6:
-        new["timeout"] = infer_duration("timeout", settings["timeout"]) * log_uniform(rng, 0.3, 8)
+        new["timeout"] = infer_duration("timeout", settings["timeout"]) * log_uniform(rng, 0.3, 4)
     return {
         name: f"{max(1, round(time / MS))}ms"
         for name, time in new.items()

@@ -7,6 +7,7 @@ from math import floor
 from random import Random
 from typing import Any
 
+from weaklink.checker.zookeeper_recipes.herd_effect import MIN_ACQUIRES, HerdEffectChecker
 from weaklink.harness.base.durations import MS, SECOND, US, serialize_duration
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -19,11 +20,11 @@ from weaklink.harness.runner.system_config import effective_traits
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
 
-MIN_TIME_LIMIT = 4 * SECOND  # Time limits are never shortened below this.
 MAX_DURATION_ATTEMPTS = 20  # Attempts to sample durations that the system accepts.
 # Three nodes are the fewest that can fail over, so any two faults among them interact.
-FOLLOW_UP_NODE_COUNTS = (2, 3, 3, 3, 3, 3, 3, 5)
-MAX_FOLLOW_UP_TIME = 15 * SECOND
+REPLICA_COUNTS = (1, *(2,) * 4, *(3,) * 9, *(4,) * 3, *(5,) * 3)
+MAX_SHARD_REPLICAS = 3
+FEW_CLIENTS_PROBABILITY = 0.25
 
 
 def try_changes(current: ResolvedPlan, **changes: Any) -> ResolvedPlan:
@@ -52,7 +53,10 @@ def _vary_node_count(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) 
     plan = current.plan
     system = current.system
     if not isinstance(system, ExternalSystem) and can_resize_cluster(plan):
-        return try_changes(current, nodes=rng.choice((1, 2, 2, 2, 3, 3, 4, 4, 5, 5)))
+        replicas, shards = rng.choice(REPLICA_COUNTS), system.capabilities.shards or 1
+        if shards > 1:
+            return try_changes(current, nodes=rng.randint(shards + 1, shards * MAX_SHARD_REPLICAS))
+        return try_changes(current, nodes=replicas)
     settings = current.settings
     has_services = current.traits.has_services
     sizes = {
@@ -111,15 +115,6 @@ def _add_overrides(current: ResolvedPlan, overrides: Mapping[str, Any]) -> Resol
     return try_changes(current, overrides={**overrides, **current.plan.overrides})
 
 
-def _shorten_time_limit(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
-    """Shorten the run, because several short runs cover more than one long run."""
-    plan = current.plan
-    limit = max(
-        MIN_TIME_LIMIT, round(plan.time_limit * log_uniform(rng, 0.2, 0.7)) // SECOND * SECOND
-    )
-    return try_changes(current, time_limit=min(plan.time_limit, limit))
-
-
 def _add_pinned_clients(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
     """Return the plan with extra clients that keep sending requests to faulty nodes.
 
@@ -138,7 +133,7 @@ def _add_pinned_clients(current: ResolvedPlan, plans: Sequence[Plan], rng: Rando
     pinned = PinnedClients(readers if system.capabilities.reads_anywhere else 0, writers)
     changes = {"pinned_clients": pinned, "concurrency": plan.concurrency + len(pinned)}
     keys = rng.choice((20, 50) if pinned.writers else (1, 2))
-    if rng.random() < 0.6:
+    if rng.random() < 0.6 and _allows_idle_keys(current):
         if (variant := _set_workload_option(current, "keys", keys, **changes)) is not current:
             return variant
     return try_changes(current, **changes)
@@ -160,12 +155,17 @@ def _enable_bursts(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) ->
     return try_changes(current, burst_on_role_change=rng.choice((10, 30)))
 
 
-def _multiply_clients(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
-    """Add clients at the same total rate, so that some stay active while others are blocked."""
+def _vary_client_count(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
+    """Change the number of clients at the same total rate.
+
+    Among many clients, some stay active while others are blocked. Each of a few clients is busy,
+    so late messages about one of its requests meet the next one.
+    """
     plan = current.plan
-    if not plan.rate:
-        return current
-    return try_changes(current, concurrency=plan.concurrency * rng.choice((2, 3, 6)))
+    if current.workload.supports_op_list and rng.random() < FEW_CLIENTS_PROBABILITY:
+        return try_changes(current, concurrency=rng.randint(2, 4))
+    factors = (2, 3, 6) if current.workload.supports_pinned_clients else (1, 1, 2)
+    return try_changes(current, concurrency=plan.concurrency * rng.choice(factors))
 
 
 def _vary_system_options(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
@@ -186,23 +186,71 @@ def _vary_system_options(current: ResolvedPlan, plans: Sequence[Plan], rng: Rand
     ]
     names = {name for other in plans for name in other.system.options}
     for name in sorted(names):
-        if rng.random() < 0.7:
-            is_set = name in plan.system.options or name in workload.system_options
-            candidates = [
-                other.system.options.get(name) for other in (same_checkers if is_set else plans)
-            ]
-            value = rng.choice([*{repr(value): value for value in candidates}.values()])
-            options = {**plan.system.options, name: value}
-            options = {name: value for name, value in options.items() if value is not None}
-            if options != plan.system.options:
-                current = try_changes(current, system=ComponentSpec(plan.system.name, options))
-                plan = current.plan
+        is_set = name in plan.system.options or name in workload.system_options
+        if rng.random() < (0.25 if is_set else 0.8):  # The plan was written for its own options.
+            donors = [other.system.options for other in (same_checkers if is_set else plans)]
+            donor = rng.choice([*{repr(it.get(name)): it for it in donors}.values()])
+            current = _copy_system_option(current, name, donor)
+            plan = current.plan
     return current
+
+
+def _vary_options_with_few_managers(
+    current: ResolvedPlan, plans: Sequence[Plan], rng: Random
+) -> ResolvedPlan:
+    """Vary the system's options, preferring few managers. Their heartbeats dominate a short run."""
+    attempts = 2 if current.system.managers else 1
+    variants = [_vary_system_options(current, plans, rng) for _ in range(attempts)]
+    return min(variants, key=lambda variant: len(variant.system.managers))
+
+
+def _copy_system_option(current: ResolvedPlan, name: str, donor: Mapping[str, Any]) -> ResolvedPlan:
+    """Copy one of the `donor` options, along with the others if it is invalid without them."""
+    system = current.plan.system
+    if donor.get(name) == system.options.get(name):
+        return current
+    unset = {key: it for key, it in donor.items() if key not in current.workload.system_options}
+    for companions in ({}, unset):
+        options = {**companions, **system.options, name: donor.get(name)}
+        options = {key: value for key, value in options.items() if value is not None}
+        variant = try_changes(current, system=ComponentSpec(system.name, options))
+        if variant is not current:
+            break
+    return variant
 
 
 def _vary_key_count(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
     """Return the plan with a random number of keys in its workload."""
-    return _set_workload_option(current, "keys", rng.choice((1, 2, 6, 20)))
+    counts = (1, 2, 6, 20) if _allows_idle_keys(current) else (1, 2)
+    return _set_workload_option(current, "keys", rng.choice(counts))
+
+
+def _allows_idle_keys(current: ResolvedPlan) -> bool:
+    """Return whether many keys are safe. Some checkers need operations on each for a verdict."""
+    return current.driver is not DriverKind.SIM or current.workload.supports_op_list
+
+
+def _vary_operation_mix(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
+    """Return the plan with extreme values for some options of the `tree` workload."""
+    for name, values in OPERATION_MIXES.items() if current.workload.name == "tree" else ():
+        if rng.random() < 0.5:
+            current = _set_workload_option(current, name, rng.choice(values))
+    return current
+
+
+def _watch_for_stale_reads(current: ResolvedPlan, rng: Random) -> ResolvedPlan:
+    """Return the plan with readers at the faulty nodes, and many writers of their key elsewhere."""
+    if not current.system.capabilities.reads_anywhere or current.plan.ops:
+        return current
+    pinned, concurrency = PinnedClients(rng.choice((4, 8))), max(current.plan.concurrency, 30)
+    return _set_workload_option(current, "keys", 1, pinned_clients=pinned, concurrency=concurrency)
+
+
+def ensure_lock_contention(current: ResolvedPlan) -> ResolvedPlan:
+    """Return the plan with enough acquires for the `herd` check, however short the run is."""
+    if HerdEffectChecker.name not in current.workload.checkers:
+        return current
+    return _set_workload_option(current, "min_acquires", MIN_ACQUIRES)
 
 
 def _vary_read_ratio(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:
@@ -254,29 +302,44 @@ def _set_workload_option(
     )
 
 
+OPERATION_MIXES: dict[str, Sequence[float]] = {
+    "pipeline": (1, 3, 6),
+    "watches": (0.2, 0.9),
+    "syncs": (0, 0.6),
+    "closes": (0, 0.02, 0.2),
+    "random_node_ratio": (0, 0.3),
+}
 # Options of a workload that do not change what the system guarantees.
 FUZZABLE_WORKLOAD_OPTIONS = frozenset(
-    {"keys", "read_ratio", "round_robin_reads", "random_node_ratio", "readers"}
+    {"keys", "read_ratio", "round_robin_reads", "readers", "min_acquires", *OPERATION_MIXES}
 )
-# Each entry is (probability, variation, whether it is limited to the `sim` driver). A real
-# database's guarantees depend on its options, and on which nodes serve reads.
-CONFIG_VARIATIONS: tuple[
-    tuple[float, Callable[[ResolvedPlan, Sequence[Plan], Random], ResolvedPlan], bool], ...
-] = (
-    (1.0, _shorten_time_limit, True),
-    (0.6, _vary_node_count, False),
-    (0.8, _vary_system_options, True),
-    (0.5, _vary_thresholds, False),
-    (0.8, _vary_durations, False),
-    (0.5, _scale_load, False),
-    (0.5, _multiply_clients, True),
-    (0.5, _enable_bursts, False),
-    (0.6, _vary_key_count, False),
-    (0.3, _vary_read_ratio, False),
-    (0.3, _enable_round_robin_reads, True),
-    (0.6, _add_pinned_clients, False),
-    (0.9, _vary_driver_options, True),
-)
+ConfigVariation = Callable[[ResolvedPlan, Sequence[Plan], Random], ResolvedPlan]
+# The probability of each variation, in the order in which they apply. A real database's guarantees
+# depend on its options, and on which nodes serve reads, so those vary only in `sim`.
+PROCESS_VARIATIONS: dict[ConfigVariation, float] = {
+    _vary_node_count: 0.6,
+    _vary_thresholds: 0.5,
+    _vary_durations: 0.8,
+    _scale_load: 0.5,
+    _enable_bursts: 0.5,
+    _vary_key_count: 0.6,
+    _vary_read_ratio: 0.3,
+    _add_pinned_clients: 0.6,
+}
+SIM_VARIATIONS: dict[ConfigVariation, float] = {
+    _vary_options_with_few_managers: 0.9,
+    _vary_node_count: 0.85,
+    _vary_thresholds: 0.75,
+    _vary_durations: 0.92,
+    _vary_client_count: 0.8,
+    _enable_bursts: 0.6,
+    _vary_key_count: 0.6,
+    _vary_read_ratio: 0.4,
+    _vary_operation_mix: 1,
+    _enable_round_robin_reads: 0.3,
+    _add_pinned_clients: 0.6,
+    _vary_driver_options: 0.9,
+}
 
 
 def randomize_config(
@@ -284,26 +347,15 @@ def randomize_config(
 ) -> ResolvedPlan:
     """Return the plan with random changes to its cluster size, settings, clients and workload.
 
-    With `maximize_observation`, it always tries the changes that help clients to notice a bug: more
-    clients, clients pinned to faulty nodes, and bursts of requests. `plans` are the fuzzer's base
+    With `maximize_observation`, it always tries the changes that help clients to notice a bug:
+    clients pinned to faulty nodes, and bursts of requests. `plans` are the fuzzer's base
     plans, from which some option values are borrowed.
     """
-    driver = current.driver
-    for probability, vary, sim_only in CONFIG_VARIATIONS:
-        is_forced = maximize_observation and vary in (
-            _add_pinned_clients,
-            _multiply_clients,
-            _enable_bursts,
-        )
-        if (driver is DriverKind.SIM or not sim_only) and (is_forced or rng.random() < probability):
+    variations = SIM_VARIATIONS if current.driver is DriverKind.SIM else PROCESS_VARIATIONS
+    for vary, probability in variations.items():
+        is_forced = maximize_observation and vary in (_add_pinned_clients, _enable_bursts)
+        if is_forced or rng.random() < probability:
             current = vary(current, plans, rng)
+    if maximize_observation and current.driver is DriverKind.SIM and rng.random() < 0.7:
+        return _watch_for_stale_reads(current, rng)
     return current
-
-
-def configure_for_follow_ups(current: ResolvedPlan, rng: Random) -> ResolvedPlan:
-    """Return the plan with a small cluster, in which even a short outage needs a snapshot."""
-    plan = current.plan
-    current = current.with_changes(time_limit=min(plan.time_limit, MAX_FOLLOW_UP_TIME))
-    if can_resize_cluster(plan):
-        current = try_changes(current, nodes=rng.choice(FOLLOW_UP_NODE_COUNTS))
-    return _vary_thresholds(current, (), rng)

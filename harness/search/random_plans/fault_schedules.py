@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Any
+
+from msgspec.structs import replace
 
 from weaklink.harness.analysis.fault_intervals import LEADING_ROLES
 from weaklink.harness.base.durations import MS, US, parse_duration, serialize_duration
@@ -60,6 +62,21 @@ def is_cluster_specific(fault: ComponentSpec) -> bool:
     This applies to clock faults, disk faults, and faults that wipe a node's data.
     """
     return fault_kind(fault.name) in CLUSTER_SPECIFIC_KINDS or bool(fault.options.get("wipe"))
+
+
+def spare_admin_requests(faults: Sequence[ComponentSpec]) -> tuple[ComponentSpec, ...]:
+    """Return `faults` without late duplicates on the clients' links, if members are removed.
+
+    The nemesis uses those links too. A late copy of its request would remove a member again after
+    healing, and the final states could not be compared.
+    """
+    removes_members = any(it.name == "membership" or it.options.get("wipe") for it in faults)
+    return tuple(
+        replace(fault, options={**fault.options, "clients": False})
+        if removes_members and "duplicate" in fault.options and "links" not in fault.options
+        else fault
+        for fault in faults
+    )
 
 
 def _list_targets(system: System) -> list[str]:
@@ -251,32 +268,20 @@ class FaultSampler:
             },
         )
 
-    def sample_follow_up(self) -> list[ComponentSpec]:
-        """Sample pairs of faults, of which the second strikes while the cluster reacts."""
-        faults = FollowUpSampler(self._resolved, self._rng).sample()
+    def sample_around_failovers(
+        self, sample: Callable[[FollowUpSampler], list[ComponentSpec]]
+    ) -> list[ComponentSpec]:
+        """Return the faults from a method of `FollowUpSampler` that the system tolerates."""
+        shards = self._system.capabilities.shards or 1
+        reconfigurations = [
+            fault
+            if fault.name == "membership"
+            else replace(fault, options={**fault.options, "shards": shards})
+            for fault in self._base_faults
+            if fault.name == "membership" or (fault.name == "move-shards" and shards > 1)
+        ]
+        faults = sample(FollowUpSampler(self._resolved, self._rng, reconfigurations))
         return [fault for fault in faults if fault.name in self._kinds]
-
-    def sample_duplication(self) -> ComponentSpec:
-        """Sample a fault that duplicates some messages on all links, possibly much later.
-
-        It does not block progress, so it lasts for the whole run.
-        """
-        duplicate_delay = format_ms(self._sample_duration_ms(1, 3000))
-        return self._make_permanent_packet_fault(
-            duplicate=0.1, duplicate_delay=duplicate_delay, clients=self._rng.random() < 0.5
-        )
-
-    def sample_slow_network(self) -> ComponentSpec:
-        """Sample a delay with jitter for all links, so that other faults hit messages in flight."""
-        delay = log_uniform(self._rng, 2, max(3, min([80, *self._system_durations_ms])))
-        return self._make_permanent_packet_fault(
-            delay=format_ms(delay), jitter=format_ms(delay), clients=False
-        )
-
-    def _make_permanent_packet_fault(self, **options: Any) -> ComponentSpec:
-        """Return a packet fault with these `options` that affects all nodes for the whole run."""
-        schedule = {"at": "1ms", "duration": serialize_duration(self._plan.time_limit)}
-        return ComponentSpec("packet", {"targets": "all", **options, **schedule})
 
     def _sample_standard_fault(self, name: str) -> ComponentSpec:
         """Sample the targets, options and schedule of a built-in fault such as "kill"."""

@@ -1,40 +1,52 @@
-"""Sample pairs of faults, of which the second strikes while a cluster reacts to the first.
+"""Sample faults that strike while a cluster reacts to an earlier one.
 
 Replication protocols are most fragile during a failover or a recovery. These are short, so
-independent faults rarely hit them. A run consists of several episodes. Each starts with a healthy
-cluster, and has its own scenario and timing.
+independent faults rarely hit them. All times are therefore multiples of the system's failover time.
+A run either repeats a few faults at that pace, or consists of episodes. Each episode starts with a
+healthy cluster, and has its own scenario and timing.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.nemesis import TRIGGER_NODE
-from weaklink.harness.injection.triggers import rare_triggers
+from weaklink.harness.contracts.nemesis import CLIENTS, TRIGGER_NODE
+from weaklink.harness.injection.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 
-MAX_EPISODES = 10
+MAX_EPISODES = 12
 FAILOVER_RANGE_MS, DEFAULT_FAILOVER_MS = (20, 1600), 300
-LATE_DUPLICATES_PROBABILITY = 0.5
+LATE_DUPLICATES_PROBABILITY = 0.6
 
 
 class FollowUpSampler:
-    """Samples the faults of one run. All times are in milliseconds."""
+    """Samples the faults of one run. All times are in milliseconds.
 
-    def __init__(self, resolved: ResolvedPlan, rng: Random) -> None:
+    `reconfigurations` are faults of the base plans that the cluster carries out itself, such as
+    membership changes. They get a new schedule.
+    """
+
+    def __init__(
+        self, resolved: ResolvedPlan, rng: Random, reconfigurations: Sequence[ComponentSpec] = ()
+    ) -> None:
+        self._reconfigurations = reconfigurations
         self._system = system = resolved.system
         self._time_limit, self._rng = resolved.plan.time_limit / MS, rng
         self._leaders = sorted(system.roles & {"head", "tail"} or system.roles & {"leader"})
-        self._failover = _estimate_failover_time(resolved)
+        self._failover = estimate_failover_ms(resolved)
+        settings = {**resolved.settings, **resolved.plan.overrides}
+        timeouts = boundary_values.find_system_durations(resolved.plan, settings)
+        self._timeouts = [time / MS for time in timeouts]
         # The start of the current episode, and the duration of its first fault.
         self._start = self._outage = 0.0
 
-    def sample(self) -> list[ComponentSpec]:
+    def sample_episodes(self) -> list[ComponentSpec]:
         """Return the faults of as many episodes as fit in the plan's time limit."""
         rng, failover = self._rng, self._failover
         scenarios = [
@@ -44,18 +56,127 @@ class FollowUpSampler:
             self._restart_recovering_node,
             self._lose_source_of_recovery,
             self._restart_leader,
+            self._restart_after_return,
+            self._depose_leader,
+            self._disconnect_clients,
+            *[self._interrupt_reconfiguration] * (2 if self._reconfigurations else 0),
         ]
         rng.shuffle(scenarios)
-        faults, self._start = self._sample_network(), rng.uniform(500, 1000)
-        rest = rng.choice((1, 1, 3))  # A long rest lets sessions and other timers expire.
+        faults, self._start = list[ComponentSpec](), self._sample_start()
+        rest = rng.choice((0.5, 1, 1, 3))  # A long rest lets sessions and other timers expire.
         for episode in range(MAX_EPISODES):
             # Election timeouts are usually randomized up to twice their setting.
             self._outage = failover * rng.uniform(1.7, 2.7)
             faults += scenarios[episode % len(scenarios)]()
-            self._start += self._outage + rest * max(300, failover * rng.uniform(2, 3))
+            self._start += self._outage + rest * failover * rng.uniform(1.5, 2.5)
             if self._start + self._outage > self._time_limit:
                 break
         return faults
+
+    def sample_churn(self) -> list[ComponentSpec]:
+        """Return faults that recur about as often as the cluster can recover from them."""
+        rng, leaders = self._rng, self._leaders
+        candidates = [  # Each with its probability.
+            (0.7, self._repeat("partition", self._list_partitions(), (1.2, 3.5))),
+            (0.4, self._repeat("partition", leaders or ["one"], (1.5, 3))),
+            (0.2, self._repeat("partition", ["one"], (0.5, 6), clients=True)),
+            (0.6, self._repeat("kill", [*leaders, "one", "all"], (0.01, 0.3))),
+            (0.3, self._repeat("kill", [*leaders, "one"], (0.5, 4))),
+            (0.2, self._repeat("pause", [*leaders, "one"], (0.5, 3))),
+            (0.4, self._restart_on_rare_event()),
+            (0.3, self._strike_on_any_event()),
+        ]
+        if self._system.managers:
+            kind = rng.choice(("kill", "partition", "pause"))
+            candidates.append((0.3, self._repeat(kind, ["manager"], (0.05, 3))))
+        for probability in (0.5, 0.3) if self._reconfigurations else ():
+            interval = self._failover * log_uniform(rng, 0.3, 3)
+            candidates.append((probability, self._reconfigure(interval=interval)))
+        return [fault for probability, fault in candidates if rng.random() < probability]
+
+    def sample_isolation(self) -> list[ComponentSpec]:
+        """Return faults that repeatedly isolate a node until the others serve without it."""
+        rng = self._rng
+        targets = rng.choice((self._leaders or ["one"], self._list_partitions()))
+        faults = [self._repeat("partition", targets, (1.7, 3.5))]
+        return [*faults, self._restart_on_rare_event()] if rng.random() < 0.35 else faults
+
+    def _restart_on_rare_event(self) -> ComponentSpec:
+        triggers = rare_triggers(self._system) or candidate_triggers(self._system)
+        trigger = self._rng.choice([*triggers, *triggers[-1:] * 3])  # Favor disk writes.
+        downtime = format_ms(max(1, 0.02 * self._failover))
+        return ComponentSpec("kill", {"trigger": trigger, "duration": downtime})
+
+    def _strike_on_any_event(self) -> ComponentSpec:
+        rng, failover = self._rng, self._failover
+        options = {
+            "trigger": rng.choice(candidate_triggers(self._system)),
+            "duration": format_ms(failover * rng.choice((0.05, 2))),
+            "interval": format_ms(failover * rng.uniform(1, 3)),
+        }
+        return ComponentSpec(rng.choice(("kill", "partition")), options)
+
+    def _sample_start(self) -> float:
+        return max(500, self._failover * 2) * self._rng.uniform(1, 1.5)
+
+    def _list_partitions(self) -> list[Any]:
+        with_follower = [[role, "one"] for role in self._leaders if len(self._system.nodes) > 3]
+        return [*self._leaders, *with_follower, "one", "one-way"]
+
+    def _repeat(
+        self, kind: str, candidates: Sequence[Any], failovers: tuple[float, float], **options: Any
+    ) -> ComponentSpec:
+        """Return a periodic fault at some of the `candidates`.
+
+        `failovers` is the range of its duration, as multiples of the failover time.
+        """
+        rng = self._rng
+        targets = rng.sample(candidates, rng.randint(1, len(candidates)))
+        duration = max(1, self._failover * log_uniform(rng, *failovers))
+        gap = self._failover * log_uniform(rng, *((0.7, 3) if kind == "partition" else (2, 7)))
+        at = self._sample_start() + gap * rng.random()
+        times = {"at": at, "duration": duration, "every": duration + gap}
+        schedule = {name: format_ms(time) for name, time in times.items()}
+        return ComponentSpec(kind, {"targets": targets, **options, **schedule})
+
+    def _reconfigure(self, **times: float) -> ComponentSpec:
+        fault = self._rng.choice(self._reconfigurations)
+        options = {name: it for name, it in fault.options.items() if name not in SCHEDULE_KEYS}
+        schedule = {name: format_ms(time) for name, time in times.items()}
+        return ComponentSpec(fault.name, options | schedule)
+
+    def _interrupt_reconfiguration(self) -> list[ComponentSpec]:
+        """Take a node away just before or during a reconfiguration, or its reversal."""
+        rng = self._rng
+        duration = self._failover * log_uniform(rng, 0.3, 3)
+        lag = self._failover * log_uniform(rng, 0.003, 0.3) * rng.choice((-1, 1, 1))
+        kind, targets = rng.choice(("partition", "kill")), rng.choice([*self._leaders, "one"])
+        return [
+            self._reconfigure(at=self._start, duration=duration),
+            self._at(rng.choice((0, duration)) + lag, kind, targets, self._outage),
+        ]
+
+    def _restart_after_return(self) -> list[ComponentSpec]:
+        """Restart nodes soon after a deposed leader has returned and repaired its log."""
+        rng = self._rng
+        lag = self._failover * rng.uniform(0.3, 1)
+        return [
+            self._at(0, "partition", rng.choice(self._leaders or ["one"]), self._outage),
+            self._at(self._outage + lag, "kill", "all", 0.02 * self._failover),
+        ]
+
+    def _depose_leader(self) -> list[ComponentSpec]:
+        """Partition the nodes, and leave them alone for long enough that both sides serve."""
+        self._outage *= self._rng.uniform(1, 1.7)
+        return [self._at(0, "partition", [self._rng.choice(self._list_partitions())], self._outage)]
+
+    def _disconnect_clients(self) -> list[ComponentSpec]:
+        """Cut the clients' links to some nodes, for about as long as one of the timeouts."""
+        rng, nodes = self._rng, self._system.nodes
+        links = [[CLIENTS, node] for node in rng.sample(nodes, rng.randint(1, len(nodes)))]
+        duration = boundary_values.sample_near_boundary(self._timeouts, 100, 3000, rng)
+        schedule = {"at": format_ms(self._start), "duration": format_ms(duration)}
+        return [ComponentSpec("partition", {"links": links, **schedule})]
 
     def _lose_successor(self) -> list[ComponentSpec]:
         """Isolate the leader, and then the next one just after it has taken over."""
@@ -98,21 +219,26 @@ class FollowUpSampler:
         targets = self._rng.choice([*self._leaders, "all"])
         return [self._at(0, "kill", targets, 0.02 * self._failover)]
 
-    def _sample_network(self) -> list[ComponentSpec]:
+    def sample_network(self) -> list[ComponentSpec]:
         """Sample the faults that last for the whole run.
 
         Slow links prolong each phase of a protocol. Late duplicates carry a message across one or
         two elections, without blocking progress as holding the only copy would.
         """
         rng, effects = self._rng, list[dict[str, Any]]()
-        if targets := rng.choice(("one", "all", "")):
-            delay = self._failover * log_uniform(rng, 0.01, 0.1) * (2 if targets == "one" else 1)
+        if targets := rng.choice(("one", "all", "all", "all", "")):
+            delay = self._failover * log_uniform(rng, 0.01, 0.2) * (2 if targets == "one" else 1)
             latency = dict.fromkeys(("delay", "jitter"), format_ms(max(1, delay)))
             effects.append({"targets": targets, **latency})
         if rng.random() < LATE_DUPLICATES_PROBABILITY:
-            late = format_ms(self._failover * rng.uniform(4, 8))
-            effects.append({"targets": "all", "duplicate": 1, "duplicate_delay": late})
-        schedule = {"clients": False, "at": "1ms", "duration": format_ms(self._time_limit)}
+            late = format_ms(self._failover * log_uniform(rng, 1, 8))
+            fraction = rng.choice((0.3, 1))
+            effects.append({"targets": "all", "duplicate": fraction, "duplicate_delay": late})
+        if rng.random() < 0.25:
+            effects.append({"targets": "all", "loss": rng.choice((0.02, 0.05, 0.15))})
+        for options in effects:
+            options["clients"] = rng.random() < 0.4
+        schedule = {"at": "1ms", "duration": format_ms(self._time_limit)}
         return [ComponentSpec("packet", options | schedule) for options in effects]
 
     def _lose_one_node(self) -> ComponentSpec:
@@ -125,7 +251,7 @@ class FollowUpSampler:
         delay = rng.choice((0, self._failover * log_uniform(rng, 0.003, 0.3)))
         return self._on(event, delay, kind, targets, duration)
 
-    def _at(self, offset: float, kind: str, targets: str, duration: float) -> ComponentSpec:
+    def _at(self, offset: float, kind: str, targets: Any, duration: float) -> ComponentSpec:
         """Return a fault that starts `offset` after the start of the episode."""
         schedule = {"at": format_ms(self._start + offset), "duration": format_ms(max(1, duration))}
         return ComponentSpec(kind, {"targets": targets, **schedule})
@@ -139,7 +265,7 @@ class FollowUpSampler:
         return ComponentSpec(kind, {"targets": targets, "trigger": event, **schedule})
 
 
-def _estimate_failover_time(resolved: ResolvedPlan) -> float:
+def estimate_failover_ms(resolved: ResolvedPlan) -> float:
     """Return the longest plausible timeout for the failure of a node, in milliseconds."""
     settings = {
         name: value

@@ -1,0 +1,42 @@
+"""Choose the length and the load of a simulated run.
+
+Simulated time is cheap and operations are not: an idle second of a bundled system costs about as
+much as ten operations. Most bugs need the right faults, and only a few operations around them. A
+run therefore gets a small number of operations, which are spread over several failovers.
+"""
+
+from __future__ import annotations
+
+from random import Random
+
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.search.random_plans.boundary_values import log_uniform
+from weaklink.harness.search.random_plans.cluster_config import try_changes
+from weaklink.harness.search.random_plans.follow_up_faults import estimate_failover_ms
+
+OPERATIONS_PER_RUN = (120, 600)
+FAILOVERS_PER_RUN = (15, 40)  # The length of a run, as a multiple of the failover time.
+MIN_TIME_LIMIT = 3 * SECOND
+# A few runs keep the base plan's size, for bugs that need a long log or many clients in turn.
+LONG_RUN_PROBABILITY = 0.02
+MAX_EVENTS, LONG_RUN_MAX_EVENTS = 15_000, 100_000
+
+
+def choose_run_size(current: ResolvedPlan, rng: Random, *, keeps_length: bool) -> ResolvedPlan:
+    """Return the plan with a limit on its work, and usually with fewer operations.
+
+    The time limit never grows. With `keeps_length`, it does not shrink either.
+    """
+    plan = current.plan
+    is_long = plan.ops is not None or rng.random() < LONG_RUN_PROBABILITY
+    max_events = LONG_RUN_MAX_EVENTS if is_long else MAX_EVENTS
+    current = current.with_changes(driver_options={"max_events": max_events, **plan.driver_options})
+    if is_long:
+        return current
+    length = round(estimate_failover_ms(current) * log_uniform(rng, *FAILOVERS_PER_RUN)) * MS
+    time_limit = (
+        plan.time_limit if keeps_length else min(plan.time_limit, max(MIN_TIME_LIMIT, length))
+    )
+    rate = round(log_uniform(rng, *OPERATIONS_PER_RUN) * SECOND / max(MIN_TIME_LIMIT, time_limit))
+    return try_changes(current, time_limit=time_limit, rate=max(1, rate))
