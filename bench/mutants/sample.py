@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
@@ -52,8 +53,9 @@ def load_sample() -> list[ProtocolMutant]:
 
 def run_trial(checkout: Path, request: TrialRequest) -> subprocess.CompletedProcess[bytes]:
     """Run `trial` in a new process, with the code and plans of `checkout`."""
+    python = sys.executable if checkout == ROOT else checkout / ".venv/bin/python"
     return subprocess.run(
-        [checkout / ".venv/bin/python", "-P", trial.__file__],
+        [python, "-P", trial.__file__],
         cwd=checkout,
         env=os.environ | FIXED_HASH_SEED_ENV,
         input=msgspec.json.encode(request),

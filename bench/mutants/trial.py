@@ -62,7 +62,7 @@ def _replace_sources(sources: dict[str, str]) -> None:
             return compile(sources[fullname], self.path, "exec")
         return get_original_code(self, fullname)
 
-    SourceFileLoader.get_code = get_code  # type: ignore[method-assign]
+    SourceFileLoader.get_code = get_code  # type: ignore[assignment, method-assign]
 
 
 def _search(request: TrialRequest) -> Detection | None:

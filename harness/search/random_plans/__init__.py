@@ -57,15 +57,15 @@ PROCESS_STRATEGY_WEIGHTS = {
     FuzzStrategy.MIXED_FAULTS: 3,
 }
 SIM_STRATEGY_WEIGHTS = {
-    FuzzStrategy.KEEP_BASE: 1,
     FuzzStrategy.KEEP_FAULTS: 1,
     FuzzStrategy.MIXED_FAULTS: 1,
     FuzzStrategy.ISOLATE_NODE: 7,
     FuzzStrategy.FOLLOW_UP: 5,
     FuzzStrategy.CHURN: 10,
 }
-KEEP_BASE_PERIOD = 4  # A base plan that needs KEEP_BASE gets it once in this many rounds.
-ROUNDS_PER_ORDER = 16 * KEEP_BASE_PERIOD
+# Each base plan gets KEEP_BASE once in this many rounds.
+KEEP_BASE_PERIOD, SIM_KEEP_BASE_PERIOD = 4, 20
+ROUNDS_PER_ORDER = KEEP_BASE_PERIOD * SIM_KEEP_BASE_PERIOD
 # The fraction of process-sim runs that delay threads and messages to search for schedules.
 SCHEDULE_SEARCH_PROBABILITY = 0.3
 # Periodic reseeding keeps a failure reproducible when the shrinker removes earlier events.
@@ -172,7 +172,7 @@ def _choose_strategy(base: Plan, driver: DriverKind, turn: int, rng: Random) -> 
     is_sim = driver is DriverKind.SIM
     # A program may reject random settings, and some faults are valid only in their own cluster.
     needs_base = not is_sim or any(map(is_cluster_specific, base.nemesis))
-    if needs_base and turn % KEEP_BASE_PERIOD == 0:
+    if turn % (KEEP_BASE_PERIOD if needs_base else SIM_KEEP_BASE_PERIOD) == 0:
         return FuzzStrategy.KEEP_BASE
     weights = SIM_STRATEGY_WEIGHTS if is_sim else PROCESS_STRATEGY_WEIGHTS
     return rng.choice([*Counter(weights).elements()])

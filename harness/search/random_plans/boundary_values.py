@@ -142,7 +142,7 @@ def resample_durations(settings: SettingValues, rng: Random) -> dict[str, Settin
                 *(
                     0.7 * new[longer]
                     for longer in durations
-                    if durations[longer] >= 4 * durations[name]
+                    if durations[longer] >= 2 * durations[name]
                 ),
             ]
         )

@@ -10,6 +10,7 @@ from __future__ import annotations
 from random import Random
 
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.plan.tunables import is_threshold
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
 from weaklink.harness.search.random_plans.cluster_config import try_changes
@@ -19,8 +20,8 @@ OPERATIONS_PER_RUN = (120, 600)
 FAILOVERS_PER_RUN = (15, 40)  # The length of a run, as a multiple of the failover time.
 MIN_TIME_LIMIT = 3 * SECOND
 # A few runs keep the base plan's size, for bugs that need a long log or many clients in turn.
-LONG_RUN_PROBABILITY = 0.02
-MAX_EVENTS, LONG_RUN_MAX_EVENTS = 15_000, 100_000
+LONG_RUN_PROBABILITY = 0.04
+MAX_EVENTS, LONG_RUN_MAX_EVENTS = 15_000, 60_000
 
 
 def choose_run_size(current: ResolvedPlan, rng: Random, *, keeps_length: bool) -> ResolvedPlan:
@@ -29,10 +30,12 @@ def choose_run_size(current: ResolvedPlan, rng: Random, *, keeps_length: bool) -
     The time limit never grows. With `keeps_length`, it does not shrink either.
     """
     plan = current.plan
-    is_long = plan.ops is not None or rng.random() < LONG_RUN_PROBABILITY
+    # Frequent snapshots of a growing state would make a long run take quadratic time.
+    has_low_thresholds = any(map(is_threshold, plan.overrides))
+    is_long = rng.random() < LONG_RUN_PROBABILITY and not has_low_thresholds
     max_events = LONG_RUN_MAX_EVENTS if is_long else MAX_EVENTS
     current = current.with_changes(driver_options={"max_events": max_events, **plan.driver_options})
-    if is_long:
+    if is_long or plan.ops is not None:
         return current
     length = round(estimate_failover_ms(current) * log_uniform(rng, *FAILOVERS_PER_RUN)) * MS
     time_limit = (

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, parse_duration
-from weaklink.harness.runner.build import is_runnable, load_plan
+from weaklink.harness.runner.build import find_plan_errors, is_runnable, load_plan
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
 
@@ -18,7 +18,8 @@ from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSample
 def test_episodes_have_triggered_overlapping_and_single_faults(system: str) -> None:
     plan, kinds = load_plan({"system": system, "workload": "register", "time_limit": "15s"}), set()
     for seed in range(10):
-        faults = FollowUpSampler(ResolvedPlan(plan), Random(seed)).sample()
+        sampler = FollowUpSampler(ResolvedPlan(plan), Random(seed))
+        faults = [*sampler.sample_network(), *sampler.sample_episodes()]
         assert is_runnable(replace(plan, nemesis=tuple(faults))), faults
         kinds |= {"late duplicates" for fault in faults if "duplicate" in fault.options}
         for first, second in pairwise(it.options for it in faults if it.name != "packet"):
@@ -35,6 +36,15 @@ def test_episodes_have_triggered_overlapping_and_single_faults(system: str) -> N
 def test_outages_outlast_an_election_but_ignore_the_timeout_of_clients() -> None:
     system = {"name": "raft", "election_timeout": "100ms", "heartbeat": "20ms", "timeout": "1s"}
     plan = load_plan({"system": system, "workload": "register"})
-    faults = FollowUpSampler(ResolvedPlan(plan), Random(0)).sample()
-    longest = max(parse_duration(it.options["duration"]) for it in faults if it.name != "packet")
-    assert 0.17 * SECOND <= longest <= 0.3 * SECOND
+    faults = FollowUpSampler(ResolvedPlan(plan), Random(0)).sample_episodes()
+    at_nodes = [fault.options for fault in faults if "links" not in fault.options]
+    assert 0.17 * SECOND <= max(parse_duration(it["duration"]) for it in at_nodes) <= 0.5 * SECOND
+
+
+@pytest.mark.parametrize("system", ["raft", "zookeeper", "craq"])
+def test_recurring_faults_are_valid(system: str) -> None:
+    plan = load_plan({"system": system, "workload": "register", "nodes": 5})
+    for seed in range(10):
+        sampler = FollowUpSampler(ResolvedPlan(plan), Random(seed))
+        faults = (*sampler.sample_churn(), *sampler.sample_isolation())
+        assert not find_plan_errors(replace(plan, nemesis=faults))

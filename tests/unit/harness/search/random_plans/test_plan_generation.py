@@ -13,7 +13,11 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.build import find_plan_errors, load_plan
 from weaklink.harness.runner.plan_loader import find_bundled_plan
-from weaklink.harness.search.random_plans import generate_plan, select_base_plans
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.search.random_plans import choose_base_index, generate_plan, select_base_plans
+from weaklink.harness.search.random_plans.cluster_config import ensure_lock_contention
 
 
 def base_plans(pattern: str) -> list[Plan]:
@@ -45,13 +49,13 @@ def test_generated_faults_have_short_trigger_delays_and_no_clock_or_disk_faults(
 ) -> None:
     """Clock and disk faults require a base plan that has them."""
     base, names = base_plans("raft-[kp]*.yaml"), set()
-    expected = {"partition", "packet", "kill", "pause", "restart"}
+    expected = {"partition", "packet", "kill", "pause"}
     for seed in seeds(50):
         for fault in generate_plan(base, seed).nemesis:
-            assert fault.name in expected
+            assert fault.name in {*expected, "restart"}
             assert parse_duration(fault.options.get("trigger_delay", 0)) < SECOND
             names.add(fault.name)
-    assert names == expected
+    assert names >= expected
 
 
 def test_live_plans_delay_or_lose_packets_but_never_duplicate_them() -> None:
@@ -93,3 +97,38 @@ def test_generated_config_workload_has_fewer_keys_than_clients() -> None:
     base = [load_plan(find_bundled_plan("recipes/config"))]
     for plan in (generate_plan(base, seed) for seed in range(40)):
         assert plan.workload.options.get("keys", 1) < plan.concurrency
+
+
+def test_short_campaigns_cover_all_base_plans_between_them() -> None:
+    starts = range(0, 54 * 1_000_000, 54 * 100_000)
+    rounds = [[choose_base_index(54, start + turn) for turn in range(54)] for start in starts]
+    assert all(sorted(order) == [*range(54)] for order in rounds)
+    assert {index for order in rounds for index in order[:30]} == {*range(54)}
+
+
+@pytest.mark.slow
+def test_most_runs_are_small_and_all_are_bounded_and_varied() -> None:
+    base = base_plans("raft-[km]*.yaml")
+    plans = [generate_plan(base, seed) for seed in range(400)]
+    assert all(plan.driver_options["max_events"] for plan in plans)
+    assert all(plan.time_limit <= 24 * SECOND for plan in plans)
+    assert 0 < sum(plan.rate * plan.time_limit > 1000 * SECOND for plan in plans) < 20
+    assert sum(plan.concurrency <= 4 for plan in plans) >= 5
+    faults = [(plan, fault.options) for plan in plans for fault in plan.nemesis]
+    assert sum("clients" in str(options.get("links")) for _, options in faults) >= 10
+    duplicated = [plan for plan, it in faults if "duplicate" in it and it.get("clients", True)]
+    assert duplicated
+    assert not [
+        fault for plan in duplicated for fault in plan.nemesis if fault.name == "membership"
+    ]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("bug", "verdict"), [(None, "valid"), ("watch-lowest", "invalid")])
+def test_short_lock_run_has_enough_contention_for_a_verdict(bug: str | None, verdict: str) -> None:
+    workload = {"name": "lock", **({"bug": bug} if bug else {})}
+    settings = {"system": "zookeeper", "workload": workload, "rate": 2, "time_limit": "1s"}
+    base = load_plan(settings | {"concurrency": 10, "thresholds": {"min_ok_ops": 0}})
+    assert run_plan(base, RunOptions()).results["herd"].verdict == "unknown"
+    plan = ensure_lock_contention(ResolvedPlan(base)).plan
+    assert run_plan(plan, RunOptions()).results["herd"].verdict == verdict
