@@ -6,10 +6,10 @@ TESTS := $(BIN)/pytest $(PYTEST_ARGS)
 INSTALL := $(BIN)/python scripts/install.py
 BUDGET ?= 30m
 # The other benchmarks in bench/performance take hours, or need an older commit to compare with.
-BENCHMARKS := checker transaction_checker simulator live_driver
+BENCHMARKS := checker history_formats transaction_checker simulator live_driver
 # Installing the package compiles these, so a change to one of them installs it again.
 NATIVE_SOURCES := hatch_build.py harness/drivers/live/c_sources.py $(wildcard harness/drivers/*/native/*.c) \
-	checker/base/c_types.pxd $(shell grep -rl --include='*.py' 'from cython.cimports' checker)
+	harness/base/c_types.pxd $(shell grep -rl --include='*.py' 'from cython.cimports' checker harness)
 # Allow bytecode caching. Without it, each of hundreds of processes recompiles all its imports.
 export PYTHONDONTWRITEBYTECODE :=
 

@@ -71,8 +71,8 @@ def list_binaries() -> list[Binary]:
 
 
 def list_extensions() -> list[Binary]:
-    """Return the extension modules of the checker's kernels; see checker/base/kernels.py."""
-    kernels = runpy.run_path(str(ROOT / "checker/base/kernels.py"))
+    """Return the extension modules of the kernels; see harness/base/kernels.py."""
+    kernels = runpy.run_path(str(ROOT / "harness/base/kernels.py"))
     return [
         Binary(
             kernels["extension_path"](module).relative_to(ROOT),
@@ -95,7 +95,7 @@ def build_extension(kernels: dict[str, Any], module: str, output: Path) -> None:
         arguments, optimization = ["--generate-shared", str(c_source)], "-O0"
     else:
         # Cython finds c_types.pxd by its module name, and an sdist has no directory `weaklink`.
-        package_dir = output.parent / "weaklink/checker/base"
+        package_dir = output.parent / "weaklink/harness/base"
         package_dir.mkdir(parents=True)
         shutil.copy(kernels["C_TYPES_PATH"], package_dir)
         arguments, optimization = (

@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from weaklink.checker.base.kernels import install_extension_finder
+from weaklink.harness.base.kernels import install_extension_finder
 
 # Importing it from the repository root would load a second copy.
 if __name__ != "weaklink.checker":

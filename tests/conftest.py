@@ -22,7 +22,7 @@ from typing import Any
 import pytest
 
 import weaklink
-from weaklink.checker.base.kernels import are_kernels_compiled, explain_uncompiled_kernels
+from weaklink.harness.base.kernels import are_kernels_compiled, explain_uncompiled_kernels
 
 # With the default thresholds, garbage collection takes a fifth of the time to collect the tests.
 gc.set_threshold(50_000, 20, 20)

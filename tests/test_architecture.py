@@ -19,7 +19,7 @@ from packaging.utils import canonicalize_name
 
 from tests.support.paths import ROOT, list_tracked_files
 from tests.support.text_matching import find_matches_on_own_text
-from weaklink.checker.base.kernels import KERNEL_MODULES
+from weaklink.harness.base.kernels import KERNEL_MODULES
 
 PACKAGES = ("harness", "checker", "workloads", "nemesis", "systems")
 FILES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))

@@ -1,2 +1,2 @@
 # For mypy, so that it gives the same result whether or not Cython is installed.
-from weaklink.checker.base.cython_fallback import *  # noqa: F403
+from weaklink.harness.base.cython_fallback import *  # noqa: F403

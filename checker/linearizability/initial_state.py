@@ -91,7 +91,7 @@ def parse_user_value(text: str, value_format: str = "json") -> Any:
     ('1.0', 'a')
     """
     if value_format == "cells":
-        from weaklink.harness.history.formats.tabular import parse_cell
+        from weaklink.harness.history.formats.table_cells import parse_cell
 
         return parse_cell(text)
     parse_number = str if value_format == "text" else None
@@ -113,7 +113,8 @@ def match_number_types(text: str, history: History) -> str:
     if history.value_format != "json" or not missing:
         return text
     if history.columns is not None and all(type_ is int for type_, _ in missing):
-        return text  # The columnar reader accepts no floats.
+        if float not in map(type, _iter_numbers(history.columns.objects)):
+            return text
     replacements = {}
     for number in (number for op in history for number in _iter_numbers(op.value)):
         missing.discard((type(number), number))

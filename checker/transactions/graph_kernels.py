@@ -2,7 +2,7 @@
 
 Events and chains are integers. A *chain* is a sequence of events in which each precedes the next.
 Transaction t starts at event `per_txn * t`, and ends at `per_txn * t + per_txn - 1`. Each function
-is a kernel (see checker/base/kernels.py). Arrays must be contiguous; results are NumPy arrays.
+is a kernel (see harness/base/kernels.py). Arrays must be contiguous; results are NumPy arrays.
 
 The vector clocks are from Mattern, "Virtual time and global states of distributed systems", 1989.
 The WRITE_ORDER rule is from Biswas and Enea, "On the complexity of checking transactional
@@ -20,10 +20,10 @@ from weaklink.checker.linearizability.encode.arrays import as_buffer, new_column
 try:
     import cython
 except ImportError:
-    from weaklink.checker.base import cython_fallback as cython  # type: ignore[no-redef]
+    from weaklink.harness.base import cython_fallback as cython  # type: ignore[no-redef]
 
 if cython.compiled:
-    from cython.cimports.weaklink.checker.base.c_types import (
+    from cython.cimports.weaklink.harness.base.c_types import (
         Int8Array,
         Int32Array,
         Int32Matrix,
@@ -32,7 +32,7 @@ if cython.compiled:
         poll_signals,
     )
 else:
-    from weaklink.checker.base.c_types import (
+    from weaklink.harness.base.c_types import (
         Int8Array,
         Int32Array,
         Int32Matrix,

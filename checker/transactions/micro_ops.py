@@ -19,9 +19,16 @@ from weaklink.checker.base.op_queries import MalformedHistoryError, value_key
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history import formatting
-from weaklink.harness.history.columnar import HistoryColumns
+from weaklink.harness.history.columnar import HistoryColumns, MicroOpColumns
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.integer_encoding import ABSENT, INLINE_INT_LIMIT, NULL
+from weaklink.harness.history.integer_encoding import (
+    ABSENT,
+    INLINE_INT_LIMIT,
+    NULL,
+    decode_value,
+    object_code,
+    replace_object_codes,
+)
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OP_TYPES
 
 TXN = "txn"
@@ -275,17 +282,18 @@ def _parse_columns(
         The `TransactionTable` fields from `txn` to `is_list_append`. None means that the history is
             malformed or needs `_parse_ops`.
     """
-    micro_ops = columns.micro_ops
     if (
-        micro_ops is None
+        not len(columns.micro_ops.line)
+        or (columns.value_a[np.stack((invokes, sources))] != ABSENT).any()
         or (columns.key[invokes] != ABSENT).any()
         or {columns.f_names[f] for f in np.unique(columns.f[invokes])} != {TXN}
     ):
         return None
+    micro_ops = _merge_equal_objects(columns)
     offsets = np.searchsorted(micro_ops.line, np.arange(len(columns) + 1))
     counts = np.diff(offsets)
     txn = np.repeat(np.arange(len(invokes)), counts[sources])
-    if (counts[sources] != counts[invokes]).any() or not counts[invokes].all():
+    if (counts[sources] != counts[invokes]).any():
         return None
     invoked, rows = offsets[np.stack((invokes, sources))][:, txn] + positions_in_group(txn)
     f = micro_ops.f[rows]
@@ -305,16 +313,50 @@ def _parse_columns(
         APPEND if is_list_append else WRITE,
     }:
         return None
-    names, key = np.unique(micro_ops.key[rows], return_inverse=True)
-    numbers = np.concatenate([value[~is_list & (value != NULL)], micro_ops.elements])
-    null = int(numbers.min(initial=0)) - 1
-    value_count = int(numbers.max(initial=0)) - null + 1
-    if value_count * len(names) > INLINE_INT_LIMIT:
-        return None
-    value = np.where(is_list, value, np.where(value != NULL, value - null, 0))
+    names, key = _number_keys(micro_ops.key[rows], columns.objects)
+    codes = np.concatenate([value[~is_list], micro_ops.elements])
+    value_count = _number_values(codes, len(columns.objects), INLINE_INT_LIMIT // (len(names) + 1))
+    value[~is_list], elements = np.split(codes, [len(codes) - len(micro_ops.elements)])
     size = np.where(is_list, micro_ops.size[rows], 0)
-    elements = micro_ops.elements - null
-    return txn, key, is_write, value, size, elements, value_count, names.tolist(), is_list_append
+    return txn, key, is_write, value, size, elements, value_count, names, is_list_append
+
+
+def _merge_equal_objects(columns: HistoryColumns) -> MicroOpColumns:
+    """Return the micro-operations with one code for all keys and values that are equal."""
+    micro_ops = columns.micro_ops
+    if _SIMPLE_TYPES.issuperset(map(type, columns.objects)):
+        return micro_ops
+    first: dict[Any, int] = {}
+    keys = enumerate(map(value_key, columns.objects))
+    codes = np.array([first.setdefault(key, object_code(i)) for i, key in keys], np.int64)
+    names = "key", "value", "elements"
+    return replace(
+        micro_ops, **{name: replace_object_codes(getattr(micro_ops, name), codes) for name in names}
+    )
+
+
+def _number_keys(codes: Column, objects: Sequence[Any]) -> tuple[list[Any], Column]:
+    """Return the distinct keys, and the index of each of `codes` among them."""
+    if (codes > NULL).all():
+        distinct, key = np.unique(codes, return_inverse=True)
+        return distinct.tolist(), key
+    items = codes.tolist()
+    names = [decode_value(code, ABSENT, objects) for code in dict.fromkeys(items)]
+    return names, _intern_values(items)
+
+
+def _number_values(codes: Column, object_count: int, max_count: int) -> int:
+    """Replace codes with value IDs below `max_count`, in place, and return a bound on the IDs."""
+    is_int = codes > NULL
+    shift = int(codes.min(initial=0, where=is_int)) - (NULL - object_code(object_count))
+    value_count = int(codes.max(initial=0)) - shift + 1
+    if value_count > max_count:
+        distinct, ranks = np.unique(codes, return_inverse=True)
+        codes[:] = np.where(codes == NULL, 0, ranks + 1)
+        return len(distinct) + 1
+    np.subtract(codes, shift, out=codes, where=is_int)
+    np.subtract(NULL, codes, out=codes, where=~is_int)
+    return value_count
 
 
 def _parse_ops(history: History, invokes: Column, sources: Column) -> tuple[Any, ...]:

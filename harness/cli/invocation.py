@@ -156,7 +156,7 @@ def _check_stdio_and_cwd() -> None:
 
 def _note_uncompiled_kernels() -> None:
     """Tell the user if the checker runs as plain Python, unless the user has asked for that."""
-    from weaklink.checker.base import kernels
+    from weaklink.harness.base import kernels
 
     if kernels.is_compilation_disabled() or is_quiet():
         return

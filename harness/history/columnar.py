@@ -2,15 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from array import array
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import numpy as np
 from msgspec import Struct
+from msgspec.structs import replace
 
-from weaklink.harness.history.integer_encoding import ABSENT, EncodedEvents, EventColumns
+from weaklink.harness.history.column_kernels import EventEncoder, UnsupportedEventError
+from weaklink.harness.history.integer_encoding import (
+    ABSENT,
+    NULL,
+    EncodedEvents,
+    EventColumns,
+    decode_value,
+)
 from weaklink.harness.history.nemesis_pairing import NemesisPairing
-from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, OP_TYPES, Op
+from weaklink.harness.history.op import (
+    FAIL,
+    INFO,
+    INVOKE,
+    NEMESIS,
+    OK,
+    OP_TYPES,
+    Op,
+    OpFields,
+    error_code,
+)
 
 INVOKE_CODE = OP_TYPES.index(INVOKE)
 _OK_CODE, _FAIL_CODE, _INFO_CODE = OP_TYPES.index(OK), OP_TYPES.index(FAIL), OP_TYPES.index(INFO)
@@ -24,10 +43,10 @@ class MicroOpColumns(Struct, frozen=True):
     Attributes:
         line: The index of the event that contains the micro-operation.
         f: The index of its function in `f_names`.
-        key: Its key.
-        value: An integer or NULL. For a list, the index of its first element in `elements`.
-        size: The length of the list, or -1 if the value is not a list.
-        elements: The elements of all lists, concatenated.
+        key: The code of its key.
+        value: The code of its value. For a read of a list, the index of the list in `elements`.
+        size: The length of the list, or -1 for any other micro-operation.
+        elements: The codes of the elements of all lists, concatenated.
         f_names: The function names.
     """
 
@@ -37,30 +56,37 @@ class MicroOpColumns(Struct, frozen=True):
     value: Any
     size: Any
     elements: Any
-    f_names: tuple[str | None, ...]
+    f_names: tuple[str, ...]
 
 
 class HistoryColumns(Struct, frozen=True):
     """A history as arrays with one entry per event. Arrays are int64 unless noted.
 
-    The events are in time order.
+    The columns hold every field of every op. Values have the codes of integer_encoding.py, but
+    equal objects other than strings may have different codes.
 
     Attributes:
         time: The time in nanoseconds.
         process: The client process, or -1 for other events.
         type: The index of the type in `OP_TYPES` (int8).
         f: The index of the function in `f_names` (int32).
-        value_a: The value, or the first element of a pair: an integer or NULL.
-        value_b: The second element of a pair, or ABSENT.
-        error: The index of the error in `errors` (int32).
-        key: The key, or ABSENT.
-        observed_a: `Op.observed`, encoded like `value_a`, or ABSENT.
+        value_a: The code of the value, or of the first element of a pair. ABSENT for a transaction.
+        value_b: The code of the second element of a pair, the index of a transaction's first
+            micro-operation, or else ABSENT.
+        error: For a failure, the index of its error in `errors` (int32).
+        key: The code of the key, or ABSENT.
+        observed_a: For a failure, `Op.observed`, encoded like `value_a`. Otherwise ABSENT.
         observed_b: Its second element, encoded like `value_b`.
         f_names: The function names.
         errors: The error codes. The first is None, for no error.
         non_client_ops: The nemesis events and observations, by index.
-        partner: The index of the matching invocation or completion, or -1.
-        micro_ops: The contents of transactions, if any. Their events have no other value.
+        partner: The index of the matching invocation or completion, or -1. The column is None if
+            the events cannot be paired.
+        micro_ops: The contents of transactions.
+        objects: The objects to which the codes above refer.
+        extras: The codes of each optional field of `Op` that occurs, other than `key`, by name.
+        extra_objects: The objects to which those codes refer.
+        is_timed: False if the source has no times. The time of each event is then its index.
     """
 
     time: Any
@@ -77,7 +103,11 @@ class HistoryColumns(Struct, frozen=True):
     errors: tuple[str | None, ...]
     non_client_ops: Mapping[int, Op]
     partner: Any
-    micro_ops: MicroOpColumns | None = None
+    micro_ops: MicroOpColumns
+    objects: list[Any]
+    extras: Mapping[str, Any]
+    extra_objects: list[Any]
+    is_timed: bool
 
     def __len__(self) -> int:
         return len(self.time)
@@ -86,36 +116,49 @@ class HistoryColumns(Struct, frozen=True):
         """Return the indices of the client invocations."""
         return np.flatnonzero((self.type == INVOKE_CODE) & (self.process >= 0))
 
-    def to_encoded(self) -> EncodedEvents:
+    def to_encoded(self) -> EncodedEvents | None:
         """Convert these arrays to the format that the linearizability checker reads.
 
-        The history must not contain transactions; that is, `micro_ops` must be None.
+        Returns None if the history contains transactions.
         """
+        if (self.value_a == ABSENT).any():
+            return None
         types = np.where(self.process < 0, np.int8(_INFO_CODE), self.type)
         values = self.value_a, self.value_b, self.observed_a, self.observed_b
         columns = EventColumns(
             types, self.f, self.error, self.process, self.key, *values, self.partner
         )
-        return EncodedEvents(columns, self.f_names, self.errors)
+        return EncodedEvents(columns, self.f_names, self.errors, self.objects)
+
+    def rename_operations(self, names: Mapping[str, str]) -> HistoryColumns:
+        """Return a copy in which each client function `f` is called `names[f]`."""
+        codes = {name: code for code, name in enumerate(dict.fromkeys(names.values()))}
+        new_codes = np.array([codes[names[f]] for f in self.f_names], np.int32)
+        return replace(self, f=new_codes[self.f], f_names=tuple(codes))
+
+    def is_time_ordered(self) -> bool:
+        """Return whether the events are sorted by time."""
+        return bool((self.time[1:] >= self.time[:-1]).all())
 
     def tied_times(self) -> dict[int, int]:
         """Return `{index: time}` for the events that have the same time as another event."""
-        firsts = (self.time[1:] == self.time[:-1]).nonzero()[0]
-        times = zip(firsts.tolist(), self.time[firsts].tolist(), strict=True)
-        return {line: time for first, time in times for line in (first, first + 1)}
+        times = self.time if self.is_time_ordered() else np.sort(self.time, kind="stable")
+        tied = np.flatnonzero(np.isin(self.time, times[1:][times[1:] == times[:-1]]))
+        return dict(zip(tied.tolist(), self.time[tied].tolist(), strict=True))
 
     def has_ok(self) -> bool:
         """Return whether any client operation completed ok."""
         return bool(((self.type == _OK_CODE) & (self.process >= 0)).any())
 
-    def has_keys(self) -> bool:
-        """Return whether every client event has a key."""
-        return bool((self.key[self.process >= 0] != ABSENT).all())
+    def has_values(self) -> bool:
+        """Return whether any client event has a value other than null."""
+        return bool((self.value_a != NULL).any() or (self.value_b != ABSENT).any())
 
     def count_ties(self) -> int:
         """Count the invocations that coincide with another process's ok or fail completion."""
         invocations, completions = self.invocation_indices(), self._completion_indices()
         completions = completions[self.type[completions] != _INFO_CODE]
+        completions = completions[np.argsort(self.time[completions], kind="stable")]
         times, processes = self.time[completions], self.process[completions]
         # The completions at the time of an invocation are those from `first` to `last`.
         first = np.searchsorted(times, self.time[invocations], "left")
@@ -149,7 +192,69 @@ class HistoryColumns(Struct, frozen=True):
         return np.flatnonzero((self.type != INVOKE_CODE) & (self.process >= 0))
 
 
-def pair_columns(
+def build_columns(
+    events: Iterable[OpFields], *, split_key: bool, require_native: bool
+) -> HistoryColumns | None:
+    """Store events as columns, numbering them in order. See `history.try_build_columnar`."""
+    encoder = EventEncoder(split_key)
+    try:
+        encoder.add_events(events)
+    except UnsupportedEventError:
+        return None
+    fields = _to_numpy(encoder.finish())
+    fields |= {"type": fields["type"].astype(np.int8), "f": fields["f"].astype(np.int32)}
+    time, process, types = fields["time"], fields["process"], fields["type"]
+    if require_native and (not encoder.is_numbered or (time < 0).any()):
+        return None
+    is_timed = bool(((time >= 0) & (process >= 0)).any())
+    lacks_times = is_timed and ((time < 0) & (process >= 0)).any()
+    if lacks_times or not ((types == INVOKE_CODE) & (process >= 0)).any():
+        return None
+    if is_timed and not require_native:
+        for i in np.flatnonzero(time < 0).tolist():
+            time[i] = time[i - 1] if i else time[np.argmax(process >= 0)]
+        is_timed = len(time) <= 2 or bool((time != time[0]).any())
+    if not is_timed:
+        time[:] = np.arange(len(time))
+    non_client_ops = {
+        i: Op(i, int(time[i]), *event[2:]) for i, event in encoder.non_client_events.items()
+    }
+    error, errors = _encode_failures(types, fields["extras"].get("error"), fields["extra_objects"])
+    return HistoryColumns(
+        error=error,
+        errors=errors,
+        non_client_ops=non_client_ops,
+        partner=_pair_columns(process, types, fields["f"], time, non_client_ops),
+        micro_ops=MicroOpColumns(**fields.pop("micro_ops")),
+        is_timed=is_timed,
+        **fields,
+    )
+
+
+def _to_numpy(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _to_numpy(member) for name, member in value.items()}
+    return np.frombuffer(value, np.int64) if isinstance(value, array) else value
+
+
+def _encode_failures(
+    types: Any, codes: Any, objects: list[Any]
+) -> tuple[Any, tuple[str | None, ...]]:
+    """Return `HistoryColumns.error` and `errors`, given the codes of the field `error`, if any."""
+    column = np.zeros(len(types), np.int32)
+    errors: dict[str | None, int] = {None: 0}
+    if codes is not None:
+        rows = np.flatnonzero((types == _FAIL_CODE) & (codes != ABSENT))
+        failures, indices = codes[rows].tolist(), {}
+        for code in dict.fromkeys(failures):
+            name = error_code(decode_value(code, ABSENT, objects))
+            name = name if isinstance(name, str | None) else ""
+            indices[code] = errors.setdefault(name, len(errors))
+        column[rows] = list(map(indices.__getitem__, failures))
+    return column, tuple(errors)
+
+
+def _pair_columns(
     process: Any, types: Any, f: Any, time: Any, non_client_ops: Mapping[int, Op]
 ) -> Any:
     """Match each invocation with its completion, given NumPy arrays with one entry per event.
@@ -166,7 +271,7 @@ def pair_columns(
     lines = np.flatnonzero(process >= 0)
     processes = process[lines]
     sort_keys = (
-        processes.astype(np.uint32) if processes.max(initial=0) < _RADIX_SORT_LIMIT else processes
+        processes.astype(np.uint16) if processes.max(initial=0) < _RADIX_SORT_LIMIT else processes
     )
     order = np.argsort(sort_keys, kind="stable")
     lines, processes = lines[order], processes[order]
@@ -178,7 +283,8 @@ def pair_columns(
         return None
     positions = np.flatnonzero(is_completion)
     invocations, completions = lines[positions - 1], lines[positions]
-    if (time[completions] < time[invocations]).any() or (f[completions] != f[invocations]).any():
+    goes_back = (processes[1:] == processes[:-1]) & (np.diff(time[lines]) < 0)
+    if goes_back.any() or (f[completions] != f[invocations]).any():
         return None
     partner[invocations], partner[completions] = completions, invocations
     _pair_nemesis_ops(partner, non_client_ops)

@@ -7,7 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from difflib import get_close_matches
 from functools import cached_property
-from itertools import islice
+from io import BytesIO
+from itertools import chain, islice
 from operator import gt
 from pathlib import Path
 from types import MappingProxyType
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import astuple
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import HistoryError, SourceLocation
@@ -32,6 +34,7 @@ from weaklink.harness.history.op import (
     OP_TYPES,
     WATCH,
     Op,
+    OpFields,
 )
 
 if TYPE_CHECKING:
@@ -41,6 +44,7 @@ if TYPE_CHECKING:
     from weaklink.harness.history.integer_encoding import EncodedEvents
 
 COLUMNAR_MIN_BYTES = 1 << 17  # From this file size, the columnar reader is faster.
+_BATCH_BYTES = 1 << 15  # Small enough for the ops of a batch to stay in the CPU cache.
 _ENCODER = msgspec.json.Encoder()
 _DECODER = msgspec.json.Decoder(Op)
 
@@ -158,23 +162,33 @@ class History:
     @classmethod
     def from_columns(
         cls,
-        ops: Sequence[Op],
         columns: HistoryColumns,
-        is_timed: bool,
+        *,
         node_states: Mapping[NodeId, NodeState] | None = None,
+        source: str = "history",
+        line_numbers: Sequence[int] | None = None,
     ) -> History:
-        """Create a history from the output of the columnar reader, without validating it.
+        """Create a history whose ops are reconstructed from arrays when they are needed.
 
         Args:
-            ops: The events, in time order.
-            columns: The same events as arrays.
-            is_timed: Whether the events have real times.
+            columns: The events as arrays.
             node_states: The state of each node at the end of the run, if known.
+            source: The file name to use in error messages.
+            line_numbers: The line of each event in that file. The default is one event per line.
+
+        Raises:
+            HistoryError: If the events cannot be paired.
         """
+        from weaklink.harness.history.lazy_ops import LazyOps
+
+        ops = LazyOps(columns)
+        if columns.partner is None:
+            cls(list(ops), source=source, line_numbers=line_numbers)
+            raise AssertionError("the constructor must reject events that cannot be paired")
         history = cls.__new__(cls)
         history.ops, history.columns, history.node_states = ops, columns, node_states or {}
-        history.is_timed, history.line_numbers, history.is_time_ordered = is_timed, None, True
-        history.encoded = columns.to_encoded() if columns.micro_ops is None else None
+        history.is_timed, history.line_numbers = columns.is_timed, line_numbers
+        history.is_time_ordered, history.encoded = columns.is_time_ordered(), columns.to_encoded()
         return history
 
     def line_number(self, index: int) -> int:
@@ -418,34 +432,88 @@ def load_jsonl(
         HistoryError: If the file is invalid. The message names the file and line.
     """
     data = Path(path).read_bytes() if data is None else data
-    return try_load_columnar(data, node_states, require_native=True) or load_line_by_line(
-        data, str(path), node_states
-    )
+    history = try_load_columnar(data, str(path), require_native=True)
+    history = history or load_line_by_line(data, str(path))
+    history.node_states = node_states or {}
+    return history
+
+
+def is_large_file(data: bytes) -> bool:
+    """Return whether a file should be stored as columns, which requires importing NumPy."""
+    return len(data) >= COLUMNAR_MIN_BYTES
+
+
+def try_build_columnar(
+    events: Iterable[OpFields],
+    source: str,
+    line_numbers: Sequence[int] | None,
+    *,
+    split_key: bool = False,
+) -> History | None:
+    """Build a columnar history from the events of a file in any format.
+
+    Args:
+        events: The events, whose indices are ignored. A missing time is None.
+        source: The file name to use in error messages.
+        line_numbers: The line of each event. It is read only after `events` is exhausted.
+        split_key: Whether the value of an event without a key is `[key, value]`.
+
+    Returns:
+        None if an event is invalid, or if processes or invocations are missing. The general loader
+            then reports the error, or infers what is missing.
+
+    Raises:
+        HistoryError: If the events cannot be paired.
+    """
+    from weaklink.harness.history.columnar import build_columns
+
+    columns = build_columns(events, split_key=split_key, require_native=False)
+    if columns is None:
+        return None
+    return History.from_columns(columns, source=source, line_numbers=line_numbers)
 
 
 def try_load_columnar(
     data: bytes,
-    node_states: Mapping[NodeId, NodeState] | None = None,
+    source: str,
+    op_type: type[Struct] = Op,
     *,
+    split_key: bool = False,
     require_native: bool = False,
 ) -> History | None:
-    """Load a large JSON Lines history with the fast NumPy parser.
+    """Load a large JSON Lines file as `try_build_columnar` does. Return None for a small file.
 
-    Returns None if the file is small, or if that parser does not support its contents. With
-    `require_native`, every line must have a time and an index, as in the files that Weaklink
-    writes. `node_states` are the nodes' states at the end of the run.
+    Each line is decoded as an `op_type`, which has the fields of `Op`. With `require_native`, every
+    line must have a time, and its position as its index, as in the files that Weaklink writes.
     """
-    if len(data) < COLUMNAR_MIN_BYTES:
+    if not is_large_file(data):
         return None
-    from weaklink.harness.history.formats.jsonl_columnar import read_columns
+    from weaklink.harness.history.columnar import build_columns
 
-    parts = read_columns(data, require_native=require_native)
-    return None if parts is None else History.from_columns(*parts, node_states)
+    batches = map(msgspec.json.Decoder(op_type).decode_lines, _iter_line_batches(data))
+    events = map(astuple, chain.from_iterable(batches))
+    try:
+        with gc_paused():
+            columns = build_columns(events, split_key=split_key, require_native=require_native)
+    except JSON_DECODE_ERRORS:
+        return None
+    if columns is None:
+        return None
+    line_numbers = _line_numbers(data, len(columns))
+    if line_numbers is not None and len(line_numbers) != len(columns):
+        return None  # A line does not have exactly one op.
+    return History.from_columns(columns, source=source, line_numbers=line_numbers)
 
 
-def load_line_by_line(
-    data: bytes, source: str, node_states: Mapping[NodeId, NodeState] | None = None
-) -> History:
+def _iter_line_batches(data: bytes) -> Iterator[bytes]:
+    start = 0
+    while start < len(data):
+        end = data.find(b"\n", start + _BATCH_BYTES) + 1 or len(data)
+        yield data[start:end]
+        start = end
+
+
+def load_line_by_line(data: bytes, source: str) -> History:
     """Load a JSON Lines history with the general parser. Raises HistoryError.
 
     Every line must have all the required fields of `Op`.
@@ -457,14 +525,14 @@ def load_line_by_line(
             ops = _decode_each_line(data, source)
         line_numbers = _line_numbers(data, len(ops))
         validate_op_types(ops, source, line_numbers)
-        return History(ops, node_states=node_states, source=source, line_numbers=line_numbers)
+        return History(ops, source=source, line_numbers=line_numbers)
 
 
 def _line_numbers(data: bytes, op_count: int) -> list[int] | None:
     """Return each op's line number, or None if no line is blank (op `i` is on line `i + 1`)."""
     if data.count(b"\n") + (not data.endswith(b"\n")) == op_count:
         return None
-    return [number for number, line in enumerate(data.split(b"\n"), 1) if line.strip()]
+    return [number for number, line in enumerate(BytesIO(data), 1) if not line.isspace()]
 
 
 def _decode_each_line(data: bytes, source: str) -> list[Op]:

@@ -1,4 +1,4 @@
-"""Encode values and history events as integers. This module does not need NumPy.
+"""Encode values and history events as integers. Importing this module does not load NumPy.
 
 A value is encoded as two *codes*. A two-element list has the code of each element. Any other value
 has its code followed by ABSENT. An integer is its own code, and null is NULL. All other values are
@@ -182,6 +182,30 @@ def encode_events(
         types, f, error, process, key, value_a, value_b, observed_a, observed_b, partner
     )
     return EncodedEvents(columns, tuple(f_codes), tuple(errors), interner.objects)
+
+
+def merge_equal_objects(events: EncodedEvents, identify: IdentityFunction) -> EncodedEvents:
+    """Return the events of a reader as `encode_events` would have encoded them with `identify`."""
+    if {str}.issuperset(map(type, events.objects)):
+        return events
+    import numpy as np
+
+    interner = ValueInterner(identify)
+    new_codes = np.fromiter(map(interner.encode_atom, events.objects), np.int64)
+    columns = {
+        name: replace_object_codes(getattr(events.columns, name), new_codes)
+        for name in ("key", "value_a", "value_b", "observed_a", "observed_b")
+    }
+    return replace(events, columns=events.columns._replace(**columns), objects=interner.objects)
+
+
+def replace_object_codes(column: Any, new_codes: Any) -> Any:
+    """Return a NumPy array of codes with `new_codes[i]` in place of the code of object `i`."""
+    is_object = column < ABSENT
+    if is_object.any():
+        column = column.copy()
+        column[is_object] = new_codes[ABSENT - 1 - column[is_object]]
+    return column
 
 
 def pack_columns(events: EncodedEvents) -> EncodedEvents:

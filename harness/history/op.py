@@ -27,6 +27,8 @@ EVENT_LIMIT_F = "event-limit"  # The `f` of the event that records reaching `max
 NO_TERM = "no term"  # In a role event: the epoch is not an election term.
 
 ProcessId = int | str
+# The fields of an `Op`, in order, as a reader found them. Those after `key` may be omitted.
+OpFields = tuple[Any, ...]
 
 JSON_DECODE_ERRORS = (MsgspecError, UnicodeDecodeError, RecursionError)
 

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping
 from pathlib import Path
 
-from weaklink.checker.base import kernels
+from weaklink.harness.base import kernels
 from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
 from weaklink.harness.drivers.live.containers.capabilities import probe_containers
 from weaklink.harness.drivers.live.hosts.capability_probe import probe_host

@@ -7,6 +7,7 @@ from random import Random
 from typing import Any
 
 from tests.support.generators.registers import STALE_READ, Shape, generate_register_history
+from tests.support.history_files import GENERATORS, describe_loaded, load_text
 from tests.support.oracles import isolation_levels
 from tests.support.oracles.linearizability import SmallHistoryGenerator
 from weaklink.checker.base.budget import UnlimitedBudget
@@ -59,6 +60,8 @@ def _run_kernels(seed: int) -> Iterator[Any]:
     for level in LEVELS:
         result = check_level(reads_from, level, UnlimitedBudget())
         yield level.name, result.verdict, result.order, result.proof
+    for format, generate in GENERATORS.items():
+        yield format, ascii(describe_loaded(load_text(generate(rng), format, is_columnar=True)))
 
 
 def _check_keys(model: Model, history: History) -> Iterator[Any]:

@@ -1,7 +1,7 @@
 """Select and run the algorithms that decide one key.
 
 A specialized monitor is used if one applies. Otherwise the compiled search is used, provided that
-the kernels are compiled (checker/base/kernels.py) and the key's states fit in a table. Failing
+the kernels are compiled (harness/base/kernels.py) and the key's states fit in a table. Failing
 that, two Python searches are interleaved, because each is fast where the other is slow.
 """
 
@@ -12,7 +12,6 @@ from contextlib import closing
 
 from msgspec import Struct
 
-from weaklink.checker.base.kernels import are_kernels_compiled
 from weaklink.checker.linearizability.encode.operations import (
     Operation,
     OperationTable,
@@ -37,6 +36,7 @@ from weaklink.checker.linearizability.search.stack_dag import stack_dag_search
 from weaklink.checker.linearizability.search.state_table import MAX_TABLE_ENTRIES
 from weaklink.checker.models.base import Model, as_model
 from weaklink.checker.models.collections import StackModel
+from weaklink.harness.base.kernels import are_kernels_compiled
 
 NATIVE_ALGORITHM = "frontier-native"  # The name of the compiled search in results.
 

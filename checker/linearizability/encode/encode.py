@@ -50,6 +50,7 @@ from weaklink.harness.history.integer_encoding import (
     EventColumns,
     decode_value,
     encode_events,
+    merge_equal_objects,
 )
 from weaklink.harness.history.op import INFO, INVOKE, OP_TYPES, Op
 
@@ -117,7 +118,10 @@ def _encode(history: History, model: Model, is_split: bool, read_slack: int) -> 
 
     The calls of reads are moved `read_slack` nanoseconds earlier.
     """
-    coded = history.encoded or encode_events(history.ops, history.partner, identify_value)
+    if history.encoded:
+        coded = merge_equal_objects(history.encoded, identify_value)
+    else:
+        coded = encode_events(history.ops, history.partner, identify_value)
     names, failure_names, semantics = _build_semantics(coded, model, is_split)
     partitioned = partition.partition_by_key(
         coded.columns, semantics, _order_events(history, coded, model, is_split, read_slack)

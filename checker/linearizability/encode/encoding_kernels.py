@@ -1,4 +1,4 @@
-"""The inner loops of partition.py and register_values.py. See checker/base/kernels.py."""
+"""The inner loops of partition.py and register_values.py. See harness/base/kernels.py."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OP_TYPES
 try:
     import cython
 except ImportError:
-    from weaklink.checker.base import cython_fallback as cython  # type: ignore[no-redef]
+    from weaklink.harness.base import cython_fallback as cython  # type: ignore[no-redef]
 
 if cython.compiled:
-    from cython.cimports.weaklink.checker.base.c_types import (
+    from cython.cimports.weaklink.harness.base.c_types import (
         Int8Array,
         Int32Array,
         Int64Array,
@@ -24,7 +24,7 @@ if cython.compiled:
         uint64,
     )
 else:
-    from weaklink.checker.base.c_types import (
+    from weaklink.harness.base.c_types import (
         Int8Array,
         Int32Array,
         Int64Array,

@@ -75,12 +75,12 @@ from weaklink.checker.linearizability.monitors import block_table
 try:
     import cython
 except ImportError:
-    from weaklink.checker.base import cython_fallback as cython  # type: ignore[no-redef]
+    from weaklink.harness.base import cython_fallback as cython  # type: ignore[no-redef]
 
 if cython.compiled:
-    from cython.cimports.weaklink.checker.base.c_types import Int64Array, int64
+    from cython.cimports.weaklink.harness.base.c_types import Int64Array, int64
 else:
-    from weaklink.checker.base.c_types import Int64Array, int64
+    from weaklink.harness.base.c_types import Int64Array, int64
 
 MAX_CONFIGS = 2000  # limit on the size of the frontier
 # Total dominance checks. The sweep cannot be interrupted, so it must take about a second at most.

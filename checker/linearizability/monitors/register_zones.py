@@ -38,12 +38,12 @@ from weaklink.checker.linearizability.monitors.block_table import BlockTable
 try:
     import cython
 except ImportError:
-    from weaklink.checker.base import cython_fallback as cython  # type: ignore[no-redef]
+    from weaklink.harness.base import cython_fallback as cython  # type: ignore[no-redef]
 
 if cython.compiled:
-    from cython.cimports.weaklink.checker.base.c_types import Int64Array, int64
+    from cython.cimports.weaklink.harness.base.c_types import Int64Array, int64
 else:
-    from weaklink.checker.base.c_types import Int64Array, int64
+    from weaklink.harness.base.c_types import Int64Array, int64
 
 FOREVER = cython.declare(int64, operations.FOREVER)
 READ = cython.declare(int64, operations.READ)

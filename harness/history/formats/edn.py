@@ -1,7 +1,8 @@
 """Read and write EDN, the format of Jepsen's histories.
 
 Keywords are read as strings, lists and vectors as lists, and records and other tagged values as
-their contents. Every error includes the line number.
+their contents. Every error includes the line number. This parser defines the accepted syntax;
+edn_scanner.py is a faster one for the common subset.
 """
 
 from __future__ import annotations
@@ -29,11 +30,6 @@ _TOKEN = re.compile(
       |(?P<bad>\S))?""",
     re.VERBOSE | re.DOTALL,
 )
-# A map of atoms, strings without escapes, and vectors of atoms. Most history lines match.
-_PLAIN_MAP = re.compile(
-    r"""\{(?>(?:[\s,]++|"[^"\\]*+"|\[[^\[\]{}()"\\;\#^]*+\]|[^\s,"\[\]{}()\\;\#^]++)*)\}"""
-)
-_PLAIN_TOKEN = re.compile(r"""[^\s,"\[\]{}]+|"[^"]*"|\[[^\]]*\]""")
 _NUMBER = re.compile(r"[+-]?\d")
 _CLOSING_DELIMITERS = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 _NAMED_CHARS = {"newline": "\n", "space": " ", "tab": "\t", "return": "\r"}
@@ -59,16 +55,16 @@ class EdnKeyword(str):
 class EdnReader:
     """An EDN parser that tracks the offset of each form, for error messages.
 
-    `source` is the file's name, and `first_line` is the line at which `text` starts.
+    `source` is the file's name, and `first_line` is the line at which `text` starts. The
+    attribute `offset` is the position after the last form that was read.
     """
 
     def __init__(self, text: str, source: str = "edn", first_line: int = 1) -> None:
         self._text = text
         self._source = source
         self._first_line = first_line
-        self._offset = 0
+        self.offset = 0
         self._newline_offsets: list[int] | None = None
-        self._atom_cache: dict[str, Any] = {}
 
     def line_number(self, offset: int) -> int:
         """Return the number of the line that contains a character offset."""
@@ -91,7 +87,7 @@ class EdnReader:
         if token is None or token.group() is None:
             return
         if token.lastgroup != "open" or token["open"] not in ("[", "("):
-            self._offset = 0
+            self.offset = 0
             yield from self.iter_forms()
             return
         open_offset, closer = self._token_start, _CLOSING_DELIMITERS[token["open"]]
@@ -106,9 +102,9 @@ class EdnReader:
 
     def _next_token(self) -> re.Match[str] | None:
         """Consume and return the next token, or None at the end of the input."""
-        match = _TOKEN.match(self._text, self._offset)
+        match = _TOKEN.match(self._text, self.offset)
         assert match is not None  # every part of the pattern is optional
-        self._offset = match.end()
+        self.offset = match.end()
         if match.lastgroup is None:
             return None
         self._token_start = match.start(match.lastgroup)
@@ -155,7 +151,7 @@ class EdnReader:
         if kind == "word":
             return self._read_atom(token["word"])
         if kind == "string":
-            return _unescape(token["string"][1:-1])
+            return unescape(token["string"][1:-1])
         if kind == "char":
             return _parse_char(token["char"][1:])
         if kind == "close":
@@ -165,8 +161,6 @@ class EdnReader:
     def _read_collection(self, opener: str) -> Any:
         """Parse the rest of a list, vector, map or set, after its opening delimiter."""
         open_offset, closer = self._token_start, _CLOSING_DELIMITERS.get(opener, "")
-        if opener == "{" and (plain := _PLAIN_MAP.match(self._text, open_offset)):
-            return self._read_plain_map(plain)
         if opener == "#_":  # Skip the discarded form, and return the next one.
             self._read_form(self._next_nested_token(open_offset))
             return self._read_form(self._next_nested_token(open_offset))
@@ -178,7 +172,7 @@ class EdnReader:
         if opener == "{":
             return self._build_map(items, open_offset)
         if opener == "#{":
-            return frozenset(_to_hashable(item) for item in items)
+            return frozenset(to_hashable(item) for item in items)
         return items
 
     def _expect_closer(self, token: re.Match[str], closer: str, open_offset: int) -> None:
@@ -206,38 +200,7 @@ class EdnReader:
         try:
             return dict(zip(keys, values, strict=True))
         except TypeError:  # A key is a collection.
-            return dict(zip(map(_to_hashable, keys), values, strict=True))
-
-    def _read_plain_map(self, match: re.Match[str]) -> dict[Any, Any]:
-        """Parse an EDN map without nested maps or escapes, which the regex `match` spans.
-
-        This fast path is about three times faster than parsing token by token.
-        """
-        self._offset = match.end()
-        items, cache = [], self._atom_cache
-        for token in _PLAIN_TOKEN.findall(match.group(), 1):
-            if token in cache:
-                items.append(cache[token])
-            elif token.isdecimal() and len(token) < 20:  # Times and indices do not repeat.
-                items.append(int(token))
-            elif token[0] == '"':
-                items.append(token[1:-1])
-            elif token[0] == "[":
-                items.append(
-                    [self._read_cached_atom(w) for w in token[1:-1].replace(",", " ").split()]
-                )
-            else:
-                items.append(self._read_cached_atom(token))
-        return self._build_map(items, match.start())
-
-    def _read_cached_atom(self, atom: str) -> Any:
-        """Parse an atom through a cache, because most atoms in a history repeat."""
-        value = self._atom_cache.get(atom, self)
-        if value is self:
-            value = self._read_atom(atom)
-            if len(self._atom_cache) < 100_000:
-                self._atom_cache[atom] = value
-        return value
+            return dict(zip(map(to_hashable, keys), values, strict=True))
 
     def _read_atom(self, atom: str) -> Any:
         """Convert `atom`, one EDN token such as a keyword or a number, to a Python value.
@@ -245,38 +208,14 @@ class EdnReader:
         If the token is a tag (`#name`) or metadata (`^`), discard it and return the value that
         follows.
         """
-        first = atom[0]
-        if first == ":":
-            if len(atom) == 1:
-                raise self._syntax_error(self._token_start, "a keyword without a name")
-            return EdnKeyword(atom[1:])
-        if first.isdigit() or first in "+-":
-            if _NUMBER.match(atom):
-                return self._parse_number(atom)
-        elif first == "#" and atom not in _LITERALS:  # A tag: return the tagged value.
+        if atom[0] in "#^" and atom not in _LITERALS:
+            if atom == "^":
+                self._read_form(self._next_nested_token(self._token_start))
             return self._read_form(self._next_nested_token(self._token_start))
-        elif first == "^":  # metadata: drop it
-            self._read_form(self._next_nested_token(self._token_start)) if len(atom) == 1 else None
-            return self._read_form(self._next_nested_token(self._token_start))
-        return _LITERALS[atom] if atom in _LITERALS else atom
-
-    def _parse_number(self, atom: str) -> Any:
         try:
-            if "/" in atom:
-                numerator, denominator = atom.split("/")
-                return int(numerator) / int(denominator)
-            if atom.startswith("0x"):  # Clojure prints the identity of an object in this way.
-                return int(atom, 16)
-            if atom.endswith("M") and atom[:-1].isdigit() and int(atom[:-1]) > 2**53:
-                return int(atom[:-1])  # A float would merge it with its neighbors.
-            if any(c in atom for c in ".eEM"):
-                return float(atom.rstrip("M"))
-            return int(atom.rstrip("N"))
-        except (ValueError, ZeroDivisionError):
-            is_too_long = 0 < sys.get_int_max_str_digits() < sum(map(str.isdigit, atom))
-            problem = "a number with too many digits" if is_too_long else "not a number"
-            message = f"{problem}: {truncate_middle(atom, 60)!r}"
-            raise self._syntax_error(self._token_start, message) from None
+            return parse_atom(atom)
+        except ValueError as error:
+            raise self._syntax_error(self._token_start, str(error)) from None
 
     def _excerpt(self, offset: int) -> str:
         return repr(self._text[offset : offset + 60].split("\n")[0])
@@ -305,7 +244,45 @@ def loads(text: str, source: str = "edn", first_line: int = 1) -> list[Any]:
     return [form for _, form in EdnReader(text, source, first_line).iter_forms()]
 
 
-def _unescape(text: str) -> str:
+def parse_atom(atom: str) -> Any:
+    """Convert a keyword, number, literal or symbol to a Python value. Raises ValueError."""
+    if atom[0] == ":":
+        if len(atom) == 1:
+            raise ValueError("a keyword without a name")
+        return EdnKeyword(atom[1:])
+    return _parse_number(atom) if _NUMBER.match(atom) else _LITERALS.get(atom, atom)
+
+
+def _parse_number(atom: str) -> int | float:
+    try:
+        if "/" in atom:
+            numerator, denominator = atom.split("/")
+            return int(numerator) / int(denominator)
+        if atom.startswith("0x"):  # Clojure prints the identity of an object in this way.
+            return int(atom, 16)
+        if atom.endswith("M") and atom[:-1].isdigit() and int(atom[:-1]) > 2**53:
+            return int(atom[:-1])  # A float would merge it with its neighbors.
+        if "." in atom or "e" in atom or "E" in atom or "M" in atom:
+            return float(atom.rstrip("M"))
+        return int(atom.rstrip("N"))
+    except (ValueError, ArithmeticError):
+        is_too_long = 0 < sys.get_int_max_str_digits() < sum(map(str.isdigit, atom))
+        problem = "a number with too many digits" if is_too_long else "not a number"
+        raise ValueError(f"{problem}: {truncate_middle(atom, 60)!r}") from None
+
+
+def keywords_to_strings(value: Any) -> Any:
+    """Convert EDN keywords to plain strings, recursively."""
+    if isinstance(value, EdnKeyword):
+        return str(value)
+    if isinstance(value, (list, tuple, frozenset)) and not {int}.issuperset(map(type, value)):
+        return type(value)([keywords_to_strings(item) for item in value])
+    if isinstance(value, dict):
+        return {keywords_to_strings(key): keywords_to_strings(item) for key, item in value.items()}
+    return value
+
+
+def unescape(text: str) -> str:
     """Replace the backslash escapes in an EDN string with the characters that they denote."""
     if "\\" not in text:
         return text
@@ -321,12 +298,12 @@ def _parse_char(name: str) -> str:
     return _NAMED_CHARS.get(name, name)
 
 
-def _to_hashable(value: Any) -> Any:
+def to_hashable(value: Any) -> Any:
     """Make a value hashable: lists become tuples, and maps become tuples of pairs."""
     if isinstance(value, list):
-        return tuple(_to_hashable(item) for item in value)
+        return tuple(to_hashable(item) for item in value)
     if isinstance(value, dict):
-        return tuple((key, _to_hashable(item)) for key, item in value.items())
+        return tuple((key, to_hashable(item)) for key, item in value.items())
     return value
 
 

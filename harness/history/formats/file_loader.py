@@ -2,23 +2,27 @@
 
 Jepsen's semantics apply: a failed operation did not take effect and implies nothing else, and an
 operation without a completion may have taken effect.
+
+The general loader, `_history_from_rows`, validates each event and infers what is missing. The
+events of a large file go straight into columns instead, unless they need that loader.
 """
 
 from __future__ import annotations
 
 import re
+from array import array
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
-from itertools import count
+from itertools import chain, count
 from operator import attrgetter, eq
 from pathlib import Path
-from typing import Any, TypedDict, cast
+from typing import Any
 
 import msgspec
 from msgspec import UNSET, Struct
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import (
@@ -31,20 +35,22 @@ from weaklink.harness.base.errors import (
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.base.json_errors import describe_lone_surrogate
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
-from weaklink.harness.history.formats.edn import EdnKeyword, EdnReader, loads
+from weaklink.harness.history.formats.edn import EdnKeyword, keywords_to_strings, loads
+from weaklink.harness.history.formats.edn_history import EntryBatch, iter_entry_batches
 from weaklink.harness.history.formats.otel_spans import SPANS_FILE_START, read_spans
 from weaklink.harness.history.formats.tabular import (
-    EventRow,
+    TableEvents,
     is_csv,
     is_read_only_txn,
     read_csv,
-    table_to_events,
 )
 from weaklink.harness.history.formats.text_encoding import to_utf8
 from weaklink.harness.history.history import (
     History,
+    is_large_file,
     json_decode_error,
     load_line_by_line,
+    try_build_columnar,
     try_load_columnar,
     validate_op_types,
 )
@@ -59,7 +65,10 @@ from weaklink.harness.history.op import (
     OP_TYPES,
     WATCH,
     Op,
+    OpFields,
 )
+
+EventRow = tuple[int, dict[str, Any]]  # (line number, fields)
 
 FORMATS = ("jsonl", "edn", "log", "csv", "spans")
 # Fields of Jepsen's causal and kafka workloads, and of Maelstrom's counters.
@@ -83,30 +92,28 @@ _OPTIONAL_FIELDS = frozenset(
     }
 )
 _RESULT_FIELDS = ("result", "output", "response", "return")  # Common names for a result.
+_EDN_FIELDS = frozenset([*Op.__struct_fields__, *DETAIL_FIELDS])
 
 
-class _RequiredFields(TypedDict):
+class _LenientOp(Struct, kw_only=True, gc=False):
+    """A third-party op, where every field but `type` may be missing. The order is that of `Op`."""
+
+    index: int | None = None
+    time: int | None = None
+    process: int | str | None = None
     type: str
-
-
-class _LenientOp(_RequiredFields, total=False):
-    """An op in third-party JSON, where every field but `type` may be missing."""
-
-    process: int | str | None
-    f: str | None
-    value: Any
-    error: Any
-    key: Any
-    node: Any
-    session: Any
-    seq: Any
-    position: Any
-    observed: Any
-    served: Any
-    declared: Any
-    report: Any
-    time: int | None
-    index: int | None
+    f: str | None = None
+    value: Any = None
+    error: Any = UNSET
+    key: Any = UNSET
+    node: Any = UNSET
+    session: Any = UNSET
+    seq: Any = UNSET
+    position: Any = UNSET
+    observed: Any = UNSET
+    served: Any = UNSET
+    declared: Any = UNSET
+    report: Any = UNSET
 
 
 _LENIENT_DECODER = msgspec.json.Decoder(_LenientOp)
@@ -166,35 +173,45 @@ def _parse_history(
 ) -> History:
     """Parse `data`, the content of the file at `path`. See `load_file` for the arguments."""
     if format in ("csv", "spans"):
-        read = read_csv if format == "csv" else read_spans
-        events, assumptions = table_to_events(
-            read(_decode_text(data, str(path)), str(path)), mapping
-        )
-        history = _history_from_rows(events, str(path), split_key)
-        history.assumptions = tuple(assumptions)
-        history.value_format = "text" if mapping.settings.get("values") == "text" else "cells"
-        return history
+        return _load_table(data, str(path), format, mapping, split_key)
     if format == "log":
         history = read_jepsen_log(_decode_text(data, str(path)), str(path), split_key)
         return rename_operations(history, mapping, str(path))
-    rows: Iterable[EventRow]
-    if format == "jsonl":
-        history, rows = _load_json(path, data, split_key), _iter_json_rows(data, str(path))
-    else:
-        rows = list(_iter_edn_rows(_decode_text(data, str(path)), str(path)))
-        history = _history_from_rows(
-            rows, str(path), split_key, values_include_keys=_all_values_include_keys(rows)
-        )
-    history = rename_operations(history, mapping, str(path))
-    _require_value_field(history, rows, str(path))
+    load, iter_rows = (
+        (_load_edn, _iter_edn_rows) if format == "edn" else (_load_json, _iter_json_rows)
+    )
+    history = rename_operations(load(data, str(path), split_key), mapping, str(path))
+    _require_value_field(history, iter_rows(data, str(path)), str(path))
     if format == "jsonl":
         _reject_misnamed_results(data, str(path))
-    # The quotes exclude words such as "weaklink", which would cause all lines to be parsed again.
-    quote = '"' if format == "jsonl" else ""
-    if any(f"{quote}{name}{quote}".encode() in data for name in DETAIL_FIELDS):
-        rows = list(_iter_json_rows(data, str(path)) if format == "jsonl" else rows)
-        history.details = _extract_details(history, rows)
+        # The quotes exclude words such as "weaklink", which would cause all lines to be parsed.
+        if any(f'"{name}"'.encode() in data for name in DETAIL_FIELDS):
+            history.details = _extract_details(history, list(iter_rows(data, str(path))))
     return history
+
+
+def _load_table(
+    data: bytes, source: str, format: str, mapping: ColumnMapping, split_key: bool
+) -> History:
+    """Load a history in the format "csv" or "spans"."""
+    _require_text(data, source)
+    events = TableEvents(
+        read_csv(data, source) if format == "csv" else read_spans(data.decode(), source), mapping
+    )
+    history = None
+    if is_large_file(data):
+        history = try_build_columnar(events, source, events.lines, split_key=split_key)
+    if history is None:
+        rows = list(zip(events.lines, map(_to_row, events), strict=True))
+        history = _history_from_rows(rows, source, split_key)
+    history.assumptions = tuple(events.notes)
+    history.value_format = "text" if mapping.settings.get("values") == "text" else "cells"
+    return history
+
+
+def _to_row(event: OpFields) -> dict[str, Any]:
+    fields = zip(Op.__struct_fields__, event, strict=False)
+    return {name: value for name, value in fields if value is not UNSET}
 
 
 def rename_operations(history: History, mapping: ColumnMapping, source: str) -> History:
@@ -212,14 +229,15 @@ def rename_operations(history: History, mapping: ColumnMapping, source: str) -> 
         )
     if not groups["f"]:
         return history
-    names = {f: mapping.translate("f", f) or f for f in {op.f for op in history}}
-    renamed = History(
-        [replace(op, f=names[op.f]) if op.is_client else op for op in history],
-        node_states=history.node_states,
-        source=source,
-        line_numbers=history.line_numbers,
-        is_timed=history.is_timed,
-    )
+    columns, lines = history.columns, history.line_numbers
+    old_names = {op.f for op in history} if columns is None else columns.f_names
+    names = {f: mapping.translate("f", f) or f for f in old_names}
+    if columns is None:
+        ops = [replace(op, f=names[op.f]) if op.is_client else op for op in history]
+        renamed = History(ops, source=source, line_numbers=lines, is_timed=history.is_timed)
+    else:
+        renamed = History.from_columns(columns.rename_operations(names), line_numbers=lines)
+    renamed.node_states, renamed.details = history.node_states, history.details
     renamed.assumptions = history.assumptions
     return renamed
 
@@ -235,7 +253,7 @@ def _extract_details(history: History, rows: Sequence[EventRow]) -> dict[int, di
     if len(history) > len(rows):
         indices = [i for i, op in enumerate(history) if op.type != INVOKE]
     details = {
-        i: {name: _keywords_to_strings(row[name]) for name in DETAIL_FIELDS if name in row}
+        i: {name: keywords_to_strings(row[name]) for name in DETAIL_FIELDS if name in row}
         for i, (_, row) in zip(indices, rows, strict=False)
     }
     return {i: fields for i, fields in details.items() if fields}
@@ -279,41 +297,38 @@ def detect_format(data: bytes, source: str) -> str:
 
 def _decode_text(data: bytes, source: str) -> str:
     """Decode UTF-8 data. Raises HistoryError if it contains a NUL byte."""
-    text = data.decode()
-    if "\0" in text:
-        line = text.count("\n", 0, text.index("\0")) + 1
-        raise HistoryError(
-            f"{source}:{line}: not text: contains a NUL byte", path=source, line=line
-        )
-    return text
+    _require_text(data, source)
+    return data.decode()
 
 
-def _load_json(path: Path, data: bytes, split_key: bool) -> History:
-    """Load a JSON history, using the columnar fast path if possible.
+def _require_text(data: bytes, source: str) -> None:
+    if b"\0" in data:
+        location = SourceLocation(source, data.count(b"\n", 0, data.index(b"\0")) + 1)
+        raise HistoryError.from_location(location, "not text: contains a NUL byte")
 
-    `data` is the content of the file at `path`. With `split_key`, each `[key value]` value is split
-    into the op's key and value.
-    """
-    source = str(path)
+
+def _load_json(data: bytes, source: str, split_key: bool) -> History:
+    """Load JSON Lines or a JSON array. With `split_key`, values are `[key value]` pairs."""
     is_array = _JSON_ARRAY_START.match(data) is not None
-    history = None if is_array else try_load_columnar(data)
-    if history is None and not is_array and _has_native_fields(data):
-        history = load_line_by_line(data, source)
-    if history is not None:
-        history = _normalize_history(history, source, split_key)
-    else:
-        last = -1 if is_array else data.count(b"\n") + 1
-        rows = [
-            (
-                line_number,
-                _decode_lenient_op(
-                    text, SourceLocation(source, line_number), is_truncated=line_number == last
-                ),
-            )
-            for line_number, text in _split_json_records(data, source)
-        ]
-        history = _history_from_rows(rows, source, split_key)
-    return history
+    is_native = not is_array and _has_native_fields(data)
+    op_type = Op if is_native else _LenientOp
+    if not is_array and (history := try_load_columnar(data, source, op_type, split_key=split_key)):
+        return history
+    if is_native:
+        return _normalize_history(load_line_by_line(data, source), source, split_key)
+    records = _split_json_records(data, source)
+    if is_array and is_large_file(data):
+        events = (astuple(_LENIENT_DECODER.decode(text)) for _, text in records)
+        lines = [line for line, _ in records]
+        with suppress(*JSON_DECODE_ERRORS):
+            if history := try_build_columnar(events, source, lines, split_key=split_key):
+                return history
+    last = -1 if is_array else data.count(b"\n") + 1
+    rows = [
+        (line, _decode_lenient_op(text, SourceLocation(source, line), is_truncated=line == last))
+        for line, text in records
+    ]
+    return _history_from_rows(rows, source, split_key)
 
 
 def _has_native_fields(data: bytes) -> bool:
@@ -367,7 +382,7 @@ def _decode_lenient_op(
     text: bytes, location: SourceLocation, *, is_truncated: bool
 ) -> dict[str, Any]:
     try:
-        return cast("dict[str, Any]", _LENIENT_DECODER.decode(text))
+        return _to_row(astuple(_LENIENT_DECODER.decode(text)))
     except JSON_DECODE_ERRORS as error:
         raise json_decode_error(error, text, location, is_truncated=is_truncated) from None
 
@@ -375,7 +390,10 @@ def _decode_lenient_op(
 def _iter_json_rows(data: bytes, source: str) -> Iterator[EventRow]:
     """Yield `(line number, fields)` for each op, including unknown fields."""
     for line_number, text in _split_json_records(data, source):
-        yield line_number, msgspec.json.decode(text)
+        try:
+            yield line_number, msgspec.json.decode(text)
+        except JSON_DECODE_ERRORS as error:
+            raise json_decode_error(error, text, SourceLocation(source, line_number)) from None
 
 
 def _normalize_history(history: History, source: str, split_key: bool) -> History:
@@ -384,13 +402,10 @@ def _normalize_history(history: History, source: str, split_key: bool) -> Histor
     If the recorded times do not define an order, the order of the lines is used. With `split_key`,
     each `[key value]` value is split into the op's key and value.
     """
-    ops, columns = history.ops, history.columns
-    if columns is not None and (not history.is_timed or 0 <= columns.time[0] < columns.time[-1]):
-        if not split_key or columns.has_keys():
-            return history  # Columns are already ordered and numbered.
+    ops = history.ops
     lines = range(1, len(ops) + 1) if history.line_numbers is None else history.line_numbers
     processes = map(attrgetter("process"), ops)
-    times = _resolve_times(history.times, processes, lines, source) if history.is_timed else None
+    times = _resolve_times(history.times, processes, lines, source)
     is_numbered = all(map(eq, map(attrgetter("index"), ops), count()))
     if times is history.times and is_numbered and not split_key:
         return history
@@ -411,17 +426,87 @@ def _normalize_history(history: History, source: str, split_key: bool) -> Histor
     )
 
 
-def _iter_edn_rows(text: str, source: str) -> Iterator[EventRow]:
+def _load_edn(data: bytes, source: str, split_key: bool) -> History:
+    """Load an EDN history. With `split_key`, values are `[key value]` pairs."""
+    _require_text(data, source)
+    # Whether all values repeat their keys is known only at the end, unless one does not.
+    for values_include_keys in (True, False) if is_large_file(data) else ():
+        events = _EdnEvents(data, source, values_include_keys)
+        try:
+            history = try_build_columnar(events, source, events.lines, split_key=split_key)
+        except _KeyNotRepeatedError:
+            continue
+        except msgspec.ValidationError:
+            break
+        if history is None:
+            break
+        history.details = events.details
+        return history
+    rows = list(_iter_edn_rows(data, source))
+    history = _history_from_rows(
+        rows, source, split_key, values_include_keys=_all_values_include_keys(rows)
+    )
+    history.details = _extract_details(history, rows)
+    return history
+
+
+class _KeyNotRepeatedError(Exception):
+    """An entry has a key, but its value is not `[key value]`."""
+
+
+class _EdnEvents:
+    """The events of an EDN history, with the conversions of `normalize_op` except `split_key`.
+
+    Iterating fills the attributes `lines` and `details`, which are as in `History`.
+    """
+
+    def __init__(self, data: bytes, source: str, values_include_keys: bool) -> None:
+        self._batches = iter_entry_batches(data, source, _EDN_FIELDS)
+        self._values_include_keys = values_include_keys
+        self.lines = array("q")
+        self.details: dict[int, dict[str, Any]] = {}
+
+    def __iter__(self) -> Iterator[OpFields]:
+        return map(astuple, chain.from_iterable(map(self._convert_batch, self._batches)))
+
+    def _convert_batch(self, batch: EntryBatch) -> list[_LenientOp]:
+        names = set().union(*batch.entries)
+        for name in filter(names.__contains__, DETAIL_FIELDS):
+            for i, entry in enumerate(batch.entries, len(self.lines)):
+                if name in entry:
+                    self.details.setdefault(i, {})[name] = entry[name]
+        self.lines.extend(batch.lines)
+        try:
+            ops = msgspec.convert(batch.entries, list[_LenientOp])
+        except msgspec.ValidationError:
+            ops = msgspec.convert(list(map(_coerce_fields, batch.entries)), list[_LenientOp])
+        if self._values_include_keys and "key" in names:
+            for op, entry in zip(ops, batch.entries, strict=True):
+                if op.key is not UNSET and not _value_includes_key(entry):
+                    raise _KeyNotRepeatedError
+                if op.key is not UNSET and type(op.process) is int and op.f is not None:
+                    op.value = op.value[1]
+        for op in [op for op in ops if type(op.value) is EdnKeyword]:
+            op.value = str(op.value)
+            if type(op.process) is int and op.type in (FAIL, INFO) and op.error is UNSET:
+                op.value, op.error = None, op.value
+        return ops
+
+
+def _coerce_fields(entry: dict[Any, Any]) -> dict[str, Any]:
+    """Convert the fields for which the general loader accepts more types than `_LenientOp`."""
+    fields = {name: entry[name] for name in _EDN_FIELDS.intersection(entry) if name != "index"}
+    if fields.get("f") is not None:
+        fields["f"] = str(fields["f"])
+    if isinstance(fields.get("process"), str) and type(fields.get("time")) is not int:
+        fields["time"] = None
+    return fields
+
+
+def _iter_edn_rows(data: bytes, source: str) -> Iterator[EventRow]:
     """Yield `(line number, fields)` for each operation in an EDN history."""
-    reader = EdnReader(text, source)
-    for offset, form in reader.iter_records():
-        if not isinstance(form, dict):
-            raise HistoryError(
-                f"{source}:{reader.line_number(offset)}: not a map: {str(form)[:60]!r}",
-                path=source,
-                line=reader.line_number(offset),
-            )
-        yield reader.line_number(offset), form
+    for batch in iter_entry_batches(data, source, _EDN_FIELDS):
+        yield from zip(batch.lines, batch.entries, strict=True)
 
 
 def _history_from_rows(
@@ -513,11 +598,16 @@ def _require_value_field(history: History, rows: Iterable[EventRow], source: str
     The field probably has another name in that case. `rows` is consumed only if all values are
     None.
     """
-    if history.columns is not None or any(op.is_client and op.value is not None for op in history):
+    columns = history.columns
+    if columns is not None and (columns.has_values() or _VALUELESS_OPS.issuperset(columns.f_names)):
+        return
+    if any(op.is_client and op.value is not None for op in history):
         return
     if all(op.type != OK or op.f in _VALUELESS_OPS for op in history if op.is_client):
         return
-    clients = [(line_number, row) for line_number, row in rows if isinstance(row["process"], int)]
+    clients = [
+        (line_number, row) for line_number, row in rows if not isinstance(row.get("process"), str)
+    ]
     if any("value" in row for _, row in clients):
         return
     line_number, first = clients[0]
@@ -560,7 +650,7 @@ def _find_misnamed_result(data: bytes, source: str) -> tuple[int, str, str] | No
     suspects: dict[str, tuple[int, str, str]] = {}
     with_argument: set[str] = set()
     with_result: set[str] = set()
-    with suppress(*JSON_DECODE_ERRORS):  # The loader does not validate unknown fields.
+    with suppress(HistoryError):  # The loader does not validate unknown fields.
         for line_number, row in _iter_json_rows(data, source):
             f = str(row.get("f") or "txn")
             if isinstance(row.get("process"), str) or f in _VALUELESS_OPS:
@@ -878,11 +968,11 @@ def op_from_fields(fields: dict[str, Any], index: int, time: int, location: Sour
         )
     try:
         extra = {
-            name: _keywords_to_strings(fields[name])
+            name: keywords_to_strings(fields[name])
             for name in _OPTIONAL_FIELDS.intersection(fields)
             if fields[name] is not UNSET
         }
-        value = _keywords_to_strings(fields.get("value"))
+        value = keywords_to_strings(fields.get("value"))
     except RecursionError:
         raise HistoryError.from_location(location, "nested too deeply") from None
     process = str(process) if isinstance(process, str) else process
@@ -933,16 +1023,3 @@ def _value_is_error(fields: dict[str, Any]) -> bool:
     """Return whether a row's value is really its error, as in `:fail :read :timed-out`."""
     is_bare_keyword = isinstance(fields.get("value"), EdnKeyword) and "error" not in fields
     return is_bare_keyword and fields["type"] in (FAIL, INFO)
-
-
-def _keywords_to_strings(value: Any) -> Any:
-    """Convert EDN keywords to plain strings, recursively."""
-    if isinstance(value, EdnKeyword):
-        return str(value)
-    if isinstance(value, list):
-        return [_keywords_to_strings(item) for item in value]
-    if isinstance(value, dict):
-        return {
-            _keywords_to_strings(key): _keywords_to_strings(item) for key, item in value.items()
-        }
-    return value

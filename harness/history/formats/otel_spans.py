@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from weaklink.harness.base.errors import HistoryError
-from weaklink.harness.history.formats.tabular import HistoryTable, TableRecord
+from weaklink.harness.history.formats.tabular import HistoryTable
 
 SPANS_FILE_START = re.compile(
     rb'\s*\{\s*"(?:resource(?:Spans|Metrics|Logs)"|batches"|name":\s*"[^\n]*",\s*"context":)'
@@ -52,7 +52,7 @@ def read_spans(text: str, source: str) -> HistoryTable:
 
     Raises HistoryError if the input is invalid.
     """
-    records: dict[Any, TableRecord] = {}
+    records: dict[Any, tuple[int, dict[str, Any]]] = {}  # The line and cells of each span.
     count = 0
     for line, raw, document in _iter_documents(text, source):
         try:
@@ -71,15 +71,17 @@ def read_spans(text: str, source: str) -> HistoryTable:
             if start := next(starts, None):
                 line, offset = line + raw.count("\n", offset, start.end()), start.end()
             count += 1
-            record = TableRecord(line, f"{source}:{line}: span {cells['span.id']}", cells)
-            records.setdefault(repr(cells) if cells["span.id"] else count, record)
+            records.setdefault(repr(cells) if cells["span.id"] else count, (line, cells))
     notes = []
     if duplicates := count - len(records):  # Exporters resend spans that were not acknowledged.
         notes.append(f"ignored duplicate spans: {duplicates:,}")
-    hosts = {str(record.cells.get("host.name")) for record in records.values()} - {"None"}
+    hosts = {str(cells.get("host.name")) for _, cells in records.values()} - {"None"}
     if len(hosts) > 1:
         notes.append(f"the spans are from {len(hosts)} hosts: assuming that their clocks agree")
-    return HistoryTable(source, list(records.values()), tuple(notes), is_spans=True)
+    lines, spans = [line for line, _ in records.values()], [cells for _, cells in records.values()]
+    names = dict.fromkeys(name for cells in spans for name in cells)
+    columns = {name: [cells.get(name) for cells in spans] for name in names}
+    return HistoryTable(source, lines, columns, notes=tuple(notes), is_spans=True)
 
 
 def _iter_documents(text: str, source: str) -> Iterator[tuple[int, str, Any]]:

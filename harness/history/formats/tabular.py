@@ -1,39 +1,50 @@
 """Convert tables to histories. A row is either a whole operation or a single event.
 
 An ambiguous table is interpreted so as to avoid false positives, and a note records the assumption.
+A table is stored by column, and most columns are interpreted only once for each distinct cell.
 """
 
 from __future__ import annotations
 
-import ast
 import csv
 import io
-import json
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
-from datetime import UTC, datetime
 from decimal import Decimal
-from itertools import pairwise
+from functools import partial
+from itertools import chain, compress, islice, pairwise
+from operator import le, lt
 from typing import Any
-from warnings import catch_warnings, simplefilter
 
-import msgspec
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import HistoryError
+from weaklink.harness.history.formats.cell_kernels import CsvColumns
 from weaklink.harness.history.formats.column_mapping import (
     DEFAULT_COLUMN_NAMES,
     NANOS_PER_UNIT,
     ColumnMapping,
 )
 from weaklink.harness.history.formats.span_nesting import SpanOperation, merge_nested_spans
+from weaklink.harness.history.formats.table_cells import (
+    NUMERIC_TIME,
+    Numeral,
+    create_cell_parser,
+    find_respelled_numbers,
+    find_shapes,
+    is_empty,
+    is_null,
+    iter_numerals,
+    mentions_number,
+    parse_boolean,
+    parse_cell,
+    parse_numeral,
+    parse_time_column,
+)
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.history.op import FAIL, INFO, INVOKE, JSON_DECODE_ERRORS, OK
-
-EventRow = tuple[int, dict[str, Any]]  # (line number, fields)
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OpFields
 
 _TYPE_SYNONYMS = {
     word: type_
@@ -47,46 +58,56 @@ _TYPE_SYNONYMS = {
 }
 _READ_OPS = frozenset({"read", "get", "dequeue", "pop", "extract-min", "generate"})
 _VALUELESS_OPS = _READ_OPS | {"acquire", "release", "delete"}
-_NULL_SPELLINGS = r",null,NULL,\N,nil,(nil),<nil>,None,undefined,nan,NaN,NaT,<NA>"
-_BOOLEANS = {"True": True, "TRUE": True, "False": False, "FALSE": False}
-_LITERALS = dict.fromkeys(_NULL_SPELLINGS.split(",")) | _BOOLEANS
-_BOOLEAN_SPELLINGS = {"true": True, "t": True, "false": False, "f": False}
-_NUMBER = re.compile(r"-?\d{1,30}(?:\.\d*)?(?:[eE][-+]?\d\d?)?")
-_JSON_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?")
-_DECIMAL_MARK = re.compile(r"\d[.eE]")
 _ARITHMETIC_OPS = frozenset({"increment", "transfer", "insert"})
-_FRACTION = re.compile(r"(?:(?<=:\d\d)|(?<=\d{6}))[.,](\d+)")
 _TIME_ZONE = re.compile(r":\d\d(?:[.,]\d+)? ?[-+ZU]")
 _UNIT_SUFFIX = re.compile(r"_(s|ms|us|ns)$")
-_LITERAL_EVAL_ERRORS = SyntaxError, ValueError, TypeError, MemoryError  # what `literal_eval` raises
 _OUTPUT_HINT = "--columns output=NAME"
 # In ns: the year 1973 as a timestamp, and longer than any test.
 _EPOCH_TIMESTAMP_THRESHOLD = 10**17
-
-
-class TableRecord(Struct, frozen=True):
-    """A row of a table.
-
-    Attributes:
-        line: The line number in the file.
-        location: The prefix for error messages about the row.
-        cells: The cells by column name, without surrounding whitespace.
-        unstripped: The original text of the cells that had surrounding whitespace.
-    """
-
-    line: int
-    location: str
-    cells: dict[str, Any]
-    unstripped: dict[str, str] = {}
+_DECIMAL_COMMA = re.compile(r"-?\d+,\d+")
+_INTEGER_KEY = re.compile(r"0|-?[1-9][0-9]{0,17}")
+_VALUE_FIELDS = "value", "output", "old"
 
 
 class HistoryTable(Struct, frozen=True):
-    """The rows of a file, with notes on the assumptions made while reading them."""
+    """The cells of a file.
+
+    Attributes:
+        source: The file's name.
+        lines: The line number of each row.
+        columns: The cells by column name, without surrounding whitespace. A missing cell is None.
+        unstripped: The original cells of the columns that had surrounding whitespace.
+        notes: The assumptions made while reading the file.
+        is_spans: Whether the rows are spans, whose cells are JSON values instead of strings.
+    """
 
     source: str
-    records: list[TableRecord]
+    lines: Sequence[int]
+    columns: dict[str, list[Any]]
+    unstripped: dict[str, list[str]] = {}
     notes: tuple[str, ...] = ()
     is_spans: bool = False
+
+    @property
+    def rows(self) -> range:
+        """The indices of the rows."""
+        return range(len(self.lines))
+
+    def get_cells(self, row: int) -> dict[str, Any]:
+        """Return the cells of a row, by column name."""
+        return {name: column[row] for name, column in self.columns.items()}
+
+    def select(self, rows: Sequence[int]) -> HistoryTable:
+        """Return a table with only the given rows."""
+        columns, unstripped = (
+            {name: _take(column, rows) for name, column in group.items()}
+            for group in (self.columns, self.unstripped)
+        )
+        return replace(self, lines=_take(self.lines, rows), columns=columns, unstripped=unstripped)
+
+
+def _take(column: Sequence[Any], rows: Iterable[int]) -> list[Any]:
+    return list(column) if rows == range(len(column)) else [column[row] for row in rows]
 
 
 def is_csv(text: str) -> bool:
@@ -102,70 +123,99 @@ def is_csv(text: str) -> bool:
     return has_known_column or second.count(delimiter) >= first.count(delimiter)
 
 
-def read_csv(text: str, source: str) -> HistoryTable:
-    """Parse CSV with a header line, detecting the delimiter. Raises HistoryError."""
-    first = text.lstrip().partition("\n")[0]
+def read_csv(data: bytes, source: str) -> HistoryTable:
+    """Parse CSV in UTF-8 with a header line, detecting the delimiter. Raises HistoryError."""
+    text = io.TextIOWrapper(io.BytesIO(data), "utf-8", newline="")
+    first = next(filter(None, map(str.lstrip, text)), "")
+    text.seek(0)
     delimiter = _guess_delimiter(first)
     # Unless the header is padded, spaces are part of the values.
     is_padded = f"{delimiter} " in first or f" {delimiter}" in first
-    csv.field_size_limit(max(len(text), csv.field_size_limit()))  # A cell may hold a whole set.
-    lines = io.StringIO(text, newline="")
-    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=is_padded, strict=True)
-    names: list[str] = []
-    records, line = [], 1
+    csv.field_size_limit(max(len(data), csv.field_size_limit()))  # A cell may hold a whole set.
+    reader = csv.reader(text, delimiter=delimiter, skipinitialspace=is_padded, strict=True)
+    rows = CsvColumns(reader)
     try:
-        for row in reader:
-            cells = [cell.strip() for cell in row]
-            if delimiter == ";":  # Such files use a decimal comma.
-                cells = [re.sub(r"^(-?\d+),(\d+)$", r"\1.\2", cell) for cell in cells]
-            if any(cells) and not names:
-                names = cells
-                if duplicates := [name for name in names if name and names.count(name) > 1]:
-                    raise csv.Error(f"two columns are named {duplicates[0]!r}")
-            elif any(cells) and cells != names:  # Concatenated files repeat the header.
-                if len(cells) != len(names):
-                    raise csv.Error(
-                        f"the row has {len(cells)} cells, but the header has {len(names)} columns"
-                    )
-                named = {name: cell for name, cell in zip(names, cells, strict=True) if name}
-                raw = zip(names, cells if is_padded else row, cells, strict=True)
-                unstripped = {name: text for name, text, cell in raw if text != cell}
-                records.append(TableRecord(line, f"{source}:{line}", named, unstripped))
-            line = reader.line_num + 1
+        names = _read_csv_rows(rows)
     except csv.Error as error:
-        raise HistoryError(f"{source}:{line}: {error}", path=source, line=line) from None
-    return HistoryTable(source, records)
+        raise HistoryError(f"{source}:{rows.line}: {error}", path=source, line=rows.line) from None
+    columns, unstripped = {}, {}
+    for name, raw in compress(zip(names, rows.columns, strict=True), names):
+        column = list(map(str.strip, raw))
+        if delimiter == ";" and "," in "".join(column):  # Such files use a decimal comma.
+            column = [c.replace(",", ".") if _DECIMAL_COMMA.fullmatch(c) else c for c in column]
+        columns[name] = raw if column == raw else column
+        if columns[name] is not raw and not is_padded:
+            unstripped[name] = raw
+    return HistoryTable(source, rows.lines, columns, unstripped)
 
 
-def table_to_events(
-    table: HistoryTable, mapping: ColumnMapping
-) -> tuple[list[EventRow], list[str]]:
-    """Convert a table to invocations and completions.
+def _read_csv_rows(rows: CsvColumns) -> list[str]:
+    """Collect all rows of data, and return the names in the header. Raises csv.Error."""
+    names: list[str] = []
+    while (row := rows.add_regular_rows()) is not None:
+        cells = list(map(str.strip, row))
+        if any(cells) and not names:
+            rows.set_header(names := cells)
+            if duplicates := [name for name in names if name and names.count(name) > 1]:
+                raise csv.Error(f"two columns are named {duplicates[0]!r}")
+        elif any(cells) and cells != names:  # Concatenated files repeat the header.
+            if len(cells) != len(names):
+                raise csv.Error(
+                    f"the row has {len(cells)} cells, but the header has {len(names)} columns"
+                )
+            rows.add_row(row)
+    return names
 
-    Returns:
-        The events in time order, and a note for each assumption that was made.
+
+class _Schedule(Struct, frozen=True):
+    """The row, type and time of each event, in time order."""
+
+    rows: Sequence[int]
+    types: list[str]
+    times: Sequence[int | None]
+
+
+class TableEvents:
+    """The invocations and completions of a table. Iterating yields them in time order.
+
+    Attributes:
+        lines: The line number of each event.
+        notes: A sentence for each assumption that was made.
+        field_columns: The name of the column that holds each op field.
 
     Raises:
-        HistoryError: If the table is empty, invalid or ambiguous.
+        HistoryError: If the table is empty, invalid or ambiguous. Iterating may also raise it.
     """
-    if not table.records:
-        raise HistoryError(
-            f"{table.source}:1: the file contains no operations", path=table.source, line=1
-        )
-    reader = _TableReader(table, mapping)
-    return reader.read_events(), reader.notes
-
-
-class _TableReader:
-    """Converts one table to events. `field_columns` maps each op field to its column."""
 
     def __init__(self, table: HistoryTable, mapping: ColumnMapping) -> None:
+        if not table.lines:
+            raise HistoryError(
+                f"{table.source}:1: the file contains no operations", path=table.source, line=1
+            )
         self.table, self.mapping = table, mapping
         self.notes = list(table.notes)
-        self.column_names = list({name: None for record in table.records for name in record.cells})
+        self.column_names = list(table.columns)
+        self._has_span_columns = any(name.startswith("span.") for name in table.columns)
         self.field_columns: dict[str, str] = {}
         self._find_columns()
         self._text_numerals: dict[str, set[str]] = {}  # By key. See `_find_text_numerals`.
+        self._note_columns()
+        self._has_keys = not all(map(is_empty, chain(*self._present_columns("key"))))
+        self._select_rows()
+        self._fs: list[str] = self._map_rows(self._read_f, "f")
+        if "values" not in mapping.settings:
+            self._find_text_numerals()
+        self._schedule_events()
+        self._require_value_columns()
+        if indeterminate := self._schedule.types.count(INFO):
+            self.notes.append(
+                f"operations that may or may not have taken effect: {indeterminate:,}"
+            )
+        self.lines = _take(self.table.lines, self._schedule.rows)
+
+    def _note_columns(self) -> None:
+        """Add notes about the columns that were guessed, unused or missing."""
+        table, mapping = self.table, self.mapping
         used = {
             *self.field_columns.values(),
             *mapping.pattern_groups["only"],
@@ -190,37 +240,25 @@ class _TableReader:
         if not {"type", "error"} & {*self.field_columns}:
             self.notes.append("no `type` column: treating every operation with an end time as ok")
 
-    def read_events(self) -> list[EventRow]:
-        """Return the table's invocations and completions as `(line number, fields)`, by time."""
-        records = self._select_records()
-        if "values" not in self.mapping.settings:
-            self._find_text_numerals(records)
+    def _schedule_events(self) -> None:
+        """Determine the process of each row, and the order of the events."""
         are_events = "start" not in self.field_columns
-        times = self._read_times(records, ("time",) if are_events else ("start", "end"))
-        processes = self._read_processes(records)
-        order = list(range(len(records)))
-        if times[0][0] is not None:
-            order = self._order_by_time(records, processes, [(t[0], t[-1] or t[0]) for t in times])
-        read = self._read_event_rows if are_events else self._read_operation_rows
-        rows = read((records[i], processes[i], times[i]) for i in order)
-        self._require_value_columns(rows)
-        if not are_events and rows[2:] and len({row["time"] for _, row in rows}) == 1:
-            raise HistoryError(
-                f"{self.table.source}:1: all operations have the same time",
-                path=self.table.source,
-                line=1,
-            )
-        if indeterminate := sum(row["type"] == INFO for _, row in rows):
-            self.notes.append(
-                f"operations that may or may not have taken effect: {indeterminate:,}"
-            )
-        return rows if are_events else sorted(rows, key=lambda row: row[1]["time"])
+        times = self._read_times(("time",) if are_events else ("start", "end"))
+        starts, ends = times[0], times[-1]
+        self._processes = self._read_processes()
+        order: Sequence[int] = self.table.rows
+        is_before = le if are_events else lt
+        if starts[0] is not None and not all(map(is_before, starts, islice(starts, 1, None))):
+            intervals = [(start, end or start) for start, end in zip(starts, ends, strict=True)]
+            order = self._order_by_time(self._processes, intervals)
+        if are_events:
+            types = self._map_rows(self._read_type, "type", "error")
+            self._schedule = _Schedule(order, _take(types, order), _take(starts, order))
+        else:
+            self._schedule = self._schedule_operations(order, starts, ends)
 
     def _order_by_time(
-        self,
-        records: Sequence[TableRecord],
-        processes: Sequence[int],
-        times: Sequence[tuple[int, int]],
+        self, processes: Sequence[int], times: Sequence[tuple[int, int]]
     ) -> list[int]:
         """Return the row indices, sorted by their `(start, end)` times.
 
@@ -245,11 +283,11 @@ class _TableReader:
         for i in order if increases and decreases and "start" in self.field_columns else ():
             other = first_by_interval.setdefault((processes[i], *times[i]), i)
             if other != i and times[i][0] == times[i][1]:
-                raise self._record_error(
-                    records[i],
+                raise self._row_error(
+                    i,
                     "cannot tell whether this operation precedes or follows the one on line "
-                    f"{records[other].line}. Sort the rows by time, or ignore the process column "
-                    "with --columns process=",
+                    f"{self.table.lines[other]}. Sort the rows by time, or ignore the process "
+                    "column with --columns process=",
                 )
         return order
 
@@ -304,100 +342,110 @@ class _TableReader:
         """
         if field != "type" or _normalize_column_name(name) != "result":
             return True
-        results = [(self._read_f(record), record.cells.get(name)) for record in self.table.records]
-        if any(f == "contains" and isinstance(_parse_boolean(cell), bool) for f, cell in results):
+        pairs = zip(self._map_rows(self._read_f, "f"), self.table.columns[name], strict=True)
+        results = list(pairs) if self.table.is_spans else set(pairs)
+        if any(f == "contains" and isinstance(parse_boolean(cell), bool) for f, cell in results):
             return False
         reads = [cell for f, cell in results if f in _READ_OPS]
-        if reads and all(map(_is_null, reads)):  # The reads returned no value.
+        if reads and all(map(is_null, reads)):  # The reads returned no value.
             return False
-        return all(_is_null(cell) or self._translate_type(cell) for _, cell in results)
+        return all(is_null(cell) or self._translate_type(cell) for _, cell in results)
 
-    def _select_records(self) -> list[TableRecord]:
-        """Return the rows that are operations, and add a note that counts the others."""
-        records = [
-            record for record in self.table.records if self.mapping.accepts_row(record.cells)
-        ]
-        if self.table.is_spans:
-            records = self._select_operation_spans(records)
-        if not records:
+    def _select_rows(self) -> None:
+        """Keep only the rows that are operations, and add a note that counts the others."""
+        table, groups = self.table, self.mapping.pattern_groups
+        filtered = [table.columns[name] for name in (*groups["only"], *groups["skip"])]
+        if not filtered and not table.is_spans:
+            return
+        is_accepted = self._map_distinct(
+            lambda row: self.mapping.accepts_row(table.get_cells(row)), filtered
+        )
+        rows = list(compress(table.rows, is_accepted))
+        if table.is_spans:
+            rows = self._select_operation_spans(rows)
+        if not rows:
             raise self._table_error("no operations remain after filtering")
-        kept = set(map(id, records))
-        dropped = (record for record in self.table.records if id(record) not in kept)
         dropped_counts = Counter(
-            str(r.cells.get("span.name") or self._cell(r, "f")) for r in dropped
+            str(self._named_cell(row, "span.name") or self._cell(row, "f"))
+            for row in sorted(set(table.rows).difference(rows))
         )
         if dropped_counts:
             counts = (f"{name} ({count:,})" for name, count in dropped_counts.most_common())
             self.notes.append(f"ignored: {join_truncated(counts, 20)}")
-        is_nestable = self.table.is_spans and "start" in self.field_columns
-        return self._merge_nested_spans(records) if is_nestable else records
+        is_nestable = table.is_spans and "start" in self.field_columns
+        self.table = self._merge_nested_spans(rows) if is_nestable else table.select(rows)
 
-    def _merge_nested_spans(self, spans: Sequence[TableRecord]) -> list[TableRecord]:
+    def _merge_nested_spans(self, spans: Sequence[int]) -> HistoryTable:
         """Return one span for each operation, and add a note that counts the others."""
         unit = NANOS_PER_UNIT[self.mapping.settings.get("unit", "ns")]
-        records = {
+        cells = list(map(self.table.get_cells, self.table.rows))
+        starts, ends = (self._read_time_column(field, unit, spans) for field in ("start", "end"))
+        rows = {
             SpanOperation(
-                span.cells,
+                cells[span],
                 self._read_f(span),
-                self._read_node_and_key(span).get("key"),
+                self._read_key(span) if self._has_cell(span, "key") else None,
                 self._read_value(span, "value" if self._has_cell(span, "value") else "output"),
-                self._read_time(span, "start", unit) or 0,
-                self._read_time(span, "end", unit),
+                start,
+                end,
             ): span
-            for span in spans
+            for span, start, end in zip(spans, starts, ends, strict=True)
         }
-        outermost = merge_nested_spans(list(records), [span.cells for span in self.table.records])
+        outermost = merge_nested_spans(list(rows), cells)
         if count := len(spans) - len(outermost):
             self.notes.append(f"merged nested spans that describe the same operation: {count:,}")
-        merged = []
-        for outer in outermost:
-            changes: dict[str, Any] = {}
+        merged = self.table.select([rows[outer] for outer in outermost])
+        failures = merged.columns.setdefault("span.failure", [None] * len(outermost))
+        for row, outer in enumerate(outermost):
             if outer.nested and outer.cells["span.status"] == "unset":
-                attempts = (records[inner] for inner in outer.nested)
+                attempts = (rows[inner] for inner in outer.nested)
                 if all(self._read_type(attempt) != OK for attempt in attempts):
-                    changes["span.failure"] = "every nested span failed"
+                    failures[row] = "every nested span failed"
             # A message takes effect when it is consumed, which may be after the producer's span.
             ends = [inner.end for inner in outer.nested if inner.cells["span.kind"] == "consumer"]
             if ends and outer.end is not None:
                 end = min((end for end in ends if end is not None), default=None)
                 if end is None or (end > outer.end and "process" in self.field_columns):
-                    changes["span.failure"] = "consumed after the producer's span ended"
+                    failures[row] = "consumed after the producer's span ended"
                 elif end > outer.end:
-                    changes[self.field_columns["end"]] = str(Decimal(end) / unit)
-            merged.append(replace(records[outer], cells={**outer.cells, **changes}))
+                    merged.columns[self.field_columns["end"]][row] = str(Decimal(end) / unit)
         return merged
 
-    def _find_text_numerals(self, records: Sequence[TableRecord]) -> None:
+    def _find_text_numerals(self) -> None:
         """Find the numerals that are labels instead of quantities, such as versions 1.1 and 1.10.
 
         If a key is written with two spellings of one number, merging them could hide a stale read.
-        They stay merged if a third spelling shows that the store reformats numbers, or if the key
-        is used for arithmetic.
+        The same applies to generated IDs and to the keys in transactions. The spellings stay merged
+        if a third shows that the store reformats numbers, or if the key is used for arithmetic.
         """
-        fields = "value", "output", "old"
-        if not any(_DECIMAL_MARK.search(str(self._cell(r, f))) for r in records for f in fields):
+        cells = self._text_column("value")
+        if "generate" in self._fs:
+            cells = cells + self._text_column("output")
+        numbers = find_respelled_numbers(cells)
+        if not numbers:
             return
-        written: dict[tuple[str, Any], set[str]] = {}
+        written: dict[tuple[str, Any, int], set[str]] = {}  # Keys and values are kept apart.
         seen: dict[tuple[str, Any], set[str]] = {}
-        names: dict[str, set[str]] = {}
-        scalar_keys = set()
-        for record in records:
-            f, key = self._read_f(record), str(self._cell(record, "key"))
-            names.setdefault(key, set()).add(f)
-            values = [self._parse_cell(record, field, _Numeral) for field in fields]
-            if f in _READ_OPS and _Numeral in map(type, values):
-                scalar_keys.add(key)
-            is_request = "start" in self.field_columns or self._read_type(record) == INVOKE
-            stored = _stored_part(f, values[0]) if is_request else None
-            for spellings, value in (seen, values), (written, stored):
-                for numeral in _iter_numerals(value):
-                    spellings.setdefault((key, _parse_numeral(numeral)), set()).add(str(numeral))
-        examples = []
-        for (key, number), numerals in written.items():
-            is_arithmetic = names[key] & _ARITHMETIC_OPS or (
-                "add" in names[key] and key in scalar_keys
-            )
-            if len(numerals) > 1 and numerals == seen[key, number] and not is_arithmetic:
+
+        def collect_spellings(row: int) -> None:
+            if not mentions_number(
+                " ".join(str(self._cell(row, f)) for f in _VALUE_FIELDS), numbers
+            ):
+                return
+            f, key = self._fs[row], str(self._cell(row, "key"))
+            values = [self._parse_cell(row, field, Numeral) for field in _VALUE_FIELDS]
+            is_request = "start" in self.field_columns or self._read_type(row) == INVOKE
+            for numeral in iter_numerals(values):
+                seen.setdefault((key, parse_numeral(numeral)), set()).add(str(numeral))
+            parts = _stored_parts(f, values[0]) if is_request else []
+            for role, part in enumerate([values] if f == "generate" else parts):
+                for numeral in iter_numerals(part):
+                    written.setdefault((key, parse_numeral(numeral), role), set()).add(str(numeral))
+
+        self._map_rows(collect_spellings, "f", "key", "type", *_VALUE_FIELDS)
+        arithmetic_keys, examples = self._find_arithmetic_keys(), []
+        for (key, number, _), numerals in written.items():
+            if len(numerals) > 1 and numerals == seen[key, number] and key not in arithmetic_keys:
                 self._text_numerals.setdefault(key, set()).update(numerals - {str(number)})
                 examples.append(" and ".join(sorted(numerals)))
         if examples:
@@ -406,7 +454,20 @@ class _TableReader:
                 "with --columns values=numbers)"
             )
 
-    def _select_operation_spans(self, spans: Sequence[TableRecord]) -> list[TableRecord]:
+    def _find_arithmetic_keys(self) -> set[str]:
+        """Return the keys that are counters, accounts or priority queues."""
+        keys = list(map(str, self._column("key")))
+        uses = set(zip(self._fs, keys, strict=True))
+        found = {key for f, key in uses if f in _ARITHMETIC_OPS}
+        for row, (f, key) in enumerate(zip(self._fs, keys, strict=True)):
+            # An `add` is arithmetic if the key is read as a number instead of a set.
+            if f in _READ_OPS and ("add", key) in uses and key not in found:
+                values = (self._parse_cell(row, field, Numeral) for field in _VALUE_FIELDS)
+                if Numeral in map(type, values):
+                    found.add(key)
+        return found
+
+    def _select_operation_spans(self, spans: Sequence[int]) -> list[int]:
         """Return the OpenTelemetry spans that represent operations on the system under test.
 
         Spans are selected by operation name. A name is selected if any span with that name has a
@@ -421,10 +482,11 @@ class _TableReader:
             if not self._has_cell(span, "f") and (
                 self._has_cell(span, "value") or self._has_cell(span, "output")
             ):
-                raise self._record_error(
+                raise self._row_error(
                     span,
                     f"the span has a value, but no {self.field_columns['f']}. If it is not an "
-                    f"operation, use --columns skip.span.name={span.cells['span.name']}",
+                    f"operation, use --columns "
+                    f"skip.span.name={self._named_cell(span, 'span.name')}",
                 )
         fields = "key", "value", "output"
         op_names = {
@@ -448,7 +510,7 @@ class _TableReader:
             line=1,
         )
 
-    def _require_value_columns(self, rows: Sequence[EventRow]) -> None:
+    def _require_value_columns(self) -> None:
         """Raise HistoryError if the table's column of values was probably not recognized.
 
         This applies only if the table has columns that were not used. The signs are that operations
@@ -458,160 +520,129 @@ class _TableReader:
         if (
             self.unused_columns
             and not has_value_column
-            and any(row["f"] not in _VALUELESS_OPS for _, row in rows)
+            and not _VALUELESS_OPS.issuperset(filter(None, self._fs))
         ):
             raise self._table_error(
                 "cannot find the `value` column. Specify it with --columns value=NAME"
             )
-        reads = [row["value"] for _, row in rows if row["type"] == OK and row["f"] in _READ_OPS]
         if (
-            self.unused_columns
-            and "output" not in self.field_columns
-            and reads
-            and reads == [None] * len(reads)
+            not self.unused_columns
+            or "output" in self.field_columns
+            or _READ_OPS.isdisjoint(self._fs)
         ):
+            return
+        reads = (value for _, _, _, type_, f, value, *_ in self if type_ == OK and f in _READ_OPS)
+        if next(reads, UNSET) is None and all(value is None for value in reads):
             raise self._table_error(f"no read has a value. Specify the column with {_OUTPUT_HINT}")
 
     # Building invocations and completions.
 
-    def _read_operation_rows(
-        self, ordered: Iterable[tuple[TableRecord, int, list[Any]]]
-    ) -> list[EventRow]:
-        """Convert a table that has one row per operation to history events.
-
-        Each row becomes an invocation and a completion. `ordered` yields `(row, process number,
-        [start time, end time])` in time order.
-        """
-        rows: list[EventRow] = []
-        last_completion: dict[int, EventRow] = {}  # By process.
-        for record, process, (start, end) in ordered:
-            type_ = self._read_type(record) if end is not None else INFO
-            type_ = INFO if type_ == INVOKE else type_
+    def _schedule_operations(
+        self, order: Sequence[int], starts: list[int], ends: list[int | None]
+    ) -> _Schedule:
+        """Give each row an invocation and a completion. `order` has the rows in time order."""
+        outcomes = self._map_distinct(
+            lambda row: INFO if ends[row] is None or (t := self._read_type(row)) == INVOKE else t,
+            [*self._present_columns("type", "error"), [end is None for end in ends]],
+        )
+        # Events 2i and 2i + 1 belong to the row order[i].
+        rows, types, times = [0] * (2 * len(order)), [INVOKE] * (2 * len(order)), list[int]()
+        rows[::2] = rows[1::2] = list(order)
+        types[1::2] = _take(outcomes, order)
+        last_completion: dict[int, int] = {}  # By process.
+        for row in order:
+            process, start, end = self._processes[row], starts[row], ends[row]
             if end is not None and end < start:
-                raise self._record_error(record, "the operation ends before it starts")
-            line, previous = last_completion.get(process, (0, {"time": start}))
-            if previous["time"] > start and previous["type"] != INFO:
-                raise self._record_error(
-                    record,
-                    f"{self.field_columns['process']} {self._cell(record, 'process')} is still "
-                    f"busy with the operation on line {line}. If it runs operations concurrently, "
-                    "ignore this column with --columns process=",
-                )
-            previous["time"] = min(previous["time"], start)
-            invocation = self._build_invocation(record) | {"process": process, "time": start}
-            completion = self._build_completion(record, invocation, type_) | {
-                "time": start if end is None else end
-            }
-            last_completion[process] = record.line, completion
-            rows += (record.line, invocation), last_completion[process]
-        return rows
+                raise self._row_error(row, "the operation ends before it starts")
+            previous = last_completion.get(process)
+            if previous and times[previous] > start:
+                if types[previous] != INFO:
+                    raise self._row_error(
+                        row,
+                        f"{self.field_columns['process']} {self._cell(row, 'process')} is still "
+                        f"busy with the operation on line {self.table.lines[rows[previous]]}. If "
+                        "it runs operations concurrently, ignore this column with "
+                        "--columns process=",
+                    )
+                times[previous] = start
+            last_completion[process] = len(times) + 1
+            times += start, start if end is None else end
+        events = sorted(range(len(times)), key=times.__getitem__)
+        if len(events) > 2 and times[events[0]] == times[events[-1]]:
+            source = self.table.source
+            raise HistoryError(
+                f"{source}:1: all operations have the same time", path=source, line=1
+            )
+        return _Schedule(_take(rows, events), _take(types, events), _take(times, events))
 
-    def _read_event_rows(
-        self, ordered: Iterable[tuple[TableRecord, int, list[Any]]]
-    ) -> list[EventRow]:
-        """Convert a table that has one row per invocation or completion to history events.
-
-        `ordered` yields `(row, process number, [time])` in time order. Raises HistoryError if a
-        completion has no invocation.
-        """
-        rows: list[EventRow] = []
-        pending: dict[int, dict[str, Any]] = {}
-        for record, process, (time,) in ordered:
-            type_ = self._read_type(record)
+    def __iter__(self) -> Iterator[OpFields]:
+        schedule, fs, processes = self._schedule, self._fs, self._processes
+        keys, nodes = self._map_rows(self._read_key, "key"), self._map_rows(self._read_node, "node")
+        errors = self._map_rows(self._read_error, "error")
+        read_value, read_output, read_old = map(self._create_value_reader, _VALUE_FIELDS)
+        has_output, has_old = "output" in self.field_columns, "old" in self.field_columns
+        pending: dict[int, tuple[int, Any, Any]] = {}  # By process: the row, value and argument.
+        for row, type_, time in zip(schedule.rows, schedule.types, schedule.times, strict=True):
+            process, f, key, node = processes[row], fs[row], keys[row], nodes[row]
             if type_ == INVOKE:
-                row = pending[process] = self._build_invocation(record)
-            elif process in pending:
-                row = self._build_completion(record, pending.pop(process), type_)
-                row |= self._read_node_and_key(record)
-            else:
-                raise self._record_error(
-                    record,
+                if not f or (self._has_keys and key is UNSET and f != "txn"):
+                    raise self._incomplete_row_error(row)
+                value = argument = read_value(row)
+                if f in _READ_OPS and not (type(value) is list and is_read_only_txn(value)):
+                    argument = None
+                elif has_old and f == "cas":
+                    argument = [read_old(row), value]
+                pending[process] = row, value, argument
+                yield None, time, process, INVOKE, f, argument, UNSET, key, node
+                continue
+            if process not in pending:
+                raise self._row_error(
+                    row,
                     "a completion has no invocation. If each row is a whole operation, use "
                     "--columns start=NAME,end=NAME. Available columns: "
                     f"{', '.join(self.column_names)}",
                 )
-            rows.append((record.line, row | {"process": process, "time": time}))
-        return rows
+            (call, value, result), error = pending.pop(process), errors[row]
+            if call != row:
+                f, value = f or fs[call], read_value(row) if type_ == OK else None
+                key, node = keys[call] if key is UNSET else key, node or nodes[call]
+            if type_ == OK and has_output:
+                type_, result = self._resolve_result(row, f, result, value, read_output(row))
+            elif type_ == OK:
+                result = result if value is None or f == "cas" else value
+            elif self._has_span_columns and error is UNSET:
+                error = self._find_span_failure(row) or UNSET
+            yield None, time, process, type_, f, result, error, key, node
 
-    def _build_invocation(self, record: TableRecord) -> dict[str, Any]:
-        """Return the fields of the invocation event for a table row: `f`, value, key and node."""
-        f, value = self._read_f(record), self._read_value(record, "value")
-        if not f:
-            raise self._record_error(record, f"{self.field_columns['f']} is empty")
-        if f in _READ_OPS and not is_read_only_txn(value):
-            value = None
-        elif f == "cas" and "old" in self.field_columns:
-            value = [self._read_value(record, "old"), value]
-        invocation = {"type": INVOKE, "f": f, "value": value, **self._read_node_and_key(record)}
-        if (
-            "key" not in invocation
-            and "key" in self.field_columns
-            and f != "txn"
-            and self._has_keys()
-        ):
-            raise self._record_error(
-                record, f"this row has no {self.field_columns['key']}, but others do"
-            )
-        return invocation
+    def _incomplete_row_error(self, row: int) -> HistoryError:
+        if not self._fs[row]:
+            return self._row_error(row, f"{self.field_columns['f']} is empty")
+        return self._row_error(row, f"this row has no {self.field_columns['key']}, but others do")
 
-    def _read_node_and_key(self, record: TableRecord) -> dict[str, Any]:
-        """Return the `node` and `key` fields of a row, omitting those that are empty."""
-        fields: dict[str, Any] = {
-            field: str(self._cell(record, field))
-            for field in ("node", "key")
-            if self._has_cell(record, field)
-        }
-        if re.fullmatch(r"0|-?[1-9][0-9]{0,17}", fields.get("key", "")):
-            fields["key"] = int(fields["key"])
-        return fields
+    def _resolve_result(
+        self, row: int, f: str, argument: Any, value: Any, output: Any
+    ) -> tuple[str, Any]:
+        """Return the type and value of the completion for an ok row with the given cells."""
+        if f in _READ_OPS and argument is None:
+            return OK, self._resolve_read_result(row, value, output)
+        if output is None or output in ("OK", "ok"):
+            return OK, argument if value is None or f == "cas" else value
+        if f == "cas" and isinstance(swapped := parse_boolean(output), bool):
+            return OK if swapped else FAIL, argument
+        return OK, parse_boolean(output) if f == "contains" else output
 
-    def _has_keys(self) -> bool:
-        """Return whether the table's key column has a value in any row.
-
-        If the column is empty in every row, it is removed from `field_columns`.
-        """
-        if not any(self._has_cell(record, "key") for record in self.table.records):
-            del self.field_columns["key"]
-        return "key" in self.field_columns
-
-    def _build_completion(
-        self, record: TableRecord, invocation: dict[str, Any], type_: str
-    ) -> dict[str, Any]:
-        """Return the fields of the completion event for a table row, with its result or error.
-
-        `type_` is the row's outcome: "ok", "fail" or "info".
-        """
-        f = self._read_f(record) or invocation["f"]
-        completion = invocation | {"type": type_, "f": f}
-        if self._has_error(record):
-            completion["error"] = self._cell(record, "error")
-        elif type_ != OK and (failure := self._find_span_failure(record)):
-            completion["error"] = failure
-        if type_ != OK:
-            return completion
-        value, output = self._read_value(record, "value"), self._read_value(record, "output")
-        if f == "cas" and isinstance(swapped := _parse_boolean(output), bool):
-            return completion | {"type": OK if swapped else FAIL}
-        if f == "contains":
-            output = _parse_boolean(output)
-        if f in _READ_OPS and invocation["value"] is None:
-            return completion | {"value": self._resolve_read_result(record, value, output)}
-        if output not in (None, "OK", "ok"):
-            return completion | {"value": output}
-        return completion if value is None or f == "cas" else completion | {"value": value}
-
-    def _resolve_read_result(self, record: TableRecord, value: Any, output: Any) -> Any:
+    def _resolve_read_result(self, row: int, value: Any, output: Any) -> Any:
         """Choose the result of a read from its `value` and `output` cells.
 
         Raises:
             HistoryError: If they conflict and the user has not specified the output column.
         """
-        if self.mapping.settings.get("output") or value is None:
+        if value is None or self.mapping.settings.get("output"):
             return output
         if output not in (None, value):
             both = f"{self.field_columns['value']} or {self.field_columns['output']}"
-            raise self._record_error(
-                record,
+            raise self._row_error(
+                row,
                 f"the result of this read could be in column {both}. Specify the column with "
                 f"{_OUTPUT_HINT}",
             )
@@ -619,132 +650,192 @@ class _TableReader:
 
     # Interpreting cells.
 
-    def _cell(self, record: TableRecord, field: str) -> Any:
-        return record.cells.get(self.field_columns.get(field, ""))
+    def _cell(self, row: int, field: str) -> Any:
+        return self._named_cell(row, self.field_columns.get(field, ""))
 
-    def _has_cell(self, record: TableRecord, field: str) -> bool:
-        return not _is_empty(self._cell(record, field))
+    def _named_cell(self, row: int, name: str) -> Any:
+        column = self.table.columns.get(name)
+        return None if column is None else column[row]
 
-    def _has_error(self, record: TableRecord) -> bool:
+    def _column(self, field: str) -> list[Any]:
+        return (self._present_columns(field) or [[None] * len(self.table.lines)])[0]
+
+    def _present_columns(self, *fields: str) -> list[list[Any]]:
+        names = self.field_columns
+        return [self.table.columns[names[field]] for field in fields if field in names]
+
+    def _map_rows(self, read: Callable[[int], Any], *fields: str) -> list[Any]:
+        """Return `read(row)` for each row, given that it depends only on the cells for `fields`."""
+        return self._map_distinct(read, self._present_columns(*fields))
+
+    def _map_distinct(self, read: Callable[[int], Any], columns: list[list[Any]]) -> list[Any]:
+        """Return `read(row)` for each row, with one call for all rows that agree in `columns`."""
+        rows = self.table.rows
+        if self._has_span_columns:  # These may be unhashable, and affect the outcome of a row.
+            return list(map(read, rows))
+        if not columns:
+            return [read(0)] * len(rows)
+        first_rows: dict[Any, int] = {}
+        cells = columns[0] if len(columns) == 1 else zip(*columns, strict=True)
+        representatives = list(map(first_rows.setdefault, cells, rows))
+        results = {row: read(row) for row in first_rows.values()}
+        return list(map(results.__getitem__, representatives))
+
+    def _read_key(self, row: int) -> Any:
+        if is_empty(cell := self._cell(row, "key")):
+            return UNSET
+        return int(cell) if _INTEGER_KEY.fullmatch(str(cell)) else str(cell)
+
+    def _read_node(self, row: int) -> Any:
+        return str(self._cell(row, "node")) if self._has_cell(row, "node") else UNSET
+
+    def _read_error(self, row: int) -> Any:
+        return self._cell(row, "error") if self._has_error(row) else UNSET
+
+    def _has_cell(self, row: int, field: str) -> bool:
+        return not is_empty(self._cell(row, field))
+
+    def _has_error(self, row: int) -> bool:
         """Return whether a row's error cell holds anything other than null, false or 0."""
-        cell = self._cell(record, "error")
-        return not _is_null(cell) and _parse_boolean(cell) not in (False, "0")
+        cell = self._cell(row, "error")
+        return not is_null(cell) and parse_boolean(cell) not in (False, "0")
 
-    def _find_span_failure(self, record: TableRecord) -> str | None:
+    def _find_span_failure(self, row: int) -> str | None:
         """Return the sign, other than its status, that a span's operation failed, or None."""
-        failure: str | None = record.cells.get("span.failure")
-        if failure or self._read_f(record) in _READ_OPS:
-            return failure
-        return record.cells.get("span.not_found")
+        failure: str | None = self._named_cell(row, "span.failure")
+        if not failure and self._read_f(row) not in _READ_OPS:
+            failure = self._named_cell(row, "span.not_found")
+        return failure
 
-    def _read_f(self, record: TableRecord) -> str:
+    def _read_f(self, row: int) -> str:
         """Return a row's operation name, mapped by `--columns` or else lowercased, or ""."""
-        cell = self._cell(record, "f")
-        return "" if _is_empty(cell) else self.mapping.translate("f", cell) or str(cell).lower()
+        cell = self._cell(row, "f")
+        return "" if is_empty(cell) else self.mapping.translate("f", cell) or str(cell).lower()
 
     def _translate_type(self, cell: Any) -> str | None:
         return self.mapping.translate("type", cell) or _TYPE_SYNONYMS.get(str(cell).lower())
 
-    def _read_type(self, record: TableRecord) -> str:
+    def _read_type(self, row: int) -> str:
         """Return a row's event type: "invoke", "ok", "fail" or "info".
 
         Raises HistoryError if its status is not recognized.
         """
-        status = self._cell(record, "type")
-        if _is_empty(status) or (_is_null(status) and not self._translate_type(status)):
-            has_type_column = "type" in self.field_columns
-            status = record.cells.get("span.status", "" if has_type_column else "ok")
-            if self._has_error(record) and self._translate_type(status) == OK:
+        status = self._cell(row, "type")
+        if is_empty(status) or (is_null(status) and not self._translate_type(status)):
+            if (status := self._named_cell(row, "span.status")) is None:
+                status = "" if "type" in self.field_columns else "ok"
+            if self._has_error(row) and self._translate_type(status) == OK:
                 status = "error"
-            if self._translate_type(status) == OK and self._find_span_failure(record):
+            if self._translate_type(status) == OK and self._find_span_failure(row):
                 return INFO
         type_ = self._translate_type(status) if status != "" else INFO
         if not type_:
-            raise self._record_error(
-                record,
+            raise self._row_error(
+                row,
                 f"unknown {self.field_columns.get('type', 'status')} {status!r}. Use --columns "
                 f"type.ok={status} if the operation took effect, type.fail={status} if it "
                 f"certainly did not, or type.info={status} if the outcome is unknown",
             )
         return type_
 
-    def _read_value(self, record: TableRecord, field: str) -> Any:
+    def _create_value_reader(self, field: str) -> Callable[[int], Any]:
+        """Return a function of the row that is equivalent to `_read_value`, but faster."""
+        if self.table.is_spans or field not in self.field_columns:
+            return partial(self._read_value, field=field)
+        cells = self._column(field)
+        if self.mapping.settings.get("values") == "text":
+            texts = self.table.unstripped.get(self.field_columns[field], cells)
+            return lambda row: texts[row] or None
+        parse, keys = create_cell_parser(), self._column("key")
+        by_key = {key: create_cell_parser(labels) for key, labels in self._text_numerals.items()}
+
+        def read(row: int) -> Any:
+            try:
+                return (by_key.get(str(keys[row]), parse) if by_key else parse)(cells[row])
+            except RecursionError:
+                raise self._row_error(row, "nested too deeply") from None
+
+        return read
+
+    def _read_value(self, row: int, field: str) -> Any:
         """Return the parsed value of a row's cell in the column for `field`, such as "value".
 
         The cell is kept as text if the user's `--columns` option has the `values` setting.
         """
-        cell = self._cell(record, field)
+        cell = self._cell(row, field)
         if self.mapping.settings.get("values") == "text":
-            text = record.unstripped.get(self.field_columns.get(field, ""), cell)
-            return None if _is_empty(text) else str(text)
-        if labels := self._text_numerals.get(str(self._cell(record, "key"))):
+            unstripped = self.table.unstripped.get(self.field_columns.get(field, ""))
+            text = cell if unstripped is None else unstripped[row]
+            return None if is_empty(text) else str(text)
+        if labels := self._text_numerals.get(str(self._cell(row, "key"))):
             return self._parse_cell(
-                record, field, lambda text: text if text in labels else _parse_numeral(text)
+                row, field, lambda text: text if text in labels else parse_numeral(text)
             )
-        return self._parse_cell(record, field, _parse_numeral)
+        return self._parse_cell(row, field, parse_numeral)
 
-    def _parse_cell(
-        self, record: TableRecord, field: str, parse_number: Callable[[str], Any]
-    ) -> Any:
+    def _parse_cell(self, row: int, field: str, parse_number: Callable[[str], Any]) -> Any:
         """Apply `parse_cell` to a row's cell for an op field such as "value"."""
         try:
-            return parse_cell(self._cell(record, field), parse_number)
+            return parse_cell(self._cell(row, field), parse_number)
         except RecursionError:
-            raise self._record_error(record, "nested too deeply") from None
+            raise self._row_error(row, "nested too deeply") from None
 
-    def _record_error(self, record: TableRecord, message: str) -> HistoryError:
+    def _row_error(self, row: int, message: str) -> HistoryError:
         """Create a HistoryError that names the file and line of a table row."""
-        return HistoryError(
-            f"{record.location}: {message}", path=self.table.source, line=record.line
-        )
+        source, line = self.table.source, self.table.lines[row]
+        span = f"span {self._named_cell(row, 'span.id')}: " if self.table.is_spans else ""
+        return HistoryError(f"{source}:{line}: {span}{message}", path=source, line=line)
 
-    def _read_processes(self, records: Sequence[TableRecord]) -> list[int]:
+    def _read_processes(self) -> list[int]:
         """Return each row's process number, assigning numbers if the table has names or none."""
         if "process" not in self.field_columns:
             self.notes.append("no `process` column: assuming one process per operation")
-            return list(range(len(records)))
-        for record in records:
-            if not self._has_cell(record, "process"):
-                raise self._record_error(record, f"{self.field_columns['process']} is empty")
-        names = [str(self._cell(record, "process")) for record in records]
-        if all(re.fullmatch(r"0|[1-9][0-9]{0,17}", name) for name in names):
-            return list(map(int, names))
+            return list(self.table.rows)
+        names = self._text_column("process")
         numbers = {name: i for i, name in enumerate(dict.fromkeys(names))}
-        self.notes.append(
-            f"process {join_truncated((f'{i} is {name}' for name, i in numbers.items()), 10)}"
-        )
-        return [numbers[name] for name in names]
+        if "" in numbers:
+            raise self._row_error(names.index(""), f"{self.field_columns['process']} is empty")
+        if all(_INTEGER_KEY.fullmatch(name) and name[0] != "-" for name in numbers):
+            numbers = {name: int(name) for name in numbers}
+        else:
+            self.notes.append(
+                f"process {join_truncated((f'{i} is {name}' for name, i in numbers.items()), 10)}"
+            )
+        return list(map(numbers.__getitem__, names))
 
-    def _read_times(self, records: Sequence[TableRecord], fields: Sequence[str]) -> list[list[Any]]:
-        """Return the given time fields of each row, in nanoseconds.
+    def _text_column(self, field: str) -> list[str]:
+        cells = self._column(field)
+        if self.table.is_spans or field not in self.field_columns:
+            return ["" if cell is None else str(cell) for cell in cells]
+        return cells
+
+    def _read_times(self, fields: Sequence[str]) -> list[list[Any]]:
+        """Return a column of nanoseconds for each of the given time fields.
 
         Absolute timestamps become relative to the earliest one. A missing end time is None, as is
         every time if the table has no time column.
         """
         if fields[0] not in self.field_columns:
-            return [[None] for _ in records]
-        unit = self._infer_time_units(records, fields)
-        times = [
-            [self._read_time(record, field, unit[field]) for field in fields] for record in records
-        ]
-        cells = (str(self._cell(record, field)) for record in records for field in fields)
-        if len({bool(_TIME_ZONE.search(cell)) for cell in cells if ":" in cell}) > 1:
+            return [self._column(fields[0])]
+        shapes = set().union(*(find_shapes(self._text_column(field)) for field in fields))
+        has_fractions = any("." in shape or "e-" in shape.lower() for shape in shapes)
+        unit = self._infer_time_units(fields, has_fractions=has_fractions)
+        if len({bool(_TIME_ZONE.search(shape)) for shape in shapes if ":" in shape}) > 1:
             self.notes.append("only some times have a time zone: assuming UTC for the others")
-        first = min(row[0] or 0 for row in times)
-        origin = 0 if 0 <= first < _EPOCH_TIMESTAMP_THRESHOLD else first
-        for record, row in zip(records, times, strict=True):
-            row[:] = [None if time is None else time - origin for time in row]
-            if max(filter(None, row), default=0) >= 2**62:
-                raise self._record_error(
-                    record,
+        columns = [self._read_time_column(field, unit[field], self.table.rows) for field in fields]
+        origin = min(columns[0])
+        for times in columns:
+            if not 0 <= origin < _EPOCH_TIMESTAMP_THRESHOLD:
+                times[:] = [None if time is None else time - origin for time in times]
+            if max(filter(None, times), default=0) >= 2**62:
+                raise self._row_error(
+                    next(row for row, time in enumerate(times) if time and time >= 2**62),
                     "this time is centuries after the first time in the file. If the unit is "
                     "wrong, set it with --columns unit=ns",
                 )
-        return times
+        return columns
 
-    def _infer_time_units(
-        self, records: Sequence[TableRecord], fields: Sequence[str]
-    ) -> dict[str, int]:
+    def _infer_time_units(self, fields: Sequence[str], *, has_fractions: bool) -> dict[str, int]:
         """Return the number of nanoseconds per unit for each time field, such as "start".
 
         The unit comes from `--columns`, the column name or the magnitude of the values, in that
@@ -756,15 +847,12 @@ class _TableReader:
             for field in fields
         }
         unit = unit or next((match[1] for match in suffixes.values() if match), "")
-        first = str(self._cell(records[0], fields[0]))
-        if not unit and _NUMBER.fullmatch(first):
+        first = str(self._cell(0, fields[0]))
+        if not unit and NUMERIC_TIME.fullmatch(first):
             epoch_units = (
                 u for u, ns in NANOS_PER_UNIT.items() if 10**18 <= Decimal(first) * ns < 10**19
             )
-            cells = (str(self._cell(record, field)) for record in records for field in fields)
-            unit = next(
-                epoch_units, "s" if any("." in c or "e-" in c.lower() for c in cells) else "ns"
-            )
+            unit = next(epoch_units, "s" if has_fractions else "ns")
             self.notes.append(
                 f"assuming that times are in {unit} (change this with --columns unit=)"
             )
@@ -774,47 +862,34 @@ class _TableReader:
             for f, m in suffixes.items()
         }
 
-    def _read_time(self, record: TableRecord, field: str, unit: int) -> int | None:
-        """Parse a row's time cell into nanoseconds, or return None for a missing end time.
+    def _read_time_column(self, field: str, unit: int, rows: Sequence[int]) -> list[Any]:
+        """Parse the time cells of `rows` into nanoseconds, with None for a missing end time.
 
         A plain number is multiplied by `unit`, which is in nanoseconds.
         """
-        cell = self._cell(record, field)
-        if field == "end" and _is_null(cell):
-            return None
-        try:
-            return parse_time_ns(str(cell), unit)
-        except (ValueError, OverflowError):
-            message = (
-                f"{self.field_columns[field]} is {cell!r}: expected a number or an ISO 8601 time"
-            )
-            raise self._record_error(record, f"{message}") from None
+        cells = _take(self._column(field), rows)
+        times = parse_time_column(cells, unit)
+        for row, cell, time in zip(rows, cells, times, strict=True) if None in times else ():
+            if time is None and not (field == "end" and is_null(cell)):
+                raise self._row_error(
+                    row,
+                    f"{self.field_columns[field]} is {cell!r}: expected a number or an "
+                    "ISO 8601 time",
+                )
+        return times
 
 
-class _Numeral(str):
-    """A number as it is spelled in a cell."""
-
-    __slots__ = ()
-
-
-def _iter_numerals(value: Any) -> Iterator[_Numeral]:
-    if isinstance(value, _Numeral):
-        yield value
-    elif isinstance(value, (list, dict)):
-        for item in value.values() if isinstance(value, dict) else value:
-            yield from _iter_numerals(item)
-
-
-def _stored_part(f: str, argument: Any) -> Any:
-    """Return the part of an operation's argument that it stores, or None if it stores nothing."""
+def _stored_parts(f: str, argument: Any) -> list[Any]:
+    """Return the part of an argument that is stored, if any, followed by a transaction's keys."""
     if f in _READ_OPS or f in ("contains", "remove"):
-        return None
+        return []
     if f == "cas" and isinstance(argument, list):
-        return argument[1:]
+        return [argument[1:]]
     if f == "txn" and isinstance(argument, list):
-        parts = (part for part in argument if isinstance(part, list) and len(part) == 3)
-        return [value for name, _, value in parts if name not in ("r", "read")]
-    return argument
+        steps = [step for step in argument if isinstance(step, list) and len(step) == 3]
+        values = [value for name, _, value in steps if name not in ("r", "read")]
+        return [values, [key for _, key, _ in steps]]
+    return [argument]
 
 
 def is_read_only_txn(value: Any) -> bool:
@@ -823,74 +898,6 @@ def is_read_only_txn(value: Any) -> bool:
     return is_list and all(
         isinstance(part, list) and len(part) == 3 and part[0] == "r" for part in value
     )
-
-
-def _parse_numeral(text: str) -> int | float | str:
-    """Convert a JSON number to an exact int if it is whole, and otherwise to a float.
-
-    A number beyond the range of a float stays text.
-    """
-    number = float(text)
-    if abs(number) == float("inf"):
-        return text
-    if not number.is_integer() or number == 0:
-        return number or 0
-    exact = Decimal(text)
-    return int(exact) if exact == int(exact) else int(number)
-
-
-def parse_cell(cell: Any, parse_number: Callable[[str], Any] = _parse_numeral) -> Any:
-    """Parse a table cell as JSON or a Python literal, so that 1, 1.0 and "1" all become 1.
-
-    Without this, a store that is given 1 and returns "1" would cause a false positive.
-    `parse_number` converts the text of each number.
-
-    >>> [parse_cell(cell) for cell in ("1", "1.0", '"1"', "007", "NULL", '["1", 2.5]')]
-    [1, 1, 1, '007', None, [1, 2.5]]
-    """
-    if type(cell) in (int, float):
-        return parse_number(repr(cell)) if _JSON_NUMBER.fullmatch(repr(cell)) else cell
-    if isinstance(cell, list):
-        return [parse_cell(item, parse_number) for item in cell]
-    if isinstance(cell, dict):
-        return {name: parse_cell(item, parse_number) for name, item in cell.items()}
-    if not isinstance(cell, str):
-        return cell
-    if _JSON_NUMBER.fullmatch(cell):
-        is_id = type(cell) is str and re.fullmatch(r"\d+[eE]\d+", cell)  # "12e3" may be a hex ID.
-        return cell if is_id else parse_number(str(cell))
-    if re.fullmatch(r"\{[\w,.-]*\}", cell):  # A PostgreSQL array.
-        return parse_cell(re.findall(r"[^{},]+", cell), parse_number)
-    with suppress(*JSON_DECODE_ERRORS):
-        msgspec.json.decode(cell)  # This rejects what only Python's decoder accepts, such as NaN.
-        return parse_cell(json.loads(cell, parse_float=_Numeral), parse_number)
-    if cell[:1] in ("[", "("):  # A Python list or tuple.
-        with suppress(*JSON_DECODE_ERRORS, *_LITERAL_EVAL_ERRORS), catch_warnings():
-            simplefilter("ignore")
-            items = msgspec.json.decode(msgspec.json.encode(ast.literal_eval(cell)))
-            return parse_cell(items, parse_number)
-    return _LITERALS.get(cell, cell)
-
-
-def parse_time_ns(text: str, unit: int) -> int:
-    """Parse a number or an ISO 8601 time into nanoseconds, without losing precision.
-
-    A number is multiplied by `unit`, which is in nanoseconds. The default time zone is UTC.
-
-    Raises:
-        ValueError: If `text` is neither.
-
-    >>> parse_time_ns("1790000000.000000001", 10**9)
-    1790000000000000001
-    >>> parse_time_ns("1970-01-01 01:00:01.5+01:00", 1)
-    1500000000
-    """
-    if _NUMBER.fullmatch(text):
-        return int(Decimal(text) * unit)
-    fraction = _FRACTION.search(text)
-    date = datetime.fromisoformat(_FRACTION.sub("", text).removesuffix(" UTC"))
-    seconds = int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())
-    return seconds * 10**9 + (int(fraction[1][:9].ljust(9, "0")) if fraction else 0)
 
 
 def _guess_delimiter(line: str) -> str:
@@ -908,15 +915,3 @@ def _normalize_column_name(name: str) -> str:
     ('start_time', 'end')
     """
     return _UNIT_SUFFIX.sub("", _to_snake_case(name))
-
-
-def _is_empty(cell: Any) -> bool:
-    return cell is None or cell == ""
-
-
-def _is_null(cell: Any) -> bool:
-    return _LITERALS.get(str(cell), cell) is None
-
-
-def _parse_boolean(cell: Any) -> Any:
-    return _BOOLEAN_SPELLINGS.get(str(cell).lower(), cell)

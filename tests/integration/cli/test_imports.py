@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import weaklink
-from weaklink.checker.base.kernels import EXTENSION_MODULES, extension_path
+from weaklink.harness.base.kernels import EXTENSION_MODULES, extension_path
 from weaklink.harness.drivers.process_sim.driver import CONTROLLER_MODULE, PRELOADED_PACKAGES
 
 pytestmark = pytest.mark.quick

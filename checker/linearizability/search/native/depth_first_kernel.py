@@ -1,4 +1,4 @@
-"""The inner loops of the depth-first search in depth_first.py. See checker/base/kernels.py."""
+"""The inner loops of the depth-first search in depth_first.py. See harness/base/kernels.py."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from weaklink.checker.models import base as models
 try:
     import cython
 except ImportError:
-    from weaklink.checker.base import cython_fallback as cython  # type: ignore[no-redef]
+    from weaklink.harness.base import cython_fallback as cython  # type: ignore[no-redef]
 
 if cython.compiled:
-    from cython.cimports.weaklink.checker.base.c_types import (
+    from cython.cimports.weaklink.harness.base.c_types import (
         Int32Array,
         Int32Matrix,
         UInt64Array,
@@ -27,7 +27,7 @@ if cython.compiled:
         uint64,
     )
 else:
-    from weaklink.checker.base.c_types import (
+    from weaklink.harness.base.c_types import (
         Int32Array,
         Int32Matrix,
         UInt64Array,

@@ -1,4 +1,4 @@
-"""The inner loops of the frontier search in frontier.py. See checker/base/kernels.py.
+"""The inner loops of the frontier search in frontier.py. See harness/base/kernels.py.
 
 A configuration is a *row* of 64-bit words: `width` words for each of the masks `done`, `good` and
 `used` (see search/frontier.py), then the state, then a link to the next row in its hash chain.
@@ -16,10 +16,10 @@ from weaklink.checker.models import base as models
 try:
     import cython
 except ImportError:
-    from weaklink.checker.base import cython_fallback as cython  # type: ignore[no-redef]
+    from weaklink.harness.base import cython_fallback as cython  # type: ignore[no-redef]
 
 if cython.compiled:
-    from cython.cimports.weaklink.checker.base.c_types import (
+    from cython.cimports.weaklink.harness.base.c_types import (
         Int32Array,
         Int32Matrix,
         Int64Array,
@@ -32,7 +32,7 @@ if cython.compiled:
         uint64,
     )
 else:
-    from weaklink.checker.base.c_types import (
+    from weaklink.harness.base.c_types import (
         Int32Array,
         Int32Matrix,
         Int64Array,

@@ -1,4 +1,4 @@
-"""The inner loops that build the tables of tables.py. See checker/base/kernels.py."""
+"""The inner loops that build the tables of tables.py. See harness/base/kernels.py."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from weaklink.harness.history import integer_encoding
 try:
     import cython
 except ImportError:
-    from weaklink.checker.base import cython_fallback as cython  # type: ignore[no-redef]
+    from weaklink.harness.base import cython_fallback as cython  # type: ignore[no-redef]
 
 if cython.compiled:
-    from cython.cimports.weaklink.checker.base.c_types import (
+    from cython.cimports.weaklink.harness.base.c_types import (
         Int32Array,
         Int32Matrix,
         Int64Array,
@@ -28,7 +28,7 @@ if cython.compiled:
         int64,
     )
 else:
-    from weaklink.checker.base.c_types import (
+    from weaklink.harness.base.c_types import (
         Int32Array,
         Int32Matrix,
         Int64Array,

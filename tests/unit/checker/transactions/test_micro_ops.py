@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from random import Random
 from typing import Any
+from unittest.mock import patch
 
 import numpy as np
 import pytest
 
-from tests.support.fakes import transactional_database
 from tests.support.oracles import isolation_levels
 from tests.support.seeds import Seeds
 from tests.unit.checker.transactions.test_list_append_differential import random_list_append_history
-from weaklink.checker.base.op_queries import MalformedHistoryError
+from weaklink.checker.base.op_queries import MalformedHistoryError, value_key
 from weaklink.checker.transactions.micro_ops import TransactionTable, parse_transactions
 from weaklink.checker.transactions.reads_from import build_reads_from
 from weaklink.harness.history import history as history_module
@@ -66,7 +67,7 @@ def test_columnar_and_line_by_line_parsing_agree(
             line["value"] = with_integer_keys(line["value"])
         text = "".join(json.dumps(line, separators=separators) + "\n" for line in lines)
         loaded = load_jsonl(text, tmp_path)
-        assert loaded.columns is not None and loaded.columns.micro_ops is not None
+        assert loaded.columns is not None and len(loaded.columns.micro_ops.line)
         plain = History(list(loaded.ops))
         columnar, by_line = parse_transactions(loaded), parse_transactions(plain)
         assert normalize(columnar) == normalize(by_line)
@@ -90,18 +91,43 @@ def test_list_keys_are_inferred_from_reads_alone(
     assert parsed.is_list_append == (read_value != "1")
 
 
-def test_string_keys_fall_back_to_line_by_line_parsing(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("write", ["append", "w"])
+def test_keys_and_values_of_any_type_are_parsed_from_columns(
+    write: str, seeds: Seeds, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(history_module, "COLUMNAR_MIN_BYTES", 0)
-    # This history has string keys.
-    history = transactional_database.generate_history(
-        transactional_database.SerializableStore, 1, 30
-    )
-    text = b"".join(map(encode_jsonl_line, history.ops)).decode()
-    assert normalize(parse_transactions(load_jsonl(text, tmp_path))) == normalize(
-        parse_transactions(history)
-    )
+    maps = [{"a": 1, "b": 2}, {"b": 2, "a": 1}]
+    values = [0, 1, 1.0, "1", True, -3, 2**59, -(2**59), 2**70, [1], [1.0], None, *maps]
+    for seed in seeds(40):
+        rng = Random(seed)
+        pool = rng.sample(values, rng.randint(1, len(values)))
+        txns: list[Any] = [[]]
+        for _ in range(8):
+            read = rng.choices(pool, k=rng.randrange(4)) if write == "append" else rng.choice(pool)
+            txns.append([[write, *rng.choices(pool, k=2)], ["r", rng.choice(pool), read]])
+        rows = (
+            {"process": 0, "type": t, "f": "txn", "value": v}
+            for v in txns
+            for t in ("invoke", "ok")
+        )
+        loaded = load_jsonl("\n".join(map(json.dumps, rows)), tmp_path)
+        expected = parse_transactions(History(list(loaded.ops)))
+        with patch("weaklink.checker.transactions.micro_ops._parse_ops", None):
+            actual = parse_transactions(loaded)
+        assert renumber_ids(actual) == renumber_ids(expected)
+
+
+def renumber_ids(txns: TransactionTable) -> list[Any]:
+    """Describe each micro-operation, with keys and values numbered by first appearance."""
+    keys, values, result = dict[int, int](), {0: 0}, []
+    for key, is_write, value, size in zip(
+        txns.key, txns.is_write, txns.value, txns.size, strict=True
+    ):
+        ids = txns.elements[value:][:size] if txns.is_list_append and not is_write else [value]
+        assert all(0 <= i < txns.value_count for i in ids)
+        numbers = [values.setdefault(i, len(values)) for i in ids]
+        result.append((keys.setdefault(key, len(keys)), value_key(txns.key_names[key]), numbers))
+    return result
 
 
 @pytest.mark.parametrize(

@@ -8,9 +8,10 @@ import re
 from contextlib import suppress
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec import UNSET
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from tests.support.generators.any_model import ModelHistoryGenerator
 from tests.support.seeds import Seeds
@@ -41,8 +42,12 @@ from weaklink.checker.models.base import (
 )
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel, VersionedRegisterModel
-from weaklink.harness.history.formats.jsonl_columnar import read_columns
-from weaklink.harness.history.history import Call, History, encode_jsonl_line as line
+from weaklink.harness.history.history import (
+    Call,
+    History,
+    encode_jsonl_line as line,
+    try_build_columnar,
+)
 from weaklink.harness.history.integer_encoding import object_code
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, Op
 
@@ -214,10 +219,10 @@ def small_value_history(rng: random.Random, *, keys: int, pairs: bool) -> Histor
 
 def reload_as_columns(history: History) -> History:
     """Serialize `history` as JSON lines, and read it back with the columnar reader."""
-    ops = [replace(op, error=op.error[0]) if type(op.error) is list else op for op in history.ops]
-    found = read_columns(b"".join(map(line, ops)))
+    ops = msgspec.json.Decoder(Op).decode_lines(b"".join(map(line, history.ops)))
+    found = try_build_columnar(map(astuple, ops), "history", None)
     assert found is not None
-    return History.from_columns(*found)
+    return found
 
 
 @pytest.mark.parametrize("keys", [1, 3, 9])

@@ -389,3 +389,37 @@ def test_current_jepsen_log_formats_are_parsed(prefix: str | None) -> None:
     assert history.line_number(1) == 3
     with pytest.raises(UserError, match="h:3: "):
         load_text("\n".join(lines)[: -len(messages[2]) + 4])
+
+
+@pytest.mark.parametrize(
+    "ids",
+    [
+        ("1.1", "1.10"),
+        ("1", "1.0"),
+        ("0", "-0"),
+        ("[2.5]", "[2.50]"),
+        ("0.1", "0.10000000000000001"),
+    ],
+)
+@pytest.mark.parametrize(
+    "table",
+    [
+        "op,value,start,end\ngenerate,{0},1,2\ngenerate,{1},3,4\ngenerate,{1},5,6",
+        "op,output,start,end\ngenerate,{0},1,2\ngenerate,{1},3,4\ngenerate,{1},5,6",
+        "process,type,op,value\n"
+        + "".join(f"0,invoke,generate,\n0,ok,generate,{{{i}}}\n" for i in (0, 1, 1)),
+        "op;value;start;end\n"
+        + "".join(f'txn;[["r", "{{{min(i, 1)}}}", 5]];{i};{i}\n' for i in range(3)),
+    ],
+    ids=["value", "output", "events", "transaction keys"],
+)
+def test_identifiers_are_equal_only_if_spelled_alike(table: str, ids: tuple[str, str]) -> None:
+    history = load_text(table.format(*ids))
+    first, second, third = (call.result for call in history.calls)
+    assert first != second == third
+
+
+def test_transaction_key_does_not_make_a_value_a_label() -> None:
+    table = 'op;value;start;end\ntxn;[["w", 1, 1.0]];1;2\ntxn;[["r", 1, 1]];3;4'
+    history = load_text(table)
+    assert [call.result[0][2] for call in history.calls] == [1, 1]

@@ -20,16 +20,16 @@ from tests.conftest import NEEDS_COMPILED_KERNELS
 from tests.support.kernel_transcript import record_transcript
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
-from weaklink.checker.base import kernels
-from weaklink.checker.base.c_types import mix_hash
 from weaklink.checker.transactions.graph_kernels import build_adjacency, propagate_clocks
+from weaklink.harness.base import kernels
+from weaklink.harness.base.c_types import mix_hash
 from weaklink.harness.cli.main import main
 
 UNCOMPILED_TRANSCRIPT_SCRIPT = """
 import sys
 sys.modules["cython"] = None  # Makes the import fail, as if Cython were not installed.
 from tests.support.kernel_transcript import record_transcript
-from weaklink.checker.base.kernels import KERNEL_MODULES
+from weaklink.harness.base.kernels import KERNEL_MODULES
 assert all(sys.modules[name].__file__.endswith(".py") for name in KERNEL_MODULES)
 print(*record_transcript(list(map(int, sys.argv[1:]))), sep="\\n")
 """
@@ -86,7 +86,7 @@ def test_hash_spreads_small_values_across_many_keys() -> None:
 
 
 @pytest.fixture
-def checker_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def source_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Copy the loader and the kernels' sources, and create empty files as their extensions."""
     monkeypatch.delenv("WEAKLINK_NATIVE", raising=False)
     sources = map(kernels.source_path, kernels.KERNEL_MODULES)
@@ -94,30 +94,32 @@ def checker_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         copy = tmp_path / path.resolve().relative_to(ROOT)
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(path, copy)
-    loader = run_loader(tmp_path / "checker")
+    loader = run_loader(tmp_path)
     loader["EXTENSION_DIR"].mkdir()
     for name in kernels.EXTENSION_MODULES:
         loader["extension_path"](name).touch()
-    return tmp_path / "checker"
+    return tmp_path
 
 
-def run_loader(checker_dir: Path) -> dict[str, Any]:
-    return runpy.run_path(str(checker_dir / "base/kernels.py"))
+def run_loader(root: Path) -> dict[str, Any]:
+    return runpy.run_path(str(root / "harness/base/kernels.py"))
 
 
-@pytest.mark.parametrize("source", ["base/c_types.pxd", "transactions/graph_kernels.py"])
-def test_extensions_are_not_used_after_a_source_is_edited(checker_copy: Path, source: str) -> None:
-    assert run_loader(checker_copy)["_ExtensionFinder"].find_spec(kernels.KERNEL_MODULES[0])
-    with (checker_copy / source).open("a") as file:
+@pytest.mark.parametrize(
+    "source", ["harness/base/c_types.pxd", "checker/transactions/graph_kernels.py"]
+)
+def test_extensions_are_not_used_after_a_source_is_edited(source_copy: Path, source: str) -> None:
+    assert run_loader(source_copy)["_ExtensionFinder"].find_spec(kernels.KERNEL_MODULES[0])
+    with (source_copy / source).open("a") as file:
         file.write("# edited\n")
-    loader = run_loader(checker_copy)
+    loader = run_loader(source_copy)
     assert not any(map(loader["_ExtensionFinder"].find_spec, kernels.EXTENSION_MODULES))
     assert "older than its sources" in loader["explain_uncompiled_kernels"]()
 
 
-def test_no_extension_is_used_if_one_is_missing(checker_copy: Path) -> None:
-    run_loader(checker_copy)["extension_path"](kernels.SHARED_MODULE).unlink()
-    loader = run_loader(checker_copy)
+def test_no_extension_is_used_if_one_is_missing(source_copy: Path) -> None:
+    run_loader(source_copy)["extension_path"](kernels.SHARED_MODULE).unlink()
+    loader = run_loader(source_copy)
     assert not any(map(loader["_ExtensionFinder"].find_spec, kernels.EXTENSION_MODULES))
     assert "Install a C compiler" in loader["explain_uncompiled_kernels"]()
 

@@ -1,9 +1,9 @@
-"""Load the checker's compiled kernels, if they were built from the current sources.
+"""Load the compiled kernels, if they were built from the current sources.
 
-A *kernel* is an inner loop of the checker. Each kernel module is ordinary Python in Cython's
-pure-Python mode, and hatch_build.py compiles it when Weaklink is installed. The name of each
-extension module contains a digest of all kernel sources. After a source is edited, the old
-extensions are therefore not found, and the sources run uncompiled until they are built again.
+A *kernel* is an inner loop of the checker or of a history reader. Each kernel module is ordinary
+Python in Cython's pure-Python mode, and hatch_build.py compiles it when Weaklink is installed. The
+name of each extension module contains a digest of all kernel sources. After a source is edited, the
+old extensions are therefore not found, and the sources run uncompiled until they are built again.
 
 A kernel must behave in the same way in C and in Python:
 
@@ -31,26 +31,29 @@ from pathlib import Path
 KERNEL_MODULES = (  # The slowest to compile come first.
     "weaklink.checker.linearizability.search.native.frontier_kernel",
     "weaklink.checker.transactions.graph_kernels",
+    "weaklink.harness.history.column_kernels",
+    "weaklink.harness.history.formats.edn_scanner",
     "weaklink.checker.linearizability.search.native.table_kernels",
     "weaklink.checker.linearizability.monitors.failed_cas",
     "weaklink.checker.linearizability.encode.encoding_kernels",
     "weaklink.checker.linearizability.monitors.register_zones",
     "weaklink.checker.linearizability.search.native.depth_first_kernel",
+    "weaklink.harness.history.formats.cell_kernels",
 )
 # Cython generates this module. It has the support code that each kernel would otherwise repeat.
-SHARED_MODULE = "weaklink.checker.base.cython_shared"
+SHARED_MODULE = "weaklink.harness.base.cython_shared"
 EXTENSION_MODULES = (*KERNEL_MODULES, SHARED_MODULE)
 SLOWDOWN = "long or highly concurrent histories are checked up to 100 times more slowly"
 
 # Links are not resolved, because the simulator preloads only modules below the package's path.
-_CHECKER_DIR = Path(__file__).absolute().parents[1]
-C_TYPES_PATH = _CHECKER_DIR / "base/c_types.pxd"
-EXTENSION_DIR = _CHECKER_DIR / "_compiled"
+_PACKAGE_DIR = Path(__file__).absolute().parents[2]
+C_TYPES_PATH = _PACKAGE_DIR / "harness/base/c_types.pxd"
+EXTENSION_DIR = _PACKAGE_DIR / "harness/_compiled"
 
 
 def source_path(module: str) -> Path:
     """Return the source file of one of the KERNEL_MODULES."""
-    return _CHECKER_DIR.joinpath(*module.split(".")[2:]).with_suffix(".py")
+    return _PACKAGE_DIR.joinpath(*module.split(".")[1:]).with_suffix(".py")
 
 
 def extension_path(module: str) -> Path:
@@ -108,4 +111,5 @@ class _ExtensionFinder:
 
 def install_extension_finder() -> None:
     """Make `import` prefer the compiled kernels. No file is read until a kernel is imported."""
-    sys.meta_path.insert(0, _ExtensionFinder)
+    if _ExtensionFinder not in sys.meta_path:
+        sys.meta_path.insert(0, _ExtensionFinder)
