@@ -6,8 +6,8 @@ integer_encoding.py defines the codes of values, and columnar.py describes the c
 
 from __future__ import annotations
 
-import marshal
 from array import array
+from marshal import dumps
 from typing import Any
 
 from msgspec import UNSET
@@ -116,7 +116,7 @@ class ObjectTable:
         if type(value) is not str:
             if isinstance(value, (list, dict, frozenset)) and len(value) > MAX_SHARED_LENGTH:
                 return self._store(value)
-            identity = marshal.dumps(value, 2)  # Later versions depend on reference counts.
+            identity = dumps(value, 2)  # Later versions of marshal depend on reference counts.
         code: Any = self._codes.get(identity)
         if code is None:
             code = self._store(value)

@@ -75,6 +75,16 @@ class CsvColumns:
             self.columns[i].append(cell)
 
 
+def read_common_cell(cells: list[Any], read_other: Any, row: Any) -> Any:
+    """Return `cells[row]` as a positive integer or null, or else return `read_other(row)`."""
+    text: str = cells[row]
+    if text in ("", "null"):
+        return None
+    if len(text) < 20 and text[0] != "0" and _skip_digits(text, 0) == len(text):
+        return int(text)
+    return read_other(row)
+
+
 def convert_leaves(value: Any, convert: Any) -> Any:
     """Apply `convert` to the strings and large integers in decoded JSON, in place.
 

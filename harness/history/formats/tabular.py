@@ -21,7 +21,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import HistoryError
-from weaklink.harness.history.formats.cell_kernels import CsvColumns
+from weaklink.harness.history.formats.cell_kernels import CsvColumns, read_common_cell
 from weaklink.harness.history.formats.column_mapping import (
     DEFAULT_COLUMN_NAMES,
     NANOS_PER_UNIT,
@@ -755,7 +755,7 @@ class TableEvents:
             except RecursionError:
                 raise self._row_error(row, "nested too deeply") from None
 
-        return read
+        return partial(read_common_cell, cells, read)
 
     def _read_value(self, row: int, field: str) -> Any:
         """Return the parsed value of a row's cell in the column for `field`, such as "value".

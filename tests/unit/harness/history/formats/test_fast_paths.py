@@ -22,6 +22,7 @@ from tests.support.seeds import Seeds
 from weaklink.checker.linearizability.encode.op_classes import identify_value
 from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.formats import edn_history, file_loader
+from weaklink.harness.history.formats.cell_kernels import read_common_cell
 from weaklink.harness.history.formats.edn import EdnReader
 from weaklink.harness.history.formats.table_cells import (
     create_cell_parser,
@@ -122,6 +123,8 @@ def test_cell_parser_agrees_with_parse_cell(labels: tuple[str, ...], seeds: Seed
         for cell in (text, mutate_text(text, rng)):
             expected = parse_cell(cell, lambda n: n if n in labels else parse_numeral(n))
             assert with_types(parse(cell)) == with_types(expected), cell
+            if (common := read_common_cell([cell], lambda _: ..., 0)) is not ...:
+                assert with_types(common) == with_types(expected), cell
 
 
 def test_time_column_agrees_with_parse_time_ns(seeds: Seeds) -> None:
