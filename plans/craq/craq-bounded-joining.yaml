@@ -9,7 +9,7 @@ workload: {name: kv, keys: 3, round_robin_reads: true, read_mode: bounded, bound
 nemesis:
   - {fault: kill, targets: [middle, one, head, tail], at: 1s, duration: 1s, every: 2500ms}
   - {fault: slow, targets: all, delay: 50ms, jitter: 20ms, clients: false, at: 500ms, duration: 9s, every: 10s}
-time_limit: 20s
+time_limit: 30s    # few compare-and-sets succeed, and a verdict needs ten
 concurrency: 16
 rate: 200
 thresholds: {min_ok_ops_during_faults: 0, reads_per_node: 0}
