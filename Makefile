@@ -51,7 +51,7 @@ night: .venv/ready-dev
 	@mkdir -p results
 	@$(TESTS) --night $(BUDGET) --basetemp results/night -o tmp_path_retention_policy=failed
 
-claims: .venv/ready
+claims: .venv/ready-dev
 	@$(BIN)/python -m bench.papers --table docs/benchmarks/papers.md
 
 format: .venv/ready-dev

@@ -65,7 +65,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with: {python-version: "3.11"}
-      - run: make .venv/ready
+      - run: make .venv/ready-dev
       - name: Measure the claims of the lectures and papers
         timeout-minutes: 45
         run: .venv/bin/python -m bench.papers

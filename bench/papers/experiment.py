@@ -343,7 +343,7 @@ def count_reads_by_node(run: ExperimentRun) -> Counter[str]:
 
 
 def find_detecting_seed(
-    runner: ExperimentRunner, plan: str, bug_override: str, checker: str, max_seeds: int = 40
+    runner: ExperimentRunner, plan: str, bug_override: str, checker: str, max_seeds: int = 100
 ) -> int:
     """Return the first seed for which `checker` detects a seeded bug, or 0 if none does.
 
