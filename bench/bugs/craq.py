@@ -12,7 +12,49 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from bench.bugs import craq_features
+from bench.bugs.craq_features import (
+    AbortsUnilaterally,
+    AcceptsDuringHandover,
+    AnnouncesBeforeLogged,
+    CountsFromNewest,
+    DeliversEarly,
+    DeliversTwice,
+    DuplicatesTxnMessages,
+    FallsBackToClean,
+    ForgetsAborts,
+    ForgetsGrants,
+    ForgetsRequests,
+    ForgetsRestart,
+    ForgetsReturnedVersions,
+    HandsOverClean,
+    IgnoresLease,
+    IgnoresMissingVersion,
+    KeepsMovedKeys,
+    KeepsOldChainLog,
+    KeepsOwnRequests,
+    LocksNothing,
+    LocksOnlyWrites,
+    MovesLockedKeys,
+    MovesOneKeyPerChunk,
+    NewHeadAborts,
+    OrdersBeforeCatchUp,
+    QueriesTailDuringMove,
+    ReadsDuringPrepare,
+    ReappliesDelivery,
+    RemovesBeforeLeaseEnds,
+    RenewsLeaving,
+    ReportsMoveEarly,
+    ResetsMovedVersions,
+    ServesMovedKeys,
+    ServesWhileJoining,
+    ShortVoteTimeout,
+    SkipsWriteOnlyVotes,
+    SyncsSuccessorEarly,
+    TransfersOnlyNewest,
+    TreatsCatchUpAsFresh,
+    TrustsLayout,
+    VotesBeforeLogged,
+)
 from bench.bugs.inject import (
     INVARIANTS,
     SystemPatch,
@@ -161,7 +203,7 @@ class AcksEarly(CraqNode):
 class TailAppliesLater(CraqNode):
     """Acknowledges updates on arrival at the tail, but applies them only at the next tick."""
 
-    read_path_type = craq_features.ReadsDuringPrepare
+    read_path_type = ReadsDuringPrepare
     last_replied_seq = 0
 
     def commit_at_tail(self, now: Nanos) -> list[Effect]:
@@ -415,7 +457,7 @@ class PromotedDirty(TracksPromotion):
     Reads therefore return the older clean version.
     """
 
-    read_path_type = craq_features.ReadsDuringPrepare
+    read_path_type = ReadsDuringPrepare
 
     def commit_at_tail(self, now: Nanos) -> list[Effect]:
         effects: list[Effect] = []
@@ -854,26 +896,26 @@ VARIANTS: dict[str, SeededVariant] = {
     "backprop-latest-only": safety_bug(
         "a joining head receives only the newest version of each key",
         patch_node(
-            read_path_type=craq_features.FallsBackToClean,
-            catch_up_type=craq_features.TransfersOnlyNewest,
+            read_path_type=FallsBackToClean,
+            catch_up_type=TransfersOnlyNewest,
         ),
         "craq-join-head",
         caught_by=INVARIANTS,
     ),
     "joining-head-orders": safety_bug(
         "a joining head orders updates before catching up with its successor",
-        patch_node(craq_features.OrdersBeforeCatchUp),
+        patch_node(OrdersBeforeCatchUp),
         "craq-join-head",
         caught_by=INVARIANTS,
     ),
     "joining-head-answers": safety_bug(
         "a joining node serves reads before catching up with its neighbor",
-        patch_node(craq_features.ServesWhileJoining),
+        patch_node(ServesWhileJoining),
         "craq-join-head",
     ),
     "joining-middle-greets": safety_bug(
         "a node that joins in the middle truncates its successor's log before catching up",
-        patch_node(catch_up_type=craq_features.SyncsSuccessorEarly),
+        patch_node(catch_up_type=SyncsSuccessorEarly),
         "craq-join-middle",
         caught_by=INVARIANTS,
     ),
@@ -912,7 +954,7 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "ack-deletes-newer": safety_bug(
         "acknowledging a version deletes newer versions",
-        _patch_cell(AckDeletesNewer, read_path_type=craq_features.FallsBackToClean),
+        _patch_cell(AckDeletesNewer, read_path_type=FallsBackToClean),
         "craq-slow-replica",
     ),
     "gc-early": safety_bug(
@@ -951,173 +993,167 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "bound-without-lease": safety_bug(
         "the staleness of a clean value ignores lease expiry",
-        patch_node(staleness_type=craq_features.IgnoresLease),
+        patch_node(staleness_type=IgnoresLease),
         "craq-bounded",
         caught_by="bounded-staleness",
     ),
     "bound-from-newest": safety_bug(
         "the staleness of a dirty key is measured from its newest version instead of its oldest",
-        patch_node(staleness_type=craq_features.CountsFromNewest),
+        patch_node(staleness_type=CountsFromNewest),
         "craq-bounded-joining",
         caught_by="bounded-staleness",
     ),
     "joining-counts-as-new": safety_bug(
         "a joining node treats old entries as fresh when it catches up",
-        patch_node(craq_features.TreatsCatchUpAsFresh),
+        patch_node(TreatsCatchUpAsFresh),
         "craq-bounded-joining",
         caught_by="bounded-staleness",
     ),
     "restart-goes-back": safety_bug(
         "a restarted replica returns older versions than before the restart",
-        patch_node(staleness_type=craq_features.ForgetsRestart),
+        patch_node(staleness_type=ForgetsRestart),
         "craq-eventual-steady",
         caught_by="bounded-staleness",
     ),
     "told-goes-back": safety_bug(
         "a replica returns an older version than the tail has already reported to it",
-        patch_node(staleness_type=craq_features.ForgetsReturnedVersions),
+        patch_node(staleness_type=ForgetsReturnedVersions),
         "craq-eventual-steady",
         caught_by="bounded-staleness",
     ),
     "manager-forgets-grants": safety_bug(
         "a restarted manager does not wait for the leases that it granted earlier",
-        patch_manager(craq_features.ForgetsGrants),
+        patch_manager(ForgetsGrants),
         "craq-lone-manager",
     ),
     "leaving-is-renewed": safety_bug(
         "a node's lease is renewed while the layout that removes it is being written",
-        patch_manager(craq_features.RenewsLeaving),
+        patch_manager(RenewsLeaving),
         "craq-left-out",
     ),
     "commit-before-all-voted": safety_bug(
         "a transaction commits without the votes of chains that it only writes to",
-        patch_node(two_phase_commit_type=craq_features.SkipsWriteOnlyVotes),
+        patch_node(two_phase_commit_type=SkipsWriteOnlyVotes),
         "shard-txn",
         caught_by="transactions",
     ),
     "abort-forgotten": safety_bug(
         "a chain that votes after an abort receives a commit decision",
-        patch_node(two_phase_commit_type=craq_features.ForgetsAborts),
+        patch_node(two_phase_commit_type=ForgetsAborts),
         "shard-txn",
         caught_by=INVARIANTS,
     ),
     "coordinator-forgets": safety_bug(
         "the coordinator announces a decision before committing it in its own chain",
-        patch_node(two_phase_commit_type=craq_features.AnnouncesBeforeLogged),
+        patch_node(two_phase_commit_type=AnnouncesBeforeLogged),
         "shard-txn-heads",
         caught_by=INVARIANTS,
     ),
     "vote-before-commit": safety_bug(
         "a chain votes yes before its prepare record is committed",
-        patch_node(two_phase_commit_type=craq_features.VotesBeforeLogged),
+        patch_node(two_phase_commit_type=VotesBeforeLogged),
         "shard-txn-heads",
         caught_by="transactions",
     ),
     "keys-not-locked": safety_bug(
         "updates ignore the locks of cross-chain transactions",
-        _patch_cell(
-            craq_features.IgnoresMissingVersion, two_phase_commit_type=craq_features.LocksNothing
-        ),
+        _patch_cell(IgnoresMissingVersion, two_phase_commit_type=LocksNothing),
         "shard-txn",
         caught_by="transactions",
     ),
     "reads-not-locked": safety_bug(
         "a cross-chain transaction does not lock the keys that it only reads: long fork",
-        patch_node(store_type=craq_features.LocksOnlyWrites),
+        patch_node(store_type=LocksOnlyWrites),
         "shard-txn-slow",
         caught_by="transactions",
     ),
     "voter-gives-up": safety_bug(
         "a chain that has voted aborts unilaterally after two seconds without a decision",
-        patch_node(two_phase_commit_type=craq_features.AbortsUnilaterally),
+        patch_node(two_phase_commit_type=AbortsUnilaterally),
         "shard-txn-storm",
         caught_by=INVARIANTS,
     ),
     "read-under-prepare": safety_bug(
         "reads return the old version while a cross-chain transaction is undecided",
-        patch_node(read_path_type=craq_features.ReadsDuringPrepare),
+        patch_node(read_path_type=ReadsDuringPrepare),
         "shard-txn-slow",
         caught_by="transactions",
     ),
     "spare-keeps-log": safety_bug(
         "a spare treats the log of its previous chain as a prefix of its new chain's log",
-        patch_node(craq_features.KeepsOldChainLog),
+        patch_node(KeepsOldChainLog),
         "craq-spare",
         caught_by=INVARIANTS,
     ),
     "removed-at-once": safety_bug(
         "a node is removed from a chain before its lease expires",
-        patch_manager(craq_features.RemovesBeforeLeaseEnds),
+        patch_manager(RemovesBeforeLeaseEnds),
         "craq-taken-out",
     ),
     "handover-early": safety_bug(
         "keys are sent to the target chain before the source chain commits the handover",
-        patch_node(migration_type=craq_features.DeliversEarly),
+        patch_node(migration_type=DeliversEarly),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-by-layout": safety_bug(
         "a replica determines key ownership from its cached layout instead of its log",
-        patch_node(migration_type=craq_features.TrustsLayout),
+        patch_node(migration_type=TrustsLayout),
         "shard-spread",
     ),
     "source-keeps-serving": safety_bug(
         "replicas keep serving reads of keys that have moved to another chain",
-        patch_node(
-            migration_type=craq_features.ServesMovedKeys, store_type=craq_features.KeepsMovedKeys
-        ),
+        patch_node(migration_type=ServesMovedKeys, store_type=KeepsMovedKeys),
         "shard-spread",
     ),
     "source-takes-behind": safety_bug(
         "the source chain accepts updates after logging the handover of their keys",
         patch_node(
-            migration_type=craq_features.AcceptsDuringHandover,
-            store_type=craq_features.KeepsMovedKeys,
+            migration_type=AcceptsDuringHandover,
+            store_type=KeepsMovedKeys,
         ),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-forgets-requests": safety_bug(
         "deduplication records do not move with their keys",
-        patch_node(store_type=craq_features.ForgetsRequests),
+        patch_node(store_type=ForgetsRequests),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-keeps-old-requests": safety_bug(
         "the target chain ignores newer deduplication records of clients that it already knows",
-        patch_node(store_type=craq_features.KeepsOwnRequests),
+        patch_node(store_type=KeepsOwnRequests),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "moved-said-early": safety_bug(
         "a migration is reported to the manager before it is committed",
-        patch_node(migration_type=craq_features.ReportsMoveEarly),
+        patch_node(migration_type=ReportsMoveEarly),
         "shard-storm",
         caught_by=INVARIANTS,
     ),
     "move-forgets-dirty": safety_bug(
         "dirty versions do not move with their keys",
-        patch_node(store_type=craq_features.HandsOverClean),
+        patch_node(store_type=HandsOverClean),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-resets-versions": safety_bug(
         "version numbers of moved keys restart from 1",
-        patch_node(migration_type=craq_features.ResetsMovedVersions),
+        patch_node(migration_type=ResetsMovedVersions),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-twice": safety_bug(
         "a duplicate migration chunk is applied again, overwriting newer writes",
-        patch_node(migration_type=craq_features.ReappliesDelivery),
+        patch_node(migration_type=ReappliesDelivery),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-under-lock": safety_bug(
         "keys move while an undecided transaction has them locked",
-        patch_node(
-            migration_type=craq_features.MovesLockedKeys, store_type=craq_features.KeepsMovedKeys
-        ),
+        patch_node(migration_type=MovesLockedKeys, store_type=KeepsMovedKeys),
         "shard-txn-move",
         caught_by=INVARIANTS,
     ),
@@ -1164,27 +1200,27 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "impatient-home": harmless_variant(
         "the coordinator waits only 200 ms for votes",
-        patch_node(two_phase_commit_type=craq_features.ShortVoteTimeout),
+        patch_node(two_phase_commit_type=ShortVoteTimeout),
     ),
     "heads-say-twice": harmless_variant(
         "every two-phase commit message is sent twice",
-        patch_node(two_phase_commit_type=craq_features.DuplicatesTxnMessages),
+        patch_node(two_phase_commit_type=DuplicatesTxnMessages),
     ),
     "new-head-aborts": harmless_variant(
         "a new head aborts the undecided transactions of the previous head",
-        patch_node(two_phase_commit_type=craq_features.NewHeadAborts),
+        patch_node(two_phase_commit_type=NewHeadAborts),
     ),
     "moves-by-ones": harmless_variant(
         "each migration chunk carries one key",
-        patch_node(migration_type=craq_features.MovesOneKeyPerChunk),
+        patch_node(migration_type=MovesOneKeyPerChunk),
     ),
     "delivers-twice": harmless_variant(
         "every migration chunk is sent twice",
-        patch_node(migration_type=craq_features.DeliversTwice),
+        patch_node(migration_type=DeliversTwice),
     ),
     "asks-at-every-move": harmless_variant(
         "every read of a migrating key queries the tail",
-        patch_node(migration_type=craq_features.QueriesTailDuringMove),
+        patch_node(migration_type=QueriesTailDuringMove),
     ),
     "shy-of-lease": harmless_variant(
         "replicas stop serving after three quarters of a lease", patch_node(EndsLeaseEarly)

@@ -11,6 +11,7 @@ import sys
 import time
 from importlib.machinery import SourceFileLoader
 from pathlib import Path
+from traceback import walk_tb
 from types import CodeType
 
 import msgspec
@@ -65,6 +66,11 @@ def _replace_sources(sources: dict[str, str]) -> None:
     SourceFileLoader.get_code = get_code  # type: ignore[assignment, method-assign]
 
 
+def _is_raised_in_system(error: Exception) -> bool:
+    modules = (frame.f_globals.get("__name__", "") for frame, _ in walk_tb(error.__traceback__))
+    return any(module.startswith("weaklink.systems.") for module in modules)
+
+
 def _search(request: TrialRequest) -> Detection | None:
     from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
     from weaklink.harness.runner import plan_loader
@@ -89,6 +95,8 @@ def _search(request: TrialRequest) -> Detection | None:
         try:
             result = run_plan(replace(plan, system=system), RunOptions(findings_only=True))
         except Exception as error:  # `fuzz` reports such a run as an error.
+            if not _is_raised_in_system(error):
+                raise
             return Detection(plan.seed, runs, round(time.process_time(), 2), repr(error))
         if result.exit_code not in passing:
             return Detection(plan.seed, runs, round(time.process_time(), 2), result.signature)
@@ -101,6 +109,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_CPU, (request.max_cpu_s, request.max_cpu_s))
     resource.setrlimit(resource.RLIMIT_AS, (MAX_MEMORY_BYTES, MAX_MEMORY_BYTES))
     tune_interpreter()
+    sys.path.append(str(Path.cwd()))  # For the seeded bugs of the checkout.
     _replace_sources(request.sources)
     if detection := _search(request):
         sys.stdout.buffer.write(msgspec.json.encode(detection))

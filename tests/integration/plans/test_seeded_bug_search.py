@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -38,7 +40,7 @@ def short_plan(name: str, **fields: object) -> Plan:
 
 def test_search_generates_the_plans_that_its_reproduce_command_does() -> None:
     searched = select_base_plans([*map(cli._load_sim_plan, _list_plan_names("zookeeper"))])
-    fuzzed = _load_base_plans(["zookeeper"], PlanOverrides(driver="sim"))
+    fuzzed, _ = _load_base_plans(["zookeeper"], PlanOverrides(driver="sim"))
     assert [plan.name for plan in searched] == [plan.name for plan in fuzzed]
 
 
@@ -155,3 +157,9 @@ class Crashing(ToySystem):
 def test_search_for_zookeeper_bugs_includes_every_recipe_bug() -> None:
     searched = _load_variants("zookeeper", _list_plan_names("zookeeper"))
     assert workload_bugs() and workload_bugs().keys() <= searched.keys()
+
+
+@pytest.mark.parametrize("system", ["craq", "raft", "zookeeper"])
+def test_seeded_bugs_load_outside_the_checkout(system: str, tmp_path: Path) -> None:
+    code = f"from weaklink.harness.runner import seeded_bugs; seeded_bugs.system_bugs({system!r})"
+    subprocess.run([sys.executable, "-I", "-c", code], cwd=tmp_path, check=True)
