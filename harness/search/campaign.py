@@ -86,13 +86,13 @@ class CampaignOptions(Struct, frozen=True):
     executor: ExecutorConfig
     junit_path: Path | None = None
 
-    def select_required_plans(self, plan_count: int, first: int = 0) -> set[int]:
-        """Return the indexes of the plans that this shard must run, in a rotation from `first`.
+    def select_required_plans(self, plan_count: int) -> set[int]:
+        """Return the indexes of the plans that this shard must run.
 
         A campaign without time only repeats one run, so it requires none.
         """
         turns = islice(self.executor.select_shard(range(sys.maxsize)), plan_count)
-        return {(first + turn) % plan_count for turn in turns} if self.max_time else set()
+        return {turn % plan_count for turn in turns} if self.max_time else set()
 
     def choose_first_seed(self) -> int:
         """Return the seed of the overrides, or a random seed if they have none."""

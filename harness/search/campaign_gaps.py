@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
+from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
+from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.history.op import OK
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.run_result import RunResult
 
+MIN_ATTEMPTS = 10  # Faults alone may well prevent fewer attempts of an operation.
 # Random faults can leave a correct system with too little evidence, or too hard a history.
 _EXPECTED_OF_RANDOM_PLANS = frozenset(
     {
@@ -79,3 +84,41 @@ class BasePlanVerdicts:
         remedy = f"Resolve the unknown verdict of this run:\n{run.reproduce}"
         gap = Gap(GapCode.RUNS_WITHOUT_VERDICT, message, remedy)
         return mark_accepted([gap], self._base.accept_gaps)
+
+
+class CampaignOperations:
+    """Finds the operations that never succeeded in any run that `fuzz` generated.
+
+    Generated plans have no `thresholds`, because their faults may block all progress. The campaign
+    as a whole must still have seen each operation work. All plans of a simulated bundled system
+    count together, since they run the same code.
+    """
+
+    def __init__(self) -> None:
+        # By the name of the system or base plan, and the operation.
+        self._outcomes: dict[tuple[str, str], tuple[Plan, Counter[str]]] = {}
+
+    def add(self, base: Plan, run: RunResult) -> None:
+        """Count the outcomes of a run that was generated from `base`."""
+        # Custom operations declare their own minimums, which generated plans keep.
+        if (
+            base.thresholds.min_ok_ops == 0
+            or base.has_custom_operations
+            or "stats" not in run.results
+        ):
+            return
+        is_bundled = run.driver is DriverKind.SIM and not is_import_path(base.system.name)
+        subject = base.system.name if is_bundled else base.name
+        for f, counts in run.results["stats"].data.get("by_f", {}).items():
+            self._outcomes.setdefault((subject, f), (base, Counter()))[1].update(counts)
+
+    def find_gaps(self) -> Iterator[Gap]:
+        """Yield a gap for each operation that was attempted often enough, and was never ok."""
+        for (subject, f), (base, counts) in self._outcomes.items():
+            if not counts[OK] and counts.total() >= MIN_ATTEMPTS:
+                message = f"none of {counts.total():,} `{f}` operations of {subject} succeeded"
+                remedy = (
+                    f"Check that {base.name} passes with `weaklink run`, and increase --max-time."
+                )
+                gap = Gap(GapCode.OPERATION_NOT_TESTED, message, remedy)
+                yield from mark_accepted([gap], base.accept_gaps)

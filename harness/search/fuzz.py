@@ -25,11 +25,16 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
-from weaklink.harness.search.campaign_gaps import BasePlanVerdicts, find_plans_not_run
+from weaklink.harness.search.campaign_gaps import (
+    BasePlanVerdicts,
+    CampaignOperations,
+    find_plans_not_run,
+)
 from weaklink.harness.search.campaign_result import CampaignResult, RandomizedSettings
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
 from weaklink.harness.search.events import CampaignStarted, Search, SearchEvent, SearchNotice
 from weaklink.harness.search.random_plans import (
+    FULL_ROUND_PERIOD,
     ROUNDS_PER_ORDER,
     choose_base_index,
     generate_plan,
@@ -60,7 +65,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
     retention = Retention.FAILURES
 
     def __init__(self, names: Sequence[str], options: CampaignOptions) -> None:
-        self.plans = _load_base_plans(names, options.overrides)
+        self.plans, self._skipped_names = _load_base_plans(names, options.overrides)
         self.overrides = replace(options.overrides, fuzz_targets=tuple(names))
         self._executor = options.executor
         self._first_seed = options.choose_first_seed()
@@ -68,16 +73,26 @@ class _FuzzSource(CaseSource[CampaignResult]):
             # Align the seeds so that no shard skips a kind of plan that the others run.
             self._first_seed -= self._first_seed % (len(self.plans) * ROUNDS_PER_ORDER)
         self._seeds = options.executor.select_shard(count(self._first_seed))
-        round_start = self._first_seed - self._first_seed % len(self.plans)
-        self._not_run = {
-            choose_base_index(len(self.plans), round_start + position)
-            for position in options.select_required_plans(len(self.plans), self._first_seed)
-        }
+        self._is_search = options.max_time > 0  # Otherwise it only repeats one run.
+        self._not_run = self._select_required_plans() if self._is_search else set()
+        self._operations = CampaignOperations()
         self._verdicts = [*map(BasePlanVerdicts, self.plans)]
         self._recording_gaps: list[Gap] = []
 
+    def _select_required_plans(self) -> set[int]:
+        """Return the indexes of this shard's plans in the first round that has all of them."""
+        size = len(self.plans)
+        start = self._first_seed + -self._first_seed % (size * FULL_ROUND_PERIOD)
+        seeds = self._executor.select_shard(range(self._first_seed, start + size))
+        return {choose_base_index(self.plans, seed) for seed in seeds if seed >= start}
+
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         plans = self.plans
+        if self._skipped_names:
+            yield SearchNotice(
+                "these plans are skipped, because they expect an anomaly or have no faults: "
+                f"{', '.join(self._skipped_names)}"
+            )
         yield from _describe_search_space(plans)
         yield CampaignStarted(f"generated from {pluralize(len(plans), 'plan')}", self._first_seed)
         steps, self._recording_gaps = _record_application_steps(plans, self._executor)
@@ -87,9 +102,10 @@ class _FuzzSource(CaseSource[CampaignResult]):
         settings = get_generated_values(plan, self.plans)
         result = _excuse_rejected_settings(plan, settings, result)
         if plan.path is None:  # Otherwise it is the saved plan of an earlier failure.
-            base_index = choose_base_index(len(self.plans), plan.seed)
+            base_index = choose_base_index(self.plans, plan.seed)
             self._not_run.discard(base_index)
             self._verdicts[base_index].add(result)
+            self._operations.add(self.plans[base_index], result)
         return RunAssessment(result, settings=settings)
 
     def list_gaps(self) -> Sequence[Gap]:
@@ -97,6 +113,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
             *self._recording_gaps,
             *find_plans_not_run(self.plans, self._not_run),
             *(gap for verdicts in self._verdicts for gap in verdicts.find_gaps()),
+            *(self._operations.find_gaps() if self._is_search else ()),
         ]
 
     def finish(self, campaign: CampaignResult) -> CampaignResult:
@@ -161,11 +178,13 @@ def _record_steps(plan: Plan) -> tuple[StepEvent, ...] | WeaklinkError:
         return error
 
 
-def _load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
+def _load_base_plans(
+    names: Sequence[str], overrides: PlanOverrides
+) -> tuple[list[Plan], list[str]]:
     """Load the plans from which `fuzz` generates random variations.
 
     Each name refers to a plan, or to a system and thus all its plans. Plans that expect a failure
-    are left out.
+    are left out. Return the base plans, and the names of the others.
     """
     plans: list[Plan] = []
     for name in names:
@@ -175,7 +194,7 @@ def _load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Pla
         ]
         plans += plan_loader.load_runnable_plans(system_plans or [name], overrides)
     if base_plans := select_base_plans(plans):
-        return base_plans
+        return base_plans, [plan.name for plan in plans if plan not in base_plans]
     message = (
         "every plan already expects a failure; fuzzing needs a base plan that is expected to pass"
     )

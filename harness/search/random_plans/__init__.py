@@ -22,6 +22,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.steps import StepEvent
+from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
@@ -65,7 +66,8 @@ SIM_STRATEGY_WEIGHTS = {
 }
 # Each base plan gets KEEP_BASE once in this many rounds.
 KEEP_BASE_PERIOD, SIM_KEEP_BASE_PERIOD = 4, 20
-ROUNDS_PER_ORDER = KEEP_BASE_PERIOD * SIM_KEEP_BASE_PERIOD
+FULL_ROUND_PERIOD = 3
+ROUNDS_PER_ORDER = FULL_ROUND_PERIOD * SIM_KEEP_BASE_PERIOD
 # The fraction of process-sim runs that delay threads and messages to search for schedules.
 SCHEDULE_SEARCH_PROBABILITY = 0.3
 # Periodic reseeding keeps a failure reproducible when the shrinker removes earlier events.
@@ -94,14 +96,27 @@ def list_fuzzable_settings(plan: Plan) -> list[str]:
     ]
 
 
-def choose_base_index(plan_count: int, seed: int) -> int:
+def choose_base_index(plans: Sequence[Plan], seed: int) -> int:
     """Return the index of the base plan for `seed`.
 
-    Consecutive seeds cycle through all plans, in an order that changes every ROUNDS_PER_ORDER
-    rounds. Short campaigns therefore do not all miss the same plans.
+    Consecutive seeds cycle through the plans, in an order that changes every ROUNDS_PER_ORDER
+    rounds. Short campaigns therefore do not all miss the same plans. Every FULL_ROUND_PERIOD-th
+    round has each plan once. In the others, most recipes give their turn to another plan, because
+    their histories show little of what the system did.
     """
-    round_number, position = divmod(seed, plan_count)
-    return Random(round_number // ROUNDS_PER_ORDER).sample(range(plan_count), plan_count)[position]
+    round_number, position = divmod(seed, len(plans))
+    indexes = range(len(plans))
+    index = Random(round_number // ROUNDS_PER_ORDER).sample(indexes, len(plans))[position]
+    if round_number % FULL_ROUND_PERIOD == 0 or len(plans) == 1:
+        return index
+    candidates = (index, *Random(f"base {seed}").choices(indexes, k=3))
+    return next((it for it in candidates if not _is_recipe(plans[it])), index)
+
+
+def _is_recipe(plan: Plan) -> bool:
+    """Return whether simulated clients compose each operation from several of the system's."""
+    resolved = ResolvedPlan(plan)
+    return resolved.driver is DriverKind.SIM and resolved.workload.wrap_client is not None
 
 
 def generate_plan(
@@ -112,8 +127,7 @@ def generate_plan(
     `steps` has the recorded steps of applications, by the name of the base plan.
     """
     rng = Random(seed)
-    base_index = choose_base_index(len(plans), seed)
-    base = plans[base_index]
+    base = plans[choose_base_index(plans, seed)]
     plan = replace(
         base,
         name=_generated_plan_name(base),
@@ -129,7 +143,7 @@ def generate_plan(
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
     current = ResolvedPlan(plan)
     driver = current.driver
-    strategy = _choose_strategy(base, driver, seed // len(plans) + base_index, rng)
+    strategy = _choose_strategy(base, driver, sum(divmod(seed, len(plans))), rng)
     if strategy is not FuzzStrategy.KEEP_BASE:
         is_isolation = strategy is FuzzStrategy.ISOLATE_NODE
         current = randomize_config(current, plans, rng, maximize_observation=is_isolation)
@@ -170,8 +184,12 @@ def _generated_plan_name(base: Plan) -> str:
 def _choose_strategy(base: Plan, driver: DriverKind, turn: int, rng: Random) -> FuzzStrategy:
     """Choose a strategy. `turn` increases by one with each run of `base`."""
     is_sim = driver is DriverKind.SIM
-    # A program may reject random settings, and some faults are valid only in their own cluster.
-    needs_base = not is_sim or any(map(is_cluster_specific, base.nemesis))
+    # A user's system may not work with random settings, and some faults need their own cluster.
+    needs_base = (
+        not is_sim
+        or is_import_path(base.system.name)
+        or any(map(is_cluster_specific, base.nemesis))
+    )
     if turn % (KEEP_BASE_PERIOD if needs_base else SIM_KEEP_BASE_PERIOD) == 0:
         return FuzzStrategy.KEEP_BASE
     weights = SIM_STRATEGY_WEIGHTS if is_sim else PROCESS_STRATEGY_WEIGHTS

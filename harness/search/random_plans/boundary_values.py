@@ -130,6 +130,9 @@ def resample_durations(settings: SettingValues, rng: Random) -> dict[str, Settin
         name: time * (anchor / time) ** attraction * log_uniform(rng, 0.7, 1.4)
         for name, time in durations.items()
     }
+    if durations and rng.random() < 0.4:  # A session, for example, then outlives an election.
+        longest = max(durations, key=durations.__getitem__)
+        new[longest] = durations[longest]
     if len(durations) > 1 and rng.random() < ADJACENT_DURATIONS_PROBABILITY:
         name, other = rng.sample([*durations], 2)
         adjacent = new[other] * rng.choice((0.5, 1, 1, 2)) * rng.uniform(0.9, 1.1)

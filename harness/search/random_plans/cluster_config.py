@@ -164,7 +164,7 @@ def _vary_client_count(current: ResolvedPlan, plans: Sequence[Plan], rng: Random
     plan = current.plan
     if current.workload.supports_op_list and rng.random() < FEW_CLIENTS_PROBABILITY:
         return try_changes(current, concurrency=rng.randint(2, 4))
-    factors = (2, 3, 6) if current.workload.supports_pinned_clients else (1, 1, 2)
+    factors = (2, 3, 6) if current.workload.supports_pinned_clients else (1, 2, 3)
     return try_changes(current, concurrency=plan.concurrency * rng.choice(factors))
 
 

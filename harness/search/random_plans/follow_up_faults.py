@@ -21,6 +21,7 @@ from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 
 MAX_EPISODES = 12
+MAX_FAILOVERS = 60  # Per run.
 FAILOVER_RANGE_MS, DEFAULT_FAILOVER_MS = (20, 1600), 300
 LATE_DUPLICATES_PROBABILITY = 0.6
 
@@ -39,7 +40,8 @@ class FollowUpSampler:
         self._system = system = resolved.system
         self._time_limit, self._rng = resolved.plan.time_limit / MS, rng
         self._leaders = sorted(system.roles & {"head", "tail"} or system.roles & {"leader"})
-        self._failover = estimate_failover_ms(resolved)
+        # A system may be slower than its settings suggest, so a long run has longer faults.
+        self._failover = max(estimate_failover_ms(resolved), self._time_limit / MAX_FAILOVERS)
         settings = {**resolved.settings, **resolved.plan.overrides}
         timeouts = boundary_values.find_system_durations(resolved.plan, settings)
         self._timeouts = [time / MS for time in timeouts]
@@ -99,7 +101,11 @@ class FollowUpSampler:
         rng = self._rng
         targets = rng.choice((self._leaders or ["one"], self._list_partitions()))
         faults = [self._repeat("partition", targets, (1.7, 3.5))]
-        return [*faults, self._restart_on_rare_event()] if rng.random() < 0.35 else faults
+        if rng.random() < 0.35:
+            faults.append(self._restart_on_rare_event())
+        if rng.random() < 0.4 and self._reconfigurations:
+            faults.append(self._reconfigure(interval=self._failover * log_uniform(rng, 0.3, 3)))
+        return faults
 
     def _restart_on_rare_event(self) -> ComponentSpec:
         triggers = rare_triggers(self._system) or candidate_triggers(self._system)

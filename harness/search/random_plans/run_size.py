@@ -10,6 +10,7 @@ from __future__ import annotations
 from random import Random
 
 from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.tunables import is_threshold
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
@@ -33,13 +34,17 @@ def choose_run_size(current: ResolvedPlan, rng: Random, *, keeps_length: bool) -
     # Frequent snapshots of a growing state would make a long run take quadratic time.
     has_low_thresholds = any(map(is_threshold, plan.overrides))
     is_long = rng.random() < LONG_RUN_PROBABILITY and not has_low_thresholds
-    max_events = LONG_RUN_MAX_EVENTS if is_long else MAX_EVENTS
+    # Only the base plan tells how long a user's system needs to start and to recover.
+    may_be_slow = is_import_path(plan.system.name) and (keeps_length or rng.random() < 0.4)
+    max_events = LONG_RUN_MAX_EVENTS if is_long or may_be_slow else MAX_EVENTS
     current = current.with_changes(driver_options={"max_events": max_events, **plan.driver_options})
     if is_long or plan.ops is not None:
         return current
     length = round(estimate_failover_ms(current) * log_uniform(rng, *FAILOVERS_PER_RUN)) * MS
     time_limit = (
-        plan.time_limit if keeps_length else min(plan.time_limit, max(MIN_TIME_LIMIT, length))
+        plan.time_limit
+        if keeps_length or may_be_slow
+        else min(plan.time_limit, max(MIN_TIME_LIMIT, length))
     )
     rate = round(log_uniform(rng, *OPERATIONS_PER_RUN) * SECOND / max(MIN_TIME_LIMIT, time_limit))
     return try_changes(current, time_limit=time_limit, rate=max(1, rate))

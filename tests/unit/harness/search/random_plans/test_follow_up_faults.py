@@ -35,7 +35,7 @@ def test_episodes_have_triggered_overlapping_and_single_faults(system: str) -> N
 
 def test_outages_outlast_an_election_but_ignore_the_timeout_of_clients() -> None:
     system = {"name": "raft", "election_timeout": "100ms", "heartbeat": "20ms", "timeout": "1s"}
-    plan = load_plan({"system": system, "workload": "register"})
+    plan = load_plan({"system": system, "workload": "register", "time_limit": "6s"})
     faults = FollowUpSampler(ResolvedPlan(plan), Random(0)).sample_episodes()
     at_nodes = [fault.options for fault in faults if "links" not in fault.options]
     assert 0.17 * SECOND <= max(parse_duration(it["duration"]) for it in at_nodes) <= 0.5 * SECOND

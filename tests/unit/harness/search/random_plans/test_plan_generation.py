@@ -100,10 +100,13 @@ def test_generated_config_workload_has_fewer_keys_than_clients() -> None:
 
 
 def test_short_campaigns_cover_all_base_plans_between_them() -> None:
-    starts = range(0, 54 * 1_000_000, 54 * 100_000)
-    rounds = [[choose_base_index(54, start + turn) for turn in range(54)] for start in starts]
-    assert all(sorted(order) == [*range(54)] for order in rounds)
-    assert {index for order in rounds for index in order[:30]} == {*range(54)}
+    base = [*base_plans("zookeeper-[kms]*.yaml"), load_plan(find_bundled_plan("recipes/config"))]
+    size = len(base)
+    starts = range(0, size * 6_000_000, size * 300_000)
+    rounds = [[choose_base_index(base, start + turn) for turn in range(size)] for start in starts]
+    assert all(sorted(order) == [*range(size)] for order in rounds)
+    assert {index for order in rounds for index in order[: size // 2]} == {*range(size)}
+    assert sum(choose_base_index(base, seed) == size - 1 for seed in range(3 * size)) == 1
 
 
 @pytest.mark.slow
