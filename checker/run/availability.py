@@ -174,6 +174,8 @@ class AvailabilityChecker:
             return self._report_gap(f"the fault `{unhealed.name}` never ended", remedy, data)
         analysis = RecoveryAnalysis(history, faults, self._placement, limit)
         ongoing = [found for found in analysis.disruptions if not found.is_over]
+        if ongoing and (refusing := analysis.list_refusing_nodes()):
+            return _explain_outage_after_corruption(_describe_disruption(ongoing[0]), refusing)
         if overdue := [found for found in ongoing if found.is_overdue]:
             return _explain_permanent_disruption(overdue, analysis.faults_end)
         if ongoing:
@@ -221,6 +223,9 @@ class AvailabilityChecker:
             undeclared = [op for op in found.completions if not op.declared]
             if min(len(undeclared), found.earlier_attempts) >= MIN_FAILED_ATTEMPTS:
                 message = _describe_new_errors(found, "after the recovery time")
+                if refusing := analysis.list_refusing_nodes():
+                    yield _explain_outage_after_corruption(message, refusing)
+                    continue
                 rule = ConsistencyRule(FindingCode.RECOVERED_PARTLY, "lasting errors", message)
                 yield Violation(rule, message, fields={"time_ns": undeclared[0].time})
         for rejection in analysis.find_lasting_rejections():
@@ -353,6 +358,16 @@ def _explain_undecided_disruption(found: Disruption) -> Finding:
         node=found.group.node or None,
         key=found.group.key or None,
         time_ns=found.last_served,
+    )
+
+
+def _explain_outage_after_corruption(symptom: str, nodes: Sequence[str]) -> Finding:
+    names = ", ".join(nodes)
+    return FindingCode.OUTAGE_AFTER_CORRUPTION.finding(
+        f"{symptom}, possibly because {names} refused to use damaged files",
+        remedy=f"If the system should work without {names}, this is a bug. Otherwise, add "
+        "`allow_outage: true` to the `corrupt-file` fault.",
+        nodes=list(nodes),
     )
 
 

@@ -190,6 +190,7 @@ class RecoveryAnalysis:
         node_of = {id(call): node for node, calls in calls_by_node.items() for call in calls}
         self._damaged_nodes = DamagedNodes(history).list_at()
         excused = {*map(id, placement.find_calls_to_damaged_nodes(history))}
+        self._calls_by_node = calls_by_node
         self._attempts = [
             _Attempt(call.invoke, done, node_of.get(id(call), ""), is_served(done))
             for call in history.calls
@@ -215,6 +216,20 @@ class RecoveryAnalysis:
         if not ends:
             return None
         return min((t for t in ends if t >= last_failure), default=last_failure) - self.faults_end
+
+    def list_refusing_nodes(self) -> list[NodeId]:
+        """Return the damaged nodes, except those that served all their requests after the limit."""
+
+        def has_recovered(node: NodeId) -> bool:
+            outcomes = [
+                is_served(done) and call.served_by in ("", node)
+                for call in self._calls_by_node.get(node, ())
+                if (done := call.completion) is not None and was_sent(done)
+                if call.invoke.time > self.faults_end + self._limit
+            ]
+            return bool(outcomes) and all(outcomes)
+
+        return sorted(node for node in self._damaged_nodes if not has_recovered(node))
 
     def is_upper_bound(self) -> bool:
         """Return whether the measured recovery time may be longer than the real one.

@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.contracts.nemesis import FAULT_KINDS, find_fault_kind
+from weaklink.harness.contracts.nemesis import FAULT_KINDS, KILL_POINT, find_fault_kind
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import WATCH, Op
 
@@ -36,8 +36,8 @@ class NemesisEvent(Struct, frozen=True):
         nodes: The nodes that `target` resolved to.
         trigger: The event that the fault waited for, such as "n1 creates 7.snap".
         step_reached_at: When the driver reached the step of a `step` fault, and disrupted it.
-        delay: How long the operation waited for related faults, or for its own previous injection.
-        delayed_by: The package that it last waited for, or "" for its own.
+        delay: How long the operation waited.
+        delayed_by: The package that it last waited for, "" for its own, or `KILL_POINT`.
     """
 
     f: str
@@ -60,6 +60,8 @@ class NemesisEvent(Struct, frozen=True):
     def lateness(self) -> str:
         """A phrase that says how late the operation was and why, or "" if it was on time."""
         cause = f"the fault {self.delayed_by}" if self.delayed_by else "its previous injection"
+        if self.delayed_by == KILL_POINT:
+            cause = "the program to send a message or change a file"
         return (
             f"{format_duration(self.delay)} late, after waiting for {cause}" if self.delay else ""
         )

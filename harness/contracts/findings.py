@@ -133,6 +133,7 @@ class FindingCode(StrEnum):
     RECOVERED_LATE = "recovered-late"
     RECOVERED_PARTLY = "recovered-partly"
     RECOVERY_NOT_OBSERVED = "recovery-not-observed"
+    OUTAGE_AFTER_CORRUPTION = "outage-after-corruption"
     REPLICAS_DIVERGED = "replicas-diverged"
     REPLICA_BEHIND = "replica-behind"
     REPLICA_STATE_MISSING = "replica-state-missing"

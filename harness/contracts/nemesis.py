@@ -35,6 +35,7 @@ COUNT_TARGETS = ("one", QUORUM_SAFE, "minority", "majority", "minority-third", "
 REMOVE_NODE, ADD_NODE = "remove-node", "add-node"  # Admin operations, which take a node's name.
 REPLACE_NODE = "replace-node"  # Admin operation: replace a member with a new one of the same name.
 
+KILL_POINT = "kill point"  # A send or a file change, at which the simulator prefers to kill.
 CORRUPT_FILE = "corrupt-file"  # The fault, and the nemesis operation that starts it.
 
 CLIENTS = "clients"  # Represents all clients as one end of a link.
@@ -48,7 +49,7 @@ class StartNode(Struct, frozen=True, tag=True):
     Attributes:
         node: The node to start.
         wait_until_ready: Whether to wait, up to the start-up timeout, until the node is ready. The
-            wait is skipped if another fault could keep the node from becoming ready.
+            action returns early if another fault could keep the node from becoming ready.
     """
 
     node: NodeId
@@ -402,11 +403,16 @@ class ActionResult(Struct, frozen=True):
         applied: False if the action was skipped.
         reason: Why it was skipped.
         evidence: What the driver observed.
+        delay: How long the simulator postponed a kill, waiting for a `KILL_POINT`.
+        is_starting: Whether a `StartNode` returned early, because the node may need another fault
+            to heal first.
     """
 
     applied: bool
     reason: str = ""
     evidence: dict[str, Any] = {}
+    delay: Nanos = 0
+    is_starting: bool = False
 
 
 class Role(Struct, frozen=True):
@@ -583,8 +589,8 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
         blocked: For a partition that does not have two sides, maps each node to the nodes from
             which it receives nothing.
         remaining: For a rolling fault, the nodes that it has yet to affect or to roll back.
-        delay: How long the operation waited for related faults, in nanoseconds.
-        delayed_by: The package that it last waited for.
+        delay: How long the operation waited, in nanoseconds.
+        delayed_by: The package that it last waited for, or else `KILL_POINT`.
     """
 
     fault: str

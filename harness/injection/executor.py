@@ -5,7 +5,8 @@ Only related work waits (see "Concurrent faults" in docs/reference/faults.md):
 - An operation is planned once the earlier ones that the nemesis calls related have completed.
 - An action is applied once no other action is in progress on its node, or on the network's rules.
 
-An action in progress never waits for another, so there are no deadlocks.
+An action in progress never waits for another, so there are no deadlocks. A start that may depend on
+another fault returns early. Only the completion of its operation then waits for the node.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.nemesis import (
+    KILL_POINT,
     Action,
     ActionPlan,
     ActionResult,
@@ -41,6 +43,7 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.injection.quorum_guard import QuorumGuard
 
 ResultCallback = Callable[[ActionResult], None]
+StartWaiter = Callable[[Sequence[StartNode], Callable[[], None]], None]
 
 _NETWORK_RULES = "network rules"  # No node has this name.
 _LifecycleAction = StartNode | KillNode | TerminateNode | PowerFailure | PauseNode | Reconfigure
@@ -95,6 +98,7 @@ class NemesisExecutor:
         apply: Applies an action and returns its result. If the action takes time, it returns None
             and later passes the result to its second argument.
         on_completion: Receives the completion of each operation. It must not call `submit`.
+        await_starts: Waits for starts that returned early, and then calls its second argument.
     """
 
     def __init__(
@@ -107,10 +111,13 @@ class NemesisExecutor:
         get_time: Callable[[], Nanos],
         apply: Callable[[Action, ResultCallback], ActionResult | None],
         on_completion: Callable[[Op], None],
+        await_starts: StartWaiter = lambda starts, on_done: on_done(),
     ) -> None:
         self._nemesis, self._rng, self._guard = nemesis, rng, guard
         self._get_view, self._get_time = get_view, get_time
         self._apply, self._on_completion = apply, on_completion
+        self._await_starts = await_starts
+        self._awaited_starts: list[StartNode] = []
         self._are_related = getattr(nemesis, "are_related", lambda first, second: False)
         self._operations: list[_PendingOperation] = []  # In order of invocation.
         self._holders: dict[str, _PendingOperation] = {}  # By the resource that an action occupies.
@@ -164,7 +171,7 @@ class NemesisExecutor:
             for other in self._operations
             for step in other.steps
             if step.result is None and isinstance(step.action, _LifecycleAction)
-        )
+        ) | {start.node for start in self._awaited_starts}
         view = replace(
             self._get_view(), in_transition=in_transition, removed=self._guard.possibly_removed
         )
@@ -216,9 +223,25 @@ class NemesisExecutor:
         actions = [step.action for step in operation.steps]
         results = [step.result for step in operation.steps if step.result is not None]
         completion = self._nemesis.complete_op(operation.op, actions, results)
-        if operation.delay and isinstance(completion.value, dict):
-            lateness = {"delay": operation.delay, "delayed_by": operation.delayed_by}
+        delay = operation.delay + sum(result.delay for result in results)
+        if delay and isinstance(completion.value, dict):
+            cause = operation.delayed_by if operation.delay else KILL_POINT
+            lateness = {"delay": delay, "delayed_by": cause}
             completion = replace(completion, value=completion.value | lateness)
+        starts = [
+            action
+            for action, result in zip(actions, results, strict=True)
+            if isinstance(action, StartNode) and result.is_starting
+        ]
+        if starts:
+            self._awaited_starts += starts
+            self._await_starts(starts, partial(self._on_started, starts, completion))
+        else:
+            self._on_completion(completion)
+
+    def _on_started(self, starts: Sequence[StartNode], completion: Op) -> None:
+        for start in starts:
+            self._awaited_starts.remove(start)
         self._on_completion(completion)
 
 

@@ -78,6 +78,8 @@ def _count_faults(plan: Plan, faults: Sequence[FaultInterval]) -> tuple[FaultCou
             return link
         if services and fault.nodes:
             return "+".join(sorted({_find_service(node, services) for node in fault.nodes}))
+        if fault.nodes and set(fault.nodes) < set(fault.target.split()):  # Some were skipped.
+            return " ".join(fault.nodes)
         return fault.target
 
     counts = Counter((fault.name, describe_target(fault)) for fault in faults)

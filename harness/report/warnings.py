@@ -16,6 +16,7 @@ from weaklink.harness.base.durations import MS, SECOND, format_duration
 from weaklink.harness.base.errors import WeaklinkError, truncate_middle
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.contracts.nemesis import KILL_POINT
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SeededVariant, SystemInfo
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
@@ -217,7 +218,11 @@ def warn_lost_majority(history: History, nodes: Sequence[NodeId]) -> list[RunNot
 
 def warn_delayed_faults(history: History) -> list[RunNote]:
     """Return a warning if faults started or healed late. It describes the longest delay."""
-    late = [event for event in nemesis_events(history) if event.delay >= MIN_FAULT_DELAY]
+    events = nemesis_events(history)
+    late = [event for event in events if event.delay >= MIN_FAULT_DELAY]
+    # Most simulated kills are postponed. That matters only for their order among other faults.
+    if len({event.package or event.kind for event in events}) == 1:
+        late = [event for event in late if event.delayed_by != KILL_POINT]
     if not late:
         return []
     worst = max(late, key=lambda event: event.delay)

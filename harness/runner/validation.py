@@ -257,9 +257,9 @@ def check_fault(
     elif available_shards is not None and shards > available_shards:
         message = f"the fault needs {shards} shards, but {system.name!r} has {available_shards}"
         yield OptionError((*path, "shards"), message, OptionCode.CONFLICT)
-    if not isinstance(system, ExternalSystem) and not nemesis.required_actions.isdisjoint(
-        EXTERNAL_SYSTEM_ACTIONS
-    ):
+    needs_program = not nemesis.required_actions.isdisjoint(EXTERNAL_SYSTEM_ACTIONS)
+    has_own_error = isinstance(system, StdioSystem) and fault.name == CORRUPT_FILE
+    if needs_program and not (isinstance(system, ExternalSystem) or has_own_error):
         message = (
             f"{fault.name} applies only to programs and databases, and {system.name!r} is neither"
         )

@@ -183,6 +183,11 @@ class LiveEnvironment:
             cluster.record_action(action)
         return result
 
+    async def finish_start(self, action: StartNode) -> None:
+        """Wait for a program whose start returned with `is_starting`."""
+        assert isinstance(self.cluster, ExternalCluster)
+        await self.cluster.finish_start(action)
+
     async def _apply_action(self, action: Action) -> ActionResult:
         """Apply a nemesis action. If it starts a node, also wait for the clients to reconnect."""
         result = await apply_action(action, self.cluster)

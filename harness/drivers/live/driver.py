@@ -35,6 +35,7 @@ from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import (
     ALL_ACTIONS,
     Action,
+    StartNode,
 )
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
@@ -167,6 +168,7 @@ class _LiveRun:
             get_view=self._cluster.view,
             get_time=self._clock.now,
             apply=self._apply,
+            await_starts=self._await_starts,
             on_completion=self._on_completion,
         )
 
@@ -277,6 +279,13 @@ class _LiveRun:
             on_result(await self._environment.try_action(action))
 
         self._spawn_injection(apply())
+
+    def _await_starts(self, starts: Sequence[StartNode], on_done: Callable[[], None]) -> None:
+        async def finish_starts() -> None:
+            await asyncio.gather(*map(self._environment.finish_start, starts))
+            on_done()
+
+        self._spawn_injection(finish_starts())
 
     def _spawn_injection(self, work: Coroutine[Any, Any, None]) -> None:
         task = self._loop.create_task(work)

@@ -21,7 +21,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from weaklink.harness.base.durations import SECOND
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError, describe_exception
 from weaklink.harness.base.run_notes import NoteCode, RunNote
@@ -253,22 +255,34 @@ class ExternalCluster(LiveCluster):
     async def start(self, node: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
         """Restart a node, and wait until it accepts connections.
 
-        With `wait_until_ready`, also wait until it serves requests. Does not wait while other nodes
-        are down or partitioned, because the node may itself wait for them. If a fault has
-        reconfigured the node, the result includes its new version.
+        With `wait_until_ready`, also wait until it serves requests. Returns with `is_starting` once
+        other nodes are down or partitioned, because the node may itself wait for them. If a fault
+        has reconfigured the node, the result includes its new version.
         """
         member = self._nodes[node]
         self._crash_loops.record_start(node, time.monotonic())
         try:
             await self._supervisor.spawn(member, self._launcher)
-            if self._lacks_peers(member) or not await self._wait_until_up(member):
+            is_starting = self._lacks_peers(member) or not await self._wait_until_up(member)
+            if is_starting:
                 self._supervisor.run_in_background(self._monitor_start(member, member.incarnation))
         except InfrastructureError:
             await self._abandon_start(member)
             raise
-        if wait_until_ready:
-            await self._probe.wait_until_serving(member)
-        return ActionResult(True, "", await self._launcher.operator.fetch_version(member, "is"))
+        if wait_until_ready and not is_starting:
+            is_starting = not await self._probe.wait_for_restart(
+                member, until_serving=True, should_stop=partial(self._lacks_peers, member)
+            )
+        version = await self._launcher.operator.fetch_version(member, "is")
+        return ActionResult(True, "", version, is_starting=is_starting)
+
+    async def finish_start(self, action: StartNode) -> None:
+        """Continue the wait of a `start` that returned early, unless a step fault is reached."""
+        member = self._nodes[action.node]
+        wait = partial(self._probe.wait_for_restart, member, should_stop=self._step_reached.is_set)
+        await wait(until_serving=False)
+        if action.wait_until_ready:
+            await wait(until_serving=True)
 
     async def _wait_until_up(self, member: ClusterMember) -> bool:
         """Wait until a node accepts connections, or return False if another fault intervenes.
@@ -476,7 +490,10 @@ class ExternalCluster(LiveCluster):
     async def kill(self, node: NodeId) -> ActionResult:
         """Send SIGKILL to all processes of a node, and keep its ports reserved."""
         self.network.hold_ports(node)
-        return await super().kill(node)
+        due = time.monotonic_ns()
+        result = await super().kill(node)
+        delay = (time.monotonic_ns() - due) // MS * MS
+        return replace(result, delay=delay) if self._config.hosts == SIMULATED_BACKEND else result
 
     async def _disconnect(self, node: NodeId) -> None:
         self.network.close_relays(node)
@@ -506,7 +523,7 @@ class ExternalCluster(LiveCluster):
             return killed
         fraction = self._rng.random() if torn else 0.0
         lost = await self._disks.discard_unsynced(self._nodes[node], torn=torn, fraction=fraction)
-        return ActionResult(True, "", killed.evidence | lost)
+        return replace(killed, evidence=killed.evidence | lost)
 
     async def set_clock(self, action: ClockAction) -> ActionResult:
         """Shift, strobe or reset the clock that a node's program sees."""

@@ -86,27 +86,34 @@ class ReadinessProbe:
 
         await self._wait_until(member, is_ready, "ready")
 
-    async def wait_until_serving(self, member: ClusterMember) -> None:
-        """Wait until a restarted node serves requests, without raising an error if it never does.
+    async def wait_for_restart(
+        self, member: ClusterMember, *, until_serving: bool, should_stop: Callable[[], bool]
+    ) -> bool:
+        """Wait until a restarted node accepts connections or, with `until_serving`, serves.
 
-        The wait also ends if the node exits, if its peers are down or partitioned, or after the
-        startup timeout.
+        The wait also ends, without an error, if the process exits or after the startup timeout.
+
+        Returns:
+            False if `should_stop` ended the wait.
         """
         settings = self._system.service_of(member.name).node_settings
         deadline = time.monotonic() + settings.startup_timeout_s
+        address, process = self._network.addresses[member.name], member.process
 
         async def is_serving() -> bool:
             if settings.ready_log_pattern:
                 await _check_log(member, settings.ready_log_pattern)
             _check_health(member)
-            return await check_ready(self._system, self._network.addresses[member.name])
+            return await check_ready(self._system, address)
 
-        while member.process is not None and time.monotonic() < deadline:
-            if self._is_blocked(member):
-                return
-            if not await _failure_reason(is_serving()):
-                return
+        while process is not None and member.process is process and time.monotonic() < deadline:
+            if should_stop():
+                return False
+            check = is_serving() if until_serving else _accepts_connections(address)
+            if not await _failure_reason(check):
+                break
             await asyncio.sleep(READY_INTERVAL_S)
+        return True
 
     async def _wait_until(
         self,

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.fault_intervals import NemesisEvent
+from weaklink.harness.analysis.fault_intervals import NemesisEvent, find_fault_intervals
 from weaklink.harness.analysis.outages import find_fault_impacts
 from weaklink.harness.base.durations import MS, format_duration
 from weaklink.harness.contracts.checker import Verdict
@@ -30,7 +30,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import COMPOSE, Plan, format_hosts
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.plots.palette import get_fault_color
-from weaklink.harness.report.plots.panels import list_display_events, list_fault_bands
+from weaklink.harness.report.plots.panels import list_display_events
 from weaklink.harness.report.plots.swimlanes import count_observations, list_observations
 from weaklink.harness.report.warnings import (
     INVARIANTS_CHECK,
@@ -409,7 +409,7 @@ def describe_outages(history: History) -> dict[int, str]:
     operation type, as in "write 712 ms, read 24 ms".
     """
     descriptions: dict[int, str] = {}
-    for stall in find_fault_impacts(history, list_fault_bands(history)):
+    for stall in find_fault_impacts(history, find_fault_intervals(history)):
         for time, outages in (
             (stall.fault.start, stall.at_start),
             (stall.fault.end, stall.at_end or {}),

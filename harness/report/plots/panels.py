@@ -194,11 +194,24 @@ def _sanitize_event(event: NemesisEvent) -> NemesisEvent:
 
 
 def list_fault_bands(history: History) -> list[FaultInterval]:
-    """Return a history's fault intervals by start time, with labels sanitized for display."""
-    return [
-        replace(band, label=sanitize_line(band.label))
+    """Return a history's fault intervals by start time, with labels sanitized for display.
+
+    The removal of a member is shown from its request, so that faults during it overlap its band.
+    """
+    request_times = {
+        (event.f, event.package, event.completed_at): event.invoked_at
+        for event in fault_intervals.nemesis_events(history)
+        if event.f == "shrink"
+    }
+    bands = (
+        replace(
+            band,
+            label=sanitize_line(band.label),
+            start=request_times.get((band.f, band.package, band.start), band.start),
+        )
         for band in fault_intervals.find_fault_intervals(history)
-    ]
+    )
+    return sorted(bands, key=lambda band: band.start)
 
 
 def list_background_bands(history: History) -> list[FaultInterval]:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.support.builders.quorum_store import STORE_SOURCE, make_quorum_store_plan
 from weaklink.harness.analysis.fault_intervals import NemesisEvent, nemesis_events
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.run_notes import NoteCode
@@ -169,5 +170,43 @@ def test_slow_start_of_a_program_delays_only_faults_on_its_node(tmp_path: Path) 
     restarted = select(events, "restarted")[0]
     assert is_during(packet, restarted) and not packet.delay
     assert (kill.state, kill.delayed_by) == ("installed", "restart")
-    # The network fault could keep the node from ever coming up, so the restart stops waiting.
-    assert kill.delay < SECOND
+    # The network fault could keep the node from ever coming up, so the kill stops waiting.
+    assert kill.delay < 1200 * MS  # Up to 500 ms of it are for a kill point.
+
+
+@pytest.mark.parametrize(
+    ("fault", "other", "driver"),
+    [
+        ("kill", {"fault": "pause", "at": "2s", "duration": "100ms"}, "sim"),
+        ("kill", {"fault": "pause", "at": "2s", "duration": "100ms"}, "live"),
+        ("kill", {"fault": "kill", "at": "400ms", "duration": "60s"}, "sim"),
+        ("restart", {"fault": "pause", "at": "2s", "duration": "100ms"}, "sim"),
+    ],
+)
+def test_unrelated_fault_does_not_end_the_wait_for_a_start(
+    fault: str, other: dict[str, str], driver: str, tmp_path: Path
+) -> None:
+    plan = make_quorum_store_plan(
+        system={"files": {"store.py": "import time; time.sleep(2)" + STORE_SOURCE}},
+        nemesis=[
+            {"fault": fault, "targets": "n1", "at": "1s", "duration": "100ms"},
+            other | {"targets": "n3"},
+        ],
+        driver=driver,
+    )
+    _, start = [it for it in run_passing(plan, tmp_path) if it.nodes == ("n1",)]
+    assert start.completed_at and start.completed_at - start.invoked_at >= 2 * SECOND
+
+
+@pytest.mark.parametrize("fault", ["kill", "lose-unsynced"])
+def test_postponed_kill_has_a_delay(fault: str, tmp_path: Path) -> None:
+    plan = make_quorum_store_plan(
+        nemesis=[
+            {"fault": fault, "targets": "n2", "at": "1s", "duration": "100ms", "every": "2s"},
+            {"fault": "pause", "targets": "n1", "at": "500ms", "duration": "100ms"},
+        ]
+    )
+    kills = select(run_passing(plan, tmp_path), fault)
+    assert "kill point" in {kill.delayed_by for kill in kills}
+    for kill in kills:
+        assert kill.completed_at == pytest.approx(kill.invoked_at + kill.delay, abs=2 * MS)

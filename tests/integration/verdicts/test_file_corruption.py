@@ -59,13 +59,29 @@ def test_store_that_starts_but_does_not_serve_passes(on_request: str) -> None:
     ("on_request", "check"),
     [
         (LATER_AT_N2 + "os._exit(1)", "node-crashes"),
-        (LATER_AT_N2 + "is_failing = True", "availability"),
         (LATER_AT_N2 + "print('bad checksum', flush=True)", "logs"),
         ("node == 'n1' and print('bad checksum', flush=True)", "logs"),
     ],
 )
 def test_damage_excuses_neither_other_nodes_nor_earlier_events(on_request: str, check: str) -> None:
     assert list_problems(run_store(on_request=on_request))[check] == "invalid"
+
+
+@pytest.mark.parametrize("on_damage", ["sys.exit(1)", "is_failing = True"])
+def test_outage_of_a_fixed_primary_is_unknown(on_damage: str) -> None:
+    requests = {"add": {"post": "/{value}", "node": "n1"}, "elements": {"get": "/", "node": "n2"}}
+    options = {"on_damage": on_damage, "system": {"client": {"http": requests}}}
+    result = run_store(**options)
+    assert list_problems(result) == {"availability": "unknown"}
+    assert "n1 refused" in result.results["availability"].message
+    assert not list_problems(run_store(**options, nemesis=[CORRUPTION | {"allow_outage": True}]))
+
+
+def test_damaged_node_that_serves_explains_no_outage() -> None:
+    result = run_store(
+        on_damage="pass", on_request=LATER_AT_N2 + "is_failing = True", time_limit="9s"
+    )
+    assert list_problems(result)["availability"] == "invalid"
 
 
 def test_run_without_later_reads_passes_only_if_the_gap_is_accepted() -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -68,6 +70,25 @@ def test_more_than_a_minority_must_be_allowed(options: dict[str, Any]) -> None:
 def test_invalid_fault_is_rejected(options: dict[str, Any]) -> None:
     with pytest.raises(PlanError):
         make_plan(**options)
+
+
+def test_maelstrom_program_is_rejected() -> None:
+    plan = {"system": {"name": "maelstrom", "bin": sys.executable}, "workload": "echo", "nodes": 3}
+    with pytest.raises(PlanError, match="does not support corrupt-file") as error:
+        load_plan(plan | {"driver": "live", "nemesis": [{"fault": CORRUPT_FILE}]})
+    assert len(error.value.issues) == 1
+
+
+def test_container_is_rejected(tmp_path: Path) -> None:
+    file = tmp_path / "compose.yaml"
+    file.write_text("services: {api: {image: api, ports: ['80']}}")
+    plan = {
+        "system": {"compose": str(file)},
+        "workload": {"operations": {"look": {"get": "/"}}},
+        "nemesis": [{"fault": CORRUPT_FILE, "targets": "api", "allow_outage": True}],
+    }
+    with pytest.raises(PlanError, match="a container has no data directory"):
+        load_plan(plan)
 
 
 def test_fuzzer_neither_adds_nor_widens_corruption() -> None:

@@ -75,6 +75,13 @@ def test_evidence_counts_operations_and_faults_and_quotes_the_checks() -> None:
     ]
 
 
+def test_evidence_omits_targets_that_a_fault_skipped() -> None:
+    invocation = (10, "nemesis", "info", "pause", {"targets": ["n2", "n3"]})
+    _, completion = fault_op(10, "pause", state="installed", targets=["n3"])
+    evidence = collect_evidence(PLAN, build_history([invocation, completion]), {})
+    assert evidence.faults == (FaultCount("pause", "n3", 1),)
+
+
 def test_default_plan_disables_nothing() -> None:
     assert find_disabled_checks(PLAN, CHECKS) == ()
 

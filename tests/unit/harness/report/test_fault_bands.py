@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from tests.support.builders.histories import build_history, fault_op
 from weaklink.harness.analysis.fault_intervals import find_epoch_intervals, format_fault_context
 from weaklink.harness.base.durations import MS
 from weaklink.harness.history.history import History
@@ -151,3 +152,8 @@ def test_pending_fault_affects_no_nodes() -> None:
     assert [
         (event.target, event.nodes) for event in list_display_events(History([invocation]))
     ] == [("one", ())]
+
+
+def test_band_of_a_removal_starts_at_its_request() -> None:
+    history = build_history(fault_op(10, "shrink"), fault_op(20, "kill"))
+    assert [band.start // MS for band in list_fault_bands(history)] == [10, 21]
