@@ -13,6 +13,8 @@ from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.op import OK
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.build import build_plan
+from weaklink.harness.runner.checkers import list_declared_operations
 from weaklink.harness.store.run_result import RunResult
 
 MIN_ATTEMPTS = 10  # Faults alone may well prevent fewer attempts of an operation.
@@ -100,12 +102,7 @@ class CampaignOperations:
 
     def add(self, base: Plan, run: RunResult) -> None:
         """Count the outcomes of a run that was generated from `base`."""
-        # Custom operations declare their own minimums, which generated plans keep.
-        if (
-            base.thresholds.min_ok_ops == 0
-            or base.has_custom_operations
-            or "stats" not in run.results
-        ):
+        if base.thresholds.min_ok_ops == 0 or "stats" not in run.results:
             return
         is_bundled = run.driver is DriverKind.SIM and not is_import_path(base.system.name)
         subject = base.system.name if is_bundled else base.name
@@ -115,10 +112,15 @@ class CampaignOperations:
     def find_gaps(self) -> Iterator[Gap]:
         """Yield a gap for each operation that was attempted often enough, and was never ok."""
         for (subject, f), (base, counts) in self._outcomes.items():
-            if not counts[OK] and counts.total() >= MIN_ATTEMPTS:
+            if not counts[OK] and counts.total() >= MIN_ATTEMPTS and not _is_optional(base, f):
                 message = f"none of {counts.total():,} `{f}` operations of {subject} succeeded"
                 remedy = (
                     f"Check that {base.name} passes with `weaklink run`, and increase --max-time."
                 )
                 gap = Gap(GapCode.OPERATION_NOT_TESTED, message, remedy)
                 yield from mark_accepted([gap], base.accept_gaps)
+
+
+def _is_optional(base: Plan, f: str) -> bool:
+    declared = list_declared_operations(build_plan(base), [f]).get(f)
+    return declared is None or declared.min_ok_ops == 0
