@@ -169,7 +169,7 @@ def test_generated_faults_last_long_enough_for_startup_and_timeouts() -> None:
         for seed in range(30)
         for fault in generate_plan([make_store_plan()], seed).nemesis
     ]
-    durations = [parse_duration(fault.get("interval") or fault["duration"]) for fault in faults]
+    durations = [parse_duration(fault.get("duration") or fault["interval"]) for fault in faults]
     assert min(durations) >= 300 * MS and max(durations) > 5 * SECOND
 
 
