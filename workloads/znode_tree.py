@@ -73,7 +73,7 @@ class TreeOptions(WorkloadOptions):
             yield OptionError(("multis",), message, OptionCode.CONFLICT)
 
     def list_optional_operations(self) -> list[str]:
-        """Return the operation types that have a ratio of their own, unless they never occur."""
+        """Return the operation types that have a separate ratio, unless they never occur."""
         reads, updates = self.read_ratio, 1 - self.read_ratio
         ratios = {
             "sync": reads * self.syncs,

@@ -93,7 +93,7 @@ def nemesis(source: GeneratorLike) -> Generator:
 
 
 class PackageThread(WrapperGenerator, frozen=True):
-    """Suspends the schedule of a nemesis package while one of its own operations is pending."""
+    """Suspends the schedule of a nemesis package while one of its operations is pending."""
 
     package: str
 

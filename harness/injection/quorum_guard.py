@@ -44,7 +44,7 @@ class QuorumGuard:
         """Return why `action` must not be applied now, or "" if it may be.
 
         `planned` has the known actions of the same operation. An operation that erases half of all
-        nodes by itself does so on purpose, and is not restricted.
+        nodes at once does so on purpose, and is not restricted.
         """
         self._check_demotions(view)
         erases, removes = _find_erased([action]), _find_subjects(REMOVE_NODE, [action])

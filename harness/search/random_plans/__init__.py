@@ -143,7 +143,8 @@ def generate_plan(
         plan = replace(plan, time_limit=max(plan.time_limit, 20 * SECOND))
     current = ResolvedPlan(plan)
     driver = current.driver
-    strategy = _choose_strategy(base, driver, sum(divmod(seed, len(plans))), rng)
+    round_number, position = divmod(seed, len(plans))
+    strategy = _choose_strategy(base, driver, round_number + position, rng)
     if strategy is not FuzzStrategy.KEEP_BASE:
         is_isolation = strategy is FuzzStrategy.ISOLATE_NODE
         current = randomize_config(current, plans, rng, maximize_observation=is_isolation)
@@ -155,7 +156,9 @@ def generate_plan(
     if driver is DriverKind.SIM:
         current = current.with_changes(driver_options={**RESEED_OPTIONS, **options})
         current = choose_run_size(ensure_lock_contention(current), rng, keeps_length=keeps_faults)
-    keep_probability = {FuzzStrategy.MIXED_FAULTS: rng.choice((0, 0.5))}.get(strategy, keeps_faults)
+    keep_probability = rng.choice((0, 0.5))  # Always drawn, so that published seeds stay valid.
+    if strategy is not FuzzStrategy.MIXED_FAULTS:
+        keep_probability = 1 if keeps_faults else 0
     current = _keep_base_faults(current, base, keep_probability, rng)
     sources = plans if driver is DriverKind.SIM else [base]
     sampler = FaultSampler(current, sources, rng, steps.get(base.name, ()))
@@ -182,7 +185,7 @@ def _generated_plan_name(base: Plan) -> str:
 
 
 def _choose_strategy(base: Plan, driver: DriverKind, turn: int, rng: Random) -> FuzzStrategy:
-    """Choose a strategy. `turn` increases by one with each run of `base`."""
+    """Choose a strategy. `turn` increases by one in each round of the base plans."""
     is_sim = driver is DriverKind.SIM
     # A user's system may not work with random settings, and some faults need their own cluster.
     needs_base = (

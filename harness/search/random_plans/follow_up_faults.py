@@ -29,7 +29,7 @@ LATE_DUPLICATES_PROBABILITY = 0.6
 class FollowUpSampler:
     """Samples the faults of one run. All times are in milliseconds.
 
-    `reconfigurations` are faults of the base plans that the cluster carries out itself, such as
+    `reconfigurations` are faults of the base plans that the cluster must execute, such as
     membership changes. They get a new schedule.
     """
 
