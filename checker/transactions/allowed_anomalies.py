@@ -17,7 +17,7 @@ from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.transactions.micro_ops import Column, TransactionTable, positions_in_group
 from weaklink.checker.transactions.reads_from import ReadsFromBuilder
-from weaklink.harness.history.op import FAIL, OP_TYPES
+from weaklink.harness.history.op import FAIL, OK, OP_TYPES
 
 # Anomalies in which a list contains an element that it should not.
 STRAY_ELEMENT_ANOMALIES = frozenset({"phantom", "G1a", "future-read", "duplicate-elements"})
@@ -78,6 +78,12 @@ def drop_allowed_elements(
     return replace(
         txns, value=value, size=size, elements=values[kept], element_indices=index[kept]
     ), counts
+
+
+def drop_uncommitted_elements(txns: TransactionTable) -> TransactionTable:
+    """Remove from each list read the appends of failed and indeterminate transactions."""
+    outcome = np.where(txns.outcome == OP_TYPES.index(OK), txns.outcome, OP_TYPES.index(FAIL))
+    return drop_allowed_elements(replace(txns, outcome=outcome), ["G1a"])[0]
 
 
 def ignore_element_order(txns: TransactionTable, keys: Collection[int]) -> TransactionTable:

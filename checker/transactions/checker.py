@@ -22,6 +22,7 @@ from weaklink.checker.transactions.allowed_anomalies import (
     TooManyReadsError,
     detach_reads,
     drop_allowed_elements,
+    drop_uncommitted_elements,
     ignore_element_order,
 )
 from weaklink.checker.transactions.cycle_proof import CycleProof
@@ -215,6 +216,7 @@ class TransactionChecker(StagedChecker):
             checked = detach_reads(txns, unrepeatable, in_session=self._needs_sessions)
             reads_from = build_reads_from(checked)
         reads_from = replace(reads_from, anomalies=anomalies)
+        lists_disagree = any(anomaly.name == "incompatible-order" for anomaly in anomalies)
         consistent = _drop_inconsistent_reads(checked, anomalies)
         levels = [level for level in self._levels if level != LINEARIZABLE_KEYS]
         weaker = {weaker for level in levels for weaker in implied_levels(level)}
@@ -224,6 +226,12 @@ class TransactionChecker(StagedChecker):
                 for anomaly in anomalies
                 if IsolationLevel(WEAKEST_VIOLATED_LEVEL[anomaly.name]) in weaker
             ]
+        # Other views of the history, which may show cycles that `reads_from` does not.
+        views = []
+        if unrepeatable:  # A detached read no longer orders its transaction after the writer.
+            views.append(_drop_inconsistent_reads(txns, anomalies))
+        if lists_disagree:  # The lists may agree, apart from appends that were rolled back.
+            views.append(drop_uncommitted_elements(txns))
         unexplained = self._make_unexplained_result(data)
         if anomalies:
             yield unexplained
@@ -232,7 +240,7 @@ class TransactionChecker(StagedChecker):
         verdict = worst_verdict(results[level].verdict for level in levels)
         if verdict == Verdict.INVALID and not anomalies:
             yield unexplained
-        elif verdict == Verdict.VALID and not (unrepeatable or LINEARIZABLE_KEYS in self._levels):
+        elif verdict == Verdict.VALID and not (views or LINEARIZABLE_KEYS in self._levels):
             yield CheckResult(Verdict.VALID, None, dict(data), omitted=(Detail.CONSISTENCY_LEVELS,))
         results = next(level_results, results)
         # An anomalous read must not hide a cycle.
@@ -243,11 +251,11 @@ class TransactionChecker(StagedChecker):
             per_key, key_cycles = _check_per_key(consistent, clean_results, budget)
             results[LINEARIZABLE_KEYS] = LevelResult(Verdict.INVALID) if anomalies else per_key
             cycles += key_cycles
-        if unrepeatable:  # A detached read no longer orders its transaction after the writer.
-            attached = _reads_from_without_anomalies(_drop_inconsistent_reads(txns, anomalies))
-            violated = _check_information_flow(attached, budget)
+        for view in views:
+            relation = _reads_from_without_anomalies(view)
+            violated = _check_information_flow(relation, results, budget)
             results |= violated
-            cycles = cycles or _explain_cycles(txns, attached, violated, weaker, budget)
+            cycles = cycles or _explain_cycles(view, relation, violated, weaker, budget)
         verdict = worst_verdict(results[level].verdict for level in self._levels)
         data |= _summarize_levels(results, self._levels)
         if counts:
@@ -300,12 +308,16 @@ def _count_reads(txns: TransactionTable, reads: Sequence[int]) -> int:
 
 
 def _check_information_flow(
-    reads_from: ReadsFrom, budget: CheckBudget
+    reads_from: ReadsFrom, known: Mapping[IsolationLevel, LevelResult], budget: CheckBudget
 ) -> dict[IsolationLevel, LevelResult]:
-    """Return the invalid result of each level that a cycle without anti-dependencies violates."""
+    """Return the invalid result of each level that a cycle without anti-dependencies violates.
+
+    Levels that are `known` to be violated are not searched.
+    """
     violated: dict[IsolationLevel, LevelResult] = {}
     for level in LEVELS:
-        if level.isolation in (READ_UNCOMMITTED, READ_COMMITTED) and level not in violated:
+        is_open = level not in violated and known[level].verdict != Verdict.INVALID
+        if is_open and level.isolation in (READ_UNCOMMITTED, READ_COMMITTED):
             result = check_level(reads_from, level, budget)
             if result.verdict == Verdict.INVALID:
                 stronger = [other for other in LEVELS if level in implied_levels(other)]

@@ -410,6 +410,8 @@ class AnomalyExplainer:
 
     def _format_shared_key(self, step: ProofStep) -> str:
         """Format the name of a key that both `step.source` and `step.target` wrote."""
+        if step.key >= 0:
+            return self._format_key(step.key)
         txns = self._txns
         keys = (int(txns.key[i]) for i in txns.micro_ops(step.source) if txns.is_write[i])
         return self._format_key(min(key for key in keys if self._written_values(step.target, key)))

@@ -439,12 +439,27 @@ class ReadsFromBuilder:
         is_partial = (previous >= 0) & ((earlier < 0) | (earlier > index))
         self.add_anomalies("partial-append", is_partial, reads, previous, index)
         is_followed = (np.diff(reads, append=-1) == 0) & (txn[np.roll(writes, -1)] != txn[writes])
-        is_intermediate = is_followed & (following >= 0) & (later < 0) & (txn[writes] != txn[reads])
+        is_interrupted = is_followed & (following >= 0) & (later < 0)
+        is_intermediate = is_interrupted & (txn[writes] != txn[reads])
         self.add_anomalies(
             "G1b", is_intermediate & (index < last_index[reads]), reads, writes, index
         )
         rows = np.isin(reads, [read for read in is_ordered if is_ordered[read]])
-        self.version_order = self.txns.key[reads[rows]], txn[writes[rows]]
+        self._set_version_order(writes[rows], writes[rows & is_interrupted])
+
+    def _set_version_order(self, observed: Column, interrupted: Column) -> None:
+        """Store the order of the `observed` appends.
+
+        An `interrupted` append precedes another transaction's, and its successor was never read.
+        If its transaction committed, that transaction wrote the key again after the whole list.
+        Only one is added for each key, because their mutual order is unknown.
+        """
+        key, txn = self.txns.key, self.txns.txn
+        interrupted = interrupted[self.txns.outcome[txn[interrupted]] == OP_TYPES.index(OK)]
+        keys, first = np.unique(key[interrupted], return_index=True)
+        ends = VectorizedIntMap(key[observed], np.arange(len(observed)))[keys] + 1
+        writes = np.insert(observed, ends, interrupted[first])
+        self.version_order = key[writes], txn[writes]
 
     def expand_elements(self, reads: Column, size: Column) -> tuple[Column, Column, Column]:
         """Flatten reads that returned lists into a table with one row per list element.

@@ -1,8 +1,9 @@
-"""Brute-force oracles for serializability and snapshot isolation of list-append histories."""
+"""Brute-force oracles for the isolation levels of list-append histories."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import permutations
 from typing import Any
 
 from msgspec import Struct
@@ -105,6 +106,29 @@ def _apply_txn(
         elif txn.is_definite and tuple(value or ()) != next_lists.get(key, ()):
             return None
     return next_lists
+
+
+def has_one_write_order(history: History) -> bool:
+    """Return whether one order of the ok transactions explains their elements in every read.
+
+    A reader's own trailing appends show no order, because they may still be buffered.
+    """
+    txns = [txn for txn in extract_txns(history) if txn.is_definite]
+    appends = [[(key, it) for f, key, it in txn.micro_ops if f == "append"] for txn in txns]
+    committed = {element for own in appends for element in own}
+    reads = []
+    for txn, own in zip(txns, appends, strict=True):
+        for _, key, value in (it for it in txn.micro_ops if it[0] == "r"):
+            seen = [(key, it) for it in value or () if (key, it) in committed]
+            others = [element for element in seen if element not in own]
+            reads.append((key, others if others == seen[: len(others)] else seen))
+    return any(
+        all(
+            [it for own in order for it in own if it[0] == key][: len(seen)] == seen
+            for key, seen in reads
+        )
+        for order in permutations(filter(None, appends))
+    )
 
 
 def is_snapshot_isolated(history: History) -> bool:

@@ -429,3 +429,19 @@ def test_dirty_write_that_only_its_writer_reads_is_explained_by_that_read() -> N
 def test_dirty_write_is_found_although_the_lists_disagree() -> None:
     history = txn_history(list_txn(0, 0, 9, "ax1 rx21 ax3"), list_txn(1, 0, 9, "ax2 rx12 ax4"))
     assert check_history(history, level="read-uncommitted").data["names"] == {"G0": 1}
+
+
+@pytest.mark.parametrize("outcome", ["fail", "info"])
+def test_dirty_read_does_not_hide_a_dirty_write(outcome: str) -> None:
+    history = txn_history(
+        list_txn(3, 0, 3, "ax9", outcome),
+        list_txn(0, 1, 2, "rx9"),
+        list_txn(1, 4, 7, "ax1 ay1"),
+        list_txn(2, 5, 6, "ax2 ay2"),
+        list_txn(0, 8, 9, "rx12 ry21"),
+    )
+    result = check_history(history, level="read-uncommitted")
+    assert result.data["names"] == {"G0": 1}
+    labels = {edge.label for edge in result.anomalies[0].edges}
+    assert labels == {'both wrote "x"', 'both wrote "y"'}
+    assert check_history(history).data["strongest"] == "none"

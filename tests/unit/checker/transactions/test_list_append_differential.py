@@ -148,6 +148,20 @@ def test_small_random_histories_agree_with_brute_force(seeds: Seeds) -> None:
     assert len(strongest) > 5, strongest
 
 
+def test_rolled_back_appends_do_not_hide_dirty_writes(seeds: Seeds) -> None:
+    profile = TxnClientProfile(processes=4, keys=2, loss_probability=0, abort_probability=0.3)
+    verdicts = set()
+    for seed in seeds(60):
+        store_class = transactional_database.ReadUncommittedStore
+        history = transactional_database.generate_history(store_class, seed, 8, profile)
+        result = TransactionChecker("read-uncommitted").check(history, UnlimitedBudget())
+        assert list_append.has_one_write_order(history) == (result.verdict == Verdict.VALID), (
+            result.message
+        )
+        verdicts.add(result.verdict)
+    assert verdicts == {Verdict.VALID, Verdict.INVALID}
+
+
 @pytest.mark.parametrize("length", range(5))
 def test_every_read_of_two_writers_agrees_with_brute_force(length: int) -> None:
     """The reads include [1, 3, 4], which lacks the 2 in the middle."""
