@@ -33,6 +33,7 @@ class GapCode(StrEnum):
     # Campaigns
     PLANS_NOT_RUN = "plans-not-run"
     RUNS_WITHOUT_VERDICT = "runs-without-verdict"
+    FAULTS_NOT_TESTED = "faults-not-tested"
     OPERATION_NOT_TESTED = "operation-not-tested"
     STEPS_NOT_RECORDED = "steps-not-recorded"
 

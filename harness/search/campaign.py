@@ -301,6 +301,7 @@ class Campaign(Generic[R]):
                 if time_limit < MIN_SHRINK_RUNS[mode] * failed.duration_s * SECOND:
                     continue
                 self._shrink_seconds[failed.signature] = time_limit / SECOND
+                self._failures[failed.signature].needs_shrinking = False
                 assert failed.directory is not None
                 self._unreported_shrinks.append(ShrinkStarted(failed.plan, time_limit))
                 yield ShrinkTask(failed.signature, failed.directory, time_limit, now)
@@ -350,6 +351,7 @@ class Campaign(Generic[R]):
             self._save_failures()
             if outcome.exit_code == EXIT_FAILED and outcome.directory and not task.is_minimal:
                 self._shrink_queue.append(outcome)
+                self._failures[outcome.signature].needs_shrinking = True
             events.append(FailureFound(task.plan, outcome, assessment.settings))
         elif outcome.exit_code == EXIT_UNKNOWN:
             self._unknown_runs.append((self._outcomes[-1], assessment.settings))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
-from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
@@ -15,9 +15,10 @@ from weaklink.harness.history.op import OK
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import build_plan
 from weaklink.harness.runner.checkers import list_declared_operations
+from weaklink.harness.runner.validation import fault_kind
 from weaklink.harness.store.run_result import RunResult
 
-MIN_ATTEMPTS = 10  # Faults alone may well prevent fewer attempts of an operation.
+MIN_ATTEMPTS = 10  # Faults alone may well prevent fewer attempts from succeeding.
 # Random faults can leave a correct system with too little evidence, or too hard a history.
 _EXPECTED_OF_RANDOM_PLANS = frozenset(
     {
@@ -88,37 +89,64 @@ class BasePlanVerdicts:
         return mark_accepted([gap], self._base.accept_gaps)
 
 
-class CampaignOperations:
-    """Finds the operations that never succeeded in any run that `fuzz` generated.
+class CampaignEvidence:
+    """Finds the evidence that every run that `fuzz` generated lacks.
 
     Generated plans have no `thresholds`, because their faults may block all progress. The campaign
-    as a whole must still have seen each operation work. All plans of a simulated bundled system
-    count together, since they run the same code.
+    as a whole must still have seen each operation work, and have applied a fault. All plans of a
+    simulated bundled system count together, since they run the same code.
     """
 
     def __init__(self) -> None:
         # By the name of the system or base plan, and the operation.
         self._outcomes: dict[tuple[str, str], tuple[Plan, Counter[str]]] = {}
+        self._needs_faults: dict[str, Plan] = {}
+        # By the name of the system or base plan, and the kind of fault.
+        self._required_kinds: dict[tuple[str, str], Plan] = {}
+        self._attempted, self._applied = Counter[tuple[str, str]](), Counter[tuple[str, str]]()
 
     def add(self, base: Plan, run: RunResult) -> None:
-        """Count the outcomes of a run that was generated from `base`."""
-        if base.thresholds.min_ok_ops == 0 or "stats" not in run.results:
-            return
+        """Count the faults and outcomes of a run that was generated from `base`."""
         is_bundled = run.driver is DriverKind.SIM and not is_import_path(base.system.name)
         subject = base.system.name if is_bundled else base.name
+        if faults := run.results.get("faults-applied"):
+            for package, counts in faults.data.items():
+                kind = package.partition(" ")[0]
+                self._attempted[subject, kind] += counts["scheduled"]
+                self._applied[subject, kind] += counts["installed"]
+            for fault in base.nemesis if base.thresholds.all_faults_applied else ():
+                self._required_kinds.setdefault((subject, fault_kind(fault.name)), base)
+            if run.exit_code != EXIT_FAILED:  # A failure may end a run before its first fault.
+                self._needs_faults.setdefault(subject, base)
+        if base.thresholds.min_ok_ops == 0 or "stats" not in run.results:
+            return
         for f, counts in run.results["stats"].data.get("by_f", {}).items():
             self._outcomes.setdefault((subject, f), (base, Counter()))[1].update(counts)
 
     def find_gaps(self) -> Iterator[Gap]:
-        """Yield a gap for each operation that was attempted often enough, and was never ok."""
+        """Yield gaps for the faults that were never applied, and the operations never ok."""
+        faulted = {subject for (subject, _), count in self._applied.items() if count}
+        for subject, base in self._needs_faults.items():
+            if subject not in faulted:
+                yield from _make_gap(
+                    base, GapCode.FAULTS_NOT_TESTED, f"no run of {subject} applied a fault"
+                )
+        for (subject, kind), base in self._required_kinds.items():
+            attempts = self._attempted[subject, kind]
+            if subject in faulted and attempts >= MIN_ATTEMPTS and not self._applied[subject, kind]:
+                message = f"none of {attempts:,} `{kind}` faults of {subject} was applied"
+                yield from _make_gap(base, GapCode.FAULTS_NOT_TESTED, message)
         for (subject, f), (base, counts) in self._outcomes.items():
             if not counts[OK] and counts.total() >= MIN_ATTEMPTS and not _is_optional(base, f):
                 message = f"none of {counts.total():,} `{f}` operations of {subject} succeeded"
-                remedy = (
-                    f"Check that {base.name} passes with `weaklink run`, and increase --max-time."
-                )
-                gap = Gap(GapCode.OPERATION_NOT_TESTED, message, remedy)
-                yield from mark_accepted([gap], base.accept_gaps)
+                yield from _make_gap(base, GapCode.OPERATION_NOT_TESTED, message)
+
+
+def _make_gap(base: Plan, code: GapCode, message: str) -> Sequence[Gap]:
+    remedy = f"Check that {base.name} passes with `weaklink run`, and increase --max-time"
+    if base.driver.deterministic and is_import_path(base.system.name):
+        remedy += " or `driver_options.max_events`"
+    return mark_accepted([Gap(code, message, f"{remedy}.")], base.accept_gaps)
 
 
 def _is_optional(base: Plan, f: str) -> bool:

@@ -35,12 +35,14 @@ class FailedRuns(Struct):
         plan: The plan of the first run.
         runs: The results of the runs.
         shrink_result: The result of shrinking that plan, if any.
+        needs_shrinking: Whether that plan could be shrunk, but shrinking has not started.
         saved_count: How many of the runs the database has already counted.
     """
 
     plan: Plan
     runs: list[RunResult]
     shrink_result: ShrinkResult | None = None
+    needs_shrinking: bool = False
     saved_count: int = 0
 
 

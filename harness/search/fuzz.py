@@ -27,7 +27,7 @@ from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_gaps import (
     BasePlanVerdicts,
-    CampaignOperations,
+    CampaignEvidence,
     find_plans_not_run,
 )
 from weaklink.harness.search.campaign_result import CampaignResult, RandomizedSettings
@@ -75,7 +75,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
         self._seeds = options.executor.select_shard(count(self._first_seed))
         self._is_search = options.max_time > 0  # Otherwise it only repeats one run.
         self._not_run = self._select_required_plans() if self._is_search else set()
-        self._operations = CampaignOperations()
+        self._evidence = CampaignEvidence()
         self._verdicts = [*map(BasePlanVerdicts, self.plans)]
         self._recording_gaps: list[Gap] = []
 
@@ -105,7 +105,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
             base_index = choose_base_index(self.plans, plan.seed)
             self._not_run.discard(base_index)
             self._verdicts[base_index].add(result)
-            self._operations.add(self.plans[base_index], result)
+            self._evidence.add(self.plans[base_index], result)
         return RunAssessment(result, settings=settings)
 
     def list_gaps(self) -> Sequence[Gap]:
@@ -113,7 +113,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
             *self._recording_gaps,
             *find_plans_not_run(self.plans, self._not_run),
             *(gap for verdicts in self._verdicts for gap in verdicts.find_gaps()),
-            *(self._operations.find_gaps() if self._is_search else ()),
+            *(self._evidence.find_gaps() if self._is_search else ()),
         ]
 
     def finish(self, campaign: CampaignResult) -> CampaignResult:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 
@@ -14,6 +15,7 @@ from weaklink.harness.cli import summary
 from weaklink.harness.cli.layout import format_block, format_exit_counts, format_fields
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
+from weaklink.harness.runner.repro_command import executable_name
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.campaign_result import (
     CampaignResult,
@@ -110,6 +112,9 @@ def _format_failure_groups(
         is_printed = failed_runs is not None and group.reproduce == failed_runs.runs[0].reproduce
         if failed_runs and failed_runs.shrink_result:
             fields["Shrunk"] = failed_runs.shrink_result.summary
+        elif failed_runs and failed_runs.needs_shrinking:
+            command = shlex.join([executable_name(), "shrink", str(failed_runs.runs[0].directory)])
+            fields["Shrunk"] = f"no time was left; run `{command}`"
         if failed_runs and not is_printed:
             fields |= {
                 "Failure": str(group.failure_report or ""),

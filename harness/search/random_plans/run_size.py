@@ -35,7 +35,8 @@ def choose_run_size(current: ResolvedPlan, rng: Random, *, keeps_length: bool) -
     has_low_thresholds = any(map(is_threshold, plan.overrides))
     is_long = rng.random() < LONG_RUN_PROBABILITY and not has_low_thresholds
     # Only the base plan tells how long a user's system needs to start and to recover.
-    may_be_slow = is_import_path(plan.system.name) and (keeps_length or rng.random() < 0.4)
+    is_user_system = is_import_path(plan.system.name)
+    may_be_slow = is_user_system and (keeps_length or rng.random() < 0.4)
     max_events = LONG_RUN_MAX_EVENTS if is_long or may_be_slow else MAX_EVENTS
     current = current.with_changes(driver_options={"max_events": max_events, **plan.driver_options})
     if is_long or plan.ops is not None:
@@ -46,5 +47,8 @@ def choose_run_size(current: ResolvedPlan, rng: Random, *, keeps_length: bool) -
         if keeps_length or may_be_slow
         else min(plan.time_limit, max(MIN_TIME_LIMIT, length))
     )
-    rate = round(log_uniform(rng, *OPERATIONS_PER_RUN) * SECOND / max(MIN_TIME_LIMIT, time_limit))
-    return try_changes(current, time_limit=time_limit, rate=max(1, rate))
+    operations = log_uniform(rng, *OPERATIONS_PER_RUN)
+    rate: float = max(1, round(operations * SECOND / max(MIN_TIME_LIMIT, time_limit)))
+    if is_user_system and plan.rate:  # It may not keep up with a higher rate.
+        rate = min(rate, plan.rate)
+    return try_changes(current, time_limit=time_limit, rate=rate)

@@ -9,7 +9,7 @@ from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.runner.build import load_plan
-from weaklink.harness.search.campaign_gaps import BasePlanVerdicts, CampaignOperations
+from weaklink.harness.search.campaign_gaps import BasePlanVerdicts, CampaignEvidence
 from weaklink.harness.store.run_result import RunResult, compare_with_expected
 
 PASS = ""
@@ -21,6 +21,11 @@ def make_run(code: str) -> RunResult:
     return RunResult(
         "", "", 0, DriverKind.SIM, "", None, {"check": check}, check.exit_code, 0, 0, ""
     )
+
+
+def make_run_with_data(check: str, data: dict[str, object]) -> RunResult:
+    outcome = compare_with_expected(check, CheckResult(Verdict.VALID, None, data), {})
+    return replace(make_run(PASS), results={check: outcome})
 
 
 @pytest.mark.parametrize(
@@ -52,9 +57,46 @@ def test_operation_must_succeed_in_some_run(
     writes: list[dict[str, int]], thresholds: dict[str, int], is_gap: bool
 ) -> None:
     base = load_plan({"system": "toy", "workload": "register", "thresholds": thresholds})
-    operations = CampaignOperations()
+    evidence = CampaignEvidence()
     for counts in writes:
-        stats = CheckResult(Verdict.VALID, None, {"by_f": {"read": {"ok": 50}, "write": counts}})
-        results = {"stats": compare_with_expected("stats", stats, {})}
-        operations.add(base, replace(make_run(PASS), results=results))
-    assert [gap.code for gap in operations.find_gaps()] == ["operation-not-tested"] * is_gap
+        by_f = {"read": {"ok": 50}, "write": counts}
+        evidence.add(base, make_run_with_data("stats", {"by_f": by_f}))
+    assert [gap.code for gap in evidence.find_gaps()] == ["operation-not-tested"] * is_gap
+
+
+@pytest.mark.parametrize(("options", "is_gap"), [({}, True), ({"min_ok_ops": 0}, False)])
+def test_custom_operation_must_succeed_unless_it_is_optional(
+    options: dict[str, int], is_gap: bool
+) -> None:
+    base = load_plan(
+        {
+            "system": {"command": ["python", "-m", "http.server", "{client}"]},
+            "workload": {"operations": {"buy": {"post": "/orders", **options}}},
+        }
+    )
+    evidence = CampaignEvidence()
+    evidence.add(base, make_run_with_data("stats", {"by_f": {"buy": {"fail": 50}}}))
+    assert [gap.code for gap in evidence.find_gaps()] == ["operation-not-tested"] * is_gap
+
+
+@pytest.mark.parametrize(("applied", "is_gap"), [([0, 0], True), ([0, 1, 0], False)])
+def test_some_run_must_apply_a_fault(applied: list[int], is_gap: bool) -> None:
+    base = load_plan({"system": "toy", "workload": "register"})
+    evidence = CampaignEvidence()
+    for count in applied:
+        evidence.add(
+            base,
+            make_run_with_data(
+                "faults-applied", {"kill": {"scheduled": count, "installed": count}}
+            ),
+        )
+    assert [gap.code for gap in evidence.find_gaps()] == ["faults-not-tested"] * is_gap
+
+
+@pytest.mark.parametrize(("named", "is_gap"), [("pause", True), ("kill", False)])
+def test_faults_of_the_base_plan_must_be_applied_in_some_run(named: str, is_gap: bool) -> None:
+    base = load_plan({"system": "toy", "workload": "register", "nemesis": [{"fault": named}]})
+    data = {"kill": {"scheduled": 1, "installed": 1}, "pause 2": {"scheduled": 10, "installed": 0}}
+    evidence = CampaignEvidence()
+    evidence.add(base, make_run_with_data("faults-applied", data))
+    assert [gap.code for gap in evidence.find_gaps()] == ["faults-not-tested"] * is_gap

@@ -77,6 +77,7 @@ def test_fuzz_finds_a_bug_and_prints_the_command_to_reproduce_it(
     output = capsys.readouterr().out
     assert f"generated from 1 plan, seed {seed}\n" in output
     assert f"Reproduce: weaklink {' '.join(argv)} {seed}" in output
+    assert "no time was left; run `weaklink shrink results/fuzz-split/" in output
     assert main([*argv, seed]) == 1
     histories = sorted(tmp_path.glob("results/fuzz-split/2*/history.jsonl"))
     first, second = (path.read_bytes() for path in histories)
@@ -97,6 +98,12 @@ def test_generated_config_workload_has_fewer_keys_than_clients() -> None:
     base = [load_plan(find_bundled_plan("recipes/config"))]
     for plan in (generate_plan(base, seed) for seed in range(40)):
         assert plan.workload.options.get("keys", 1) < plan.concurrency
+
+
+def test_short_runs_do_not_overload_a_users_system() -> None:
+    system = "weaklink.systems.toy:ToySystem"
+    base = load_plan({"system": system, "workload": "register", "rate": 2})
+    assert max(generate_plan([base], seed).rate for seed in range(20)) <= 2 * base.rate
 
 
 def test_short_campaigns_cover_all_base_plans_between_them() -> None:
