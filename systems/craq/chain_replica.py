@@ -115,11 +115,13 @@ class SuccessorLink:
         the link is not open yet, an empty update asks the next node for a fresh Ack.
 
         `committed_seq` is the last entry that this node knows to be committed. Once the whole log
-        is committed, an open link sends nothing.
+        is committed and acknowledged, an open link sends nothing.
         """
         if not self.next_seq:
             return [Send(self.successor, Update(self.epoch, ()))]
-        if committed_seq == len(log) or now - self._last_activity_at < self.resend_timeout:
+        # A joining tail lacks entries that this node committed while it was the tail.
+        is_complete = min(committed_seq, self.acked_seq) >= len(log)
+        if is_complete or now - self._last_activity_at < self.resend_timeout:
             return []
         self._last_activity_at = now
         if self.acked_seq >= len(log):

@@ -628,6 +628,20 @@ def test_joining_tail_serves_nothing_before_the_old_tail_has_stopped_committing(
     assert chain.client_replies[-1] == ("c2", Reply(2, 3, "", "a", 1))
 
 
+def test_committed_backlog_is_resent_to_a_joining_tail() -> None:
+    chain = ManualChain(2)
+    chain.grant_config(ChainConfig(2, ("n1",)))
+    chain.deliver_all()
+    chain.write("a")
+    chain.grant_config(ChainConfig(3, ("n1", "n2"), "n2"))
+    chain.deliver_all(lambda source, to, message: not isinstance(message, Update))
+    chain.drop_all()
+    chain.now += 200 * MS
+    chain.tick()
+    chain.deliver_all()
+    assert chain.log_values("n2") == ["a"]
+
+
 def test_old_tail_stops_committing_once_it_has_a_successor() -> None:
     chain = ManualChain()
     make_n3_a_spare(chain)
