@@ -72,13 +72,7 @@ from weaklink.checker.linearizability.explain.messages import counters_and_lists
 from weaklink.checker.linearizability.monitors import append_only
 from weaklink.checker.linearizability.monitors.append_only import StateChain
 from weaklink.checker.linearizability.search.common import MemoryMeter, SearchProgress
-from weaklink.checker.models.base import (
-    OBSERVER,
-    UNKNOWN as UNKNOWN_RESULT,
-    UPDATE,
-    Model,
-    strict_key,
-)
+from weaklink.checker.models.base import OBSERVER, UNKNOWN as UNKNOWN_RESULT, UPDATE, Model
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel
 from weaklink.harness.analysis.fault_intervals import find_fault_and_epoch_intervals
@@ -95,6 +89,10 @@ from weaklink.harness.contracts.checker import (
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
+from weaklink.harness.history.values import (
+    value_key,
+    values_equal,
+)
 
 OperationSeq = Sequence[Operation]
 # The index of a version, and an operation that wrote or read it.
@@ -450,8 +448,8 @@ def chain_from_positions(model: Model, ops: OperationSeq, history: History) -> S
     """
     if type(model) is not CasRegisterModel:
         return None
-    writes = {strict_key(w.written_value): w for w in ops if w.f in ("write", "cas")}
-    if len(writes) != sum(w.f in ("write", "cas") for w in ops) or strict_key(None) in writes:
+    writes = {value_key(w.written_value): w for w in ops if w.f in ("write", "cas")}
+    if len(writes) != sum(w.f in ("write", "cas") for w in ops) or value_key(None) in writes:
         return None
     write_positions: dict[Any, int] = {}
     read_positions: dict[Any, int] = {}
@@ -462,11 +460,11 @@ def chain_from_positions(model: Model, ops: OperationSeq, history: History) -> S
         if type(position) is not int:
             return None
         if op.f in ("write", "cas"):
-            write_positions[strict_key(op.written_value)] = position
+            write_positions[value_key(op.written_value)] = position
         else:
-            value = strict_key(op.result)
+            value = value_key(op.result)
             read_positions[value] = min(position, read_positions.get(value, position))
-    read_positions.pop(strict_key(None), None)
+    read_positions.pop(value_key(None), None)
     sort_keys = {
         **{v: (position, 1) for v, position in read_positions.items()},
         **{v: (position, 0) for v, position in write_positions.items()},
@@ -488,17 +486,17 @@ def _build_chain(
     None if a compare-and-set does not directly follow its expected value, or if a failed one
     observed its expected value.
     """
-    versions = {value: version for version, value in enumerate([strict_key(None), *order])}
+    versions = {value: version for version, value in enumerate([value_key(None), *order])}
     for op in writes.values():
-        version = versions.get(strict_key(op.written_value))
-        if op.f == "cas" and version and versions.get(strict_key(op.value[0])) != version - 1:
+        version = versions.get(value_key(op.written_value))
+        if op.f == "cas" and version and versions.get(value_key(op.value[0])) != version - 1:
             return None
     readers: dict[int, list[Operation]] = {}
     for op in ops:
         if op.is_certain and op.f in ("read", "refused") and op.result is not UNKNOWN_RESULT:
-            if op.f == "refused" and strict_key(op.value[0]) == strict_key(op.result):
+            if op.f == "refused" and values_equal(op.value[0], op.result):
                 return None
-            readers.setdefault(versions[strict_key(op.result)], []).append(op)
+            readers.setdefault(versions[value_key(op.result)], []).append(op)
     return StateChain({versions[value]: writes[value] for value in order}, readers)
 
 
@@ -557,7 +555,7 @@ def drop_uninformative_ops(model: Model, ops: OperationSeq) -> list[Operation]:
     if type(model) is not CasRegisterModel:
         return useful
     seen_values = {
-        strict_key(op.result) for op in useful if op.is_certain and op.f in ("read", "refused")
+        value_key(op.result) for op in useful if op.is_certain and op.f in ("read", "refused")
     }
-    seen_values |= {strict_key(op.value[0]) for op in useful if op.f == "cas"}
-    return [op for op in useful if op.is_certain or strict_key(op.written_value) in seen_values]
+    seen_values |= {value_key(op.value[0]) for op in useful if op.f == "cas"}
+    return [op for op in useful if op.is_certain or value_key(op.written_value) in seen_values]

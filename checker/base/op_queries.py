@@ -9,9 +9,11 @@ from functools import partial
 from itertools import accumulate
 from typing import Any, TypeVar
 
-from weaklink.checker.models.base import freeze, strict_key
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)
@@ -83,11 +85,6 @@ def count_sorted(names: Iterable[str]) -> dict[str, int]:
 def group_by_key(calls: Iterable[Call]) -> list[list[Call]]:
     """Group calls by the data key that they access, and return the groups."""
     return list(group_by(calls, lambda call: value_key(call.invoke.key)).values())
-
-
-def value_key(value: Any) -> Hashable:
-    """Return a hashable identity for a key or value, under which 1, "1" and True differ."""
-    return value if type(value) in (int, str) else strict_key(freeze(value))
 
 
 def running_max(items: Iterable[T], key: Callable[[T], int]) -> list[T]:

@@ -29,6 +29,9 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH
+from weaklink.harness.history.values import (
+    values_equal,
+)
 
 MAX_PLOTTED_VIOLATIONS = 5  # For checkers that can find many.
 MAX_WINDOW_OPS = 400  # The operations nearest to the offending one are kept.
@@ -228,7 +231,7 @@ def build_anomaly(
         (abs(call.invoke.time - culprit.invoke.time), history.op_index(position))
         for position, call in zip(history.invocation_indices, history.calls, strict=True)
         if call.invoke.time <= end and call.end_time >= start
-        if violation.all_keys or call.invoke.key == key
+        if violation.all_keys or values_equal(call.invoke.key, key)
     )
     indices = tuple(dict.fromkeys(call.invoke.index for call in calls))
     if violation.lost_write is None:

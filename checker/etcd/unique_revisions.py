@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from weaklink.checker.base.op_queries import ok_calls, sort_by_completion, value_key
+from weaklink.checker.base.op_queries import ok_calls, sort_by_completion
 from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
@@ -20,6 +20,9 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 READ_OP = "read"
 WRITE_OPS = ("write", "cas", "add")

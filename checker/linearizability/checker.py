@@ -33,13 +33,7 @@ from weaklink.checker.linearizability.explain.messages.undecided import (
     format_undecided,
     summarize_undecided_key,
 )
-from weaklink.checker.models.base import (
-    PRECONDITION_FAILED,
-    Model,
-    as_model,
-    is_bundled,
-    strict_key,
-)
+from weaklink.checker.models.base import PRECONDITION_FAILED, Model, as_model, is_bundled
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.contracts.checker import (
     CheckBudget,
@@ -54,6 +48,9 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formats.import_assumptions import detect_echoed_increments
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 # Takes the numbers of decided keys and of all keys.
 KeyProgressCallback = Callable[[int, int], None]
@@ -434,7 +431,7 @@ def ensure_unique_values(encoded: EncodedHistory) -> None:
             if f not in WRITE_OPS and f != "cas":
                 continue
             value = value[1] if f == "cas" else value
-            first_id = writer_by_value.setdefault(strict_key(value), op_id)
+            first_id = writer_by_value.setdefault(value_key(value), op_id)
             if first_id != op_id:
                 key_text = "" if key is None else f" to key {formatting.format_value(key)}"
                 raise MalformedHistoryError(

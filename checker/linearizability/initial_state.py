@@ -17,13 +17,16 @@ from weaklink.checker.models.base import (
     Model,
     ModelWrapper,
     find_invalid_op,
-    freeze,
-    strict_key,
 )
 from weaklink.harness.contracts.checker import Anomaly, CheckBudget, Verdict
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op
+from weaklink.harness.history.values import (
+    freeze,
+    value_key,
+    values_equal,
+)
 
 # These models take the initial value as an argument. The others are filled by an operation.
 REGISTER_MODELS = (
@@ -91,9 +94,9 @@ def parse_user_value(text: str, value_format: str = "json") -> Any:
     ('1.0', 'a')
     """
     if value_format == "cells":
-        from weaklink.harness.history.formats.table_cells import parse_cell
+        from weaklink.harness.history.formats.table_cells import CellParser, TableDialect
 
-        return parse_cell(text)
+        return CellParser(TableDialect()).parse(text)
     parse_number = str if value_format == "text" else None
     try:
         value = json.loads(text, parse_int=parse_number, parse_float=parse_number)
@@ -185,7 +188,9 @@ def initial_value_hints(
         return []
     earlier_ops = (history.ops[i] for i in reversed(range(anomalies[0].violating_op)))
     if any(
-        earlier.type == OK and earlier.key == op.key and earlier.f in _STATE_REVEALING_OPS
+        earlier.type == OK
+        and values_equal(earlier.key, op.key)
+        and earlier.f in _STATE_REVEALING_OPS
         for earlier in earlier_ops
     ):
         return []  # This avoids checking a long history again.
@@ -232,18 +237,17 @@ def _guess_initial_value(prefix: History, model_name: str, op: Op, observed: Any
     calls = [
         call
         for call in prefix.calls
-        if call.invoke.key == op.key and aliases.get(call.invoke.f, call.invoke.f) == insert_f
+        if values_equal(call.invoke.key, op.key)
+        and aliases.get(call.invoke.f, call.invoke.f) == insert_f
     ]
     if model_name in COLLECTION_INIT_OPS:
-        inserted = {strict_key(freeze(call.invoke.value)) for call in calls}
+        inserted = {value_key(call.invoke.value) for call in calls}
         elements = (
             (observed or []) if op.f in READ_OPS else [op.value if observed is True else observed]
         )
         elements = elements if isinstance(elements, list) else []
         return [
-            value
-            for value in elements
-            if value is not None and strict_key(freeze(value)) not in inserted
+            value for value in elements if value is not None and value_key(value) not in inserted
         ] or None
     acknowledged = [c.invoke.value for c in calls if c.completion and c.completion.type == OK]
     if model_name == "kv-append":

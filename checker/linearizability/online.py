@@ -16,7 +16,7 @@ from collections.abc import Hashable
 
 from msgspec import Struct
 
-from weaklink.checker.base.op_queries import MalformedHistoryError, value_key
+from weaklink.checker.base.op_queries import MalformedHistoryError
 from weaklink.checker.linearizability.dispatch.portfolio import decide_bounded
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.explain.messages.phrases import describe_op_at
@@ -25,6 +25,9 @@ from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.contracts.checker import ViolationAlarm
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INVOKE, OK, Op
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 MIN_COMPLETIONS_PER_CHECK = 8  # Per key.
 GROWTH_DIVISOR = 64  # A key is rechecked after growing by 1/GROWTH_DIVISOR.

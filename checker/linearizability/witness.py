@@ -24,11 +24,14 @@ from weaklink.checker.linearizability.encode.operations import FOREVER, EncodedH
 from weaklink.checker.linearizability.search.common import CONFIGS_PER_SLICE, EventScan
 from weaklink.checker.linearizability.search.lazy_insert import PUT_OPERATIONS
 from weaklink.checker.linearizability.search.state_table import ILLEGAL
-from weaklink.checker.models.base import OBSERVER, UNKNOWN, Model, as_model, strict_key
+from weaklink.checker.models.base import OBSERVER, UNKNOWN, Model, as_model
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 MIN_STALL_CONFIGS = 200  # The search has stalled after this many configurations without progress.
 SLICES_PER_PREFIX_CHECK = 200
@@ -198,10 +201,10 @@ class _PathSearch:
             return 0, op.ret
         if op.f == self._put and op is not returning:
             never = FOREVER, FOREVER
-            start, end = self._removals.get(strict_key(op.value), never)
+            start, end = self._removals.get(value_key(op.value), never)
             if returning.f != self._put:
                 return 2, -end if self._put == "push" else end
-            other_start, other_end = self._removals.get(strict_key(returning.value), never)
+            other_start, other_end = self._removals.get(value_key(returning.value), never)
             if self._put == "push" and other_end < start and op.ret < other_start:
                 return 0, -start
             if self._put in ("enqueue", "append") and end < other_start:
@@ -212,9 +215,9 @@ class _PathSearch:
         """Return the interval in which each element is removed, or its position in a list."""
         ops = [op for op in self._scan.ops if op.f != self._put and op.result is not UNKNOWN]
         if self._put != "append":
-            return {strict_key(op.result): (op.call, op.ret) for op in ops}
+            return {value_key(op.result): (op.call, op.ret) for op in ops}
         longest = max((op.result for op in ops if type(op.result) is tuple), key=len, default=())
-        return {strict_key(element): (i, i) for i, element in enumerate(longest)}
+        return {value_key(element): (i, i) for i, element in enumerate(longest)}
 
     def _find_last_uses(self) -> dict[int, int]:
         """Return the last call that needs each register state that occurs only once, or else -1.

@@ -1,8 +1,8 @@
-"""The Model interface, a sequential specification of an object, and helpers for values."""
+"""The Model interface, a sequential specification of an object."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from typing import Any
 
 from weaklink.harness.history import formatting
@@ -303,68 +303,3 @@ def find_invalid_op(model: Model, op_classes: Sequence[OpClass]) -> tuple[int, s
         if reason := model.validate_op(*op_class):
             return i, reason
     return None
-
-
-class FrozenMap(tuple[Any, ...]):
-    """A map stored as a tuple of pairs. `strict_key` distinguishes it from a list of pairs."""
-
-    __slots__ = ()
-
-
-def freeze(value: Any) -> Any:
-    """Make a value hashable: lists become tuples, and maps become sorted tuples of pairs.
-
-    >>> freeze([1, [2, {"b": 1, "a": [2]}]])
-    (1, (2, (('a', (2,)), ('b', 1))))
-    >>> strict_equal(freeze({}), freeze([])), strict_equal(freeze({"a": 1}), freeze([["a", 1]]))
-    (False, False)
-    """
-    value_type = type(value)
-    if value_type is int or value_type is str or value is None:
-        return value
-    if value_type is list or value_type is tuple:
-        return tuple([freeze(item) for item in value])
-    if value_type is dict:
-        pairs = [(freeze(key), freeze(item)) for key, item in value.items()]
-        return FrozenMap(sorted(pairs, key=repr))
-    if value_type is set or value_type is frozenset:
-        return frozenset(freeze(item) for item in value)
-    return _NAN if value_type is float and value != value else value
-
-
-_SELF_KEYED_TYPES = frozenset([int, str, type(None)])  # For these types, == is already strict.
-_NAN = float("nan")  # One shared NaN, so that identity makes all NaNs the same value.
-
-
-def strict_key(value: Any) -> Hashable:
-    """Return a dictionary key for `value` under which True, 1 and 1.0 are distinct.
-
-    Python considers these equal, but a history does not. `value` must be hashable, as returned by
-    `freeze`.
-
-    A value for which == is already strict, such as a string, is its own key. Every other key is a
-    tuple that starts with a type, so the two forms never collide.
-
-    >>> strict_key(1) == strict_key(True), strict_key("a") == strict_key("a")
-    (False, True)
-    >>> strict_key((1,)) == strict_key((1.0,))
-    False
-    """
-    value_type: Any = type(value)
-    if value_type is int or value_type is str or value is None:
-        return value  # type: ignore[no-any-return]
-    if (value_type is tuple or value_type is frozenset) and _SELF_KEYED_TYPES.issuperset(
-        map(type, value)
-    ):
-        return value  # type: ignore[no-any-return]
-    if isinstance(value, tuple):
-        return (value_type, *map(strict_key, value))
-    if value_type is frozenset:
-        return (value_type, frozenset(map(strict_key, value)))
-    # NaN is not equal to itself.
-    return (value_type, value) if value == value else (value_type, None)
-
-
-def strict_equal(a: Any, b: Any) -> bool:
-    """Return whether two frozen values are the same, treating True, 1 and 1.0 as different."""
-    return a is b or ((a == b or a != a) and strict_key(a) == strict_key(b))

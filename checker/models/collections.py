@@ -9,16 +9,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaklink.checker.models.base import (
-    OBSERVER,
-    UNKNOWN,
-    UPDATE,
-    Model,
-    OpClass,
-    strict_equal,
-    strict_key,
-)
+from weaklink.checker.models.base import OBSERVER, UNKNOWN, UPDATE, Model, OpClass
 from weaklink.harness.history import formatting
+from weaklink.harness.history.values import (
+    freeze,
+    thaw,
+    value_key,
+    values_equal,
+)
 
 
 class CollectionModel(Model):
@@ -72,7 +70,7 @@ class _SequenceModel(CollectionModel):
             return None if state else state
         return (
             state[self.remainder]
-            if state and strict_equal(state[self.take_index], result)
+            if state and values_equal(state[self.take_index], result)
             else None
         )
 
@@ -122,15 +120,15 @@ class PriorityQueueModel(CollectionModel):
         """Return the priority queue's state after an operation, or None if it is illegal.
 
         A state is normally a tuple of the elements, sorted by priority. If an extraction with an
-        unknown result may have removed one of several values, the state is a frozenset of all
-        possible tuples.
+        unknown result may have removed one of several values, the state is a frozenset with the
+        `value_key` of each possible tuple.
         """
         states: dict[Any, tuple[Any, ...]] = {}
-        for contents in state if isinstance(state, frozenset) else (state,):
+        for contents in freeze(thaw(tuple(state))) if isinstance(state, frozenset) else (state,):
             for next_state in _next_contents(contents, f, value, result):
-                states.setdefault(strict_key(next_state), next_state)
+                states.setdefault(value_key(next_state), next_state)
         if len(states) > 1:
-            return frozenset(states.values())
+            return frozenset(states)
         return next(iter(states.values()), None)
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
@@ -153,7 +151,7 @@ def _next_contents(
     return [
         contents[:i] + contents[i + 1 :]
         for i, element in enumerate(contents)
-        if priority_key(element) == lowest and (result is UNKNOWN or strict_equal(element, result))
+        if priority_key(element) == lowest and (result is UNKNOWN or values_equal(element, result))
     ]
 
 
@@ -211,7 +209,7 @@ class AppendListModel(Model):
         if f == "append":
             return (*state, value)
         observed = () if result is None else result
-        return state if result is UNKNOWN or strict_equal(state, observed) else None
+        return state if result is UNKNOWN or values_equal(state, observed) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Classify an append as UPDATE and a read as OBSERVER."""
@@ -238,19 +236,19 @@ class SetModel(Model):
     informative_errors = frozenset({"present", "absent"})
 
     def initial(self) -> Any:
-        """Return the empty set. A state holds the `strict_key` of each element."""
+        """Return the empty set. A state holds the `value_key` of each element."""
         return frozenset()
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """Return the set after an operation, or None if the operation is illegal."""
         if f == "add":
-            return state | {strict_key(value)}
+            return state | {value_key(value)}
         if f == "remove":
-            return state - {strict_key(value)}
+            return state - {value_key(value)}
         if result is UNKNOWN:
             return state
         if f == "contains":
-            return state if (strict_key(value) in state) == result else None
+            return state if (value_key(value) in state) == result else None
         observed = element_keys(result)
         return state if len(observed) == len(state) and state == frozenset(observed) else None
 
@@ -274,5 +272,5 @@ class SetModel(Model):
 
 
 def element_keys(result: Any) -> list[Any]:
-    """Return the `strict_key` of each element in the result of a set read."""
-    return [strict_key(element) for element in result or ()]
+    """Return the `value_key` of each element in the result of a set read."""
+    return [value_key(element) for element in result or ()]

@@ -5,15 +5,11 @@ from __future__ import annotations
 from math import inf, isfinite, isinf
 from typing import Any
 
-from weaklink.checker.models.base import (
-    OBSERVER,
-    UNKNOWN,
-    UPDATE,
-    Model,
-    format_elements,
-    strict_key,
-)
+from weaklink.checker.models.base import OBSERVER, UNKNOWN, UPDATE, Model, format_elements
 from weaklink.harness.base.value_types import is_number
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 
 class CounterModel(Model):
@@ -92,7 +88,7 @@ class UniqueIdsModel(Model):
         """Add the returned ID to the issued IDs, or return None if it was already issued."""
         if result is UNKNOWN:
             return state
-        return None if strict_key(result) in state else state | {strict_key(result)}
+        return None if value_key(result) in state else state | {value_key(result)}
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Classify an ID request as changing the state (UPDATE) or not (OBSERVER).

@@ -6,22 +6,17 @@ import re
 from collections.abc import Hashable, Iterable, Mapping
 from typing import Any, NamedTuple
 
-from weaklink.checker.models.base import (
-    BLIND,
-    OBSERVER,
-    UNKNOWN,
-    UPDATE,
-    FrozenMap,
-    Model,
-    OpClass,
-    freeze,
-    strict_equal,
-    strict_key,
-)
+from weaklink.checker.models.base import BLIND, OBSERVER, UNKNOWN, UPDATE, Model, OpClass
 from weaklink.checker.models.collections import AppendListModel
 from weaklink.checker.models.counter import CounterModel, is_same_number
 from weaklink.checker.models.register import CasRegisterModel, interpret_failed_cas, is_pair
 from weaklink.harness.history import formatting
+from weaklink.harness.history.values import (
+    FrozenMap,
+    freeze,
+    value_key,
+    values_equal,
+)
 
 
 class KvAppendModel(Model):
@@ -55,18 +50,18 @@ class KvAppendModel(Model):
         if f == "delete":
             return ""
         if f == "cas":
-            return value[1] if strict_equal(state, value[0]) else None
-        if f == "refused" and strict_equal(state, value[0]):
+            return value[1] if values_equal(state, value[0]) else None
+        if f == "refused" and values_equal(state, value[0]):
             return None
         observed = "" if result is None else result
-        return state if result is UNKNOWN or strict_equal(state, observed) else None
+        return state if result is UNKNOWN or values_equal(state, observed) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Classify an operation as an overwrite (BLIND), read-only (OBSERVER) or other UPDATE."""
         if f in ("put", "delete"):
             return BLIND
         if f == "cas":
-            return OBSERVER if strict_equal(value[0], value[1]) else UPDATE
+            return OBSERVER if values_equal(value[0], value[1]) else UPDATE
         return UPDATE if f == "append" and value != "" else OBSERVER
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
@@ -168,7 +163,7 @@ TXN_OP_ALIASES = {"r": "read", "w": "write"}  # As in Jepsen's transactions.
 
 
 class KeyAccess(NamedTuple):
-    """The part of an operation that accesses one key. `key` is its `strict_key`."""
+    """The part of an operation that accesses one key. `key` is its `value_key`."""
 
     key: Hashable
     f: str
@@ -177,31 +172,31 @@ class KeyAccess(NamedTuple):
 
 
 class MultiKeyState:
-    """The states of several keys, compared by their `strict_key`.
+    """The states of several keys, compared by their `value_key`.
 
     The hash is precomputed, because a search holds hundreds of thousands of these.
 
     Only the second map is used for equality and hashing.
     """
 
-    __slots__ = ("_hash", "states", "strict_keys")
+    __slots__ = ("_hash", "state_keys", "states")
 
-    def __init__(self, states: dict[Hashable, Any], strict_keys: dict[Hashable, Hashable]) -> None:
-        self.states, self.strict_keys = states, strict_keys
-        self._hash = hash(frozenset(strict_keys.items()))
+    def __init__(self, states: dict[Hashable, Any], state_keys: dict[Hashable, Hashable]) -> None:
+        self.states, self.state_keys = states, state_keys
+        self._hash = hash(frozenset(state_keys.items()))
 
     def __eq__(self, other: object) -> bool:
         return (
             isinstance(other, MultiKeyState)
             and self._hash == other._hash
-            and self.strict_keys == other.strict_keys
+            and self.state_keys == other.state_keys
         )
 
     def __hash__(self) -> int:
         return self._hash
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return MultiKeyState, (self.states, self.strict_keys)  # String hashes differ by process.
+        return MultiKeyState, (self.states, self.state_keys)  # String hashes differ by process.
 
     def __repr__(self) -> str:
         return f"MultiKeyState({self.states})"
@@ -252,11 +247,11 @@ class MultiKeyModel(Model):
                 return None
             if new_state is not old_state:
                 if states is state.states:
-                    states, strict_keys = dict(states), dict(state.strict_keys)
-                states[key], strict_keys[key] = new_state, strict_key(new_state)
-                if strict_keys[key] == strict_key(initial):
-                    del states[key], strict_keys[key]
-        return state if states is state.states else MultiKeyState(states, strict_keys)
+                    states, state_keys = dict(states), dict(state.state_keys)
+                states[key], state_keys[key] = new_state, value_key(new_state)
+                if state_keys[key] == value_key(initial):
+                    del states[key], state_keys[key]
+        return state if states is state.states else MultiKeyState(states, state_keys)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Return OBSERVER if an operation only reads its keys, and otherwise UPDATE.
@@ -334,12 +329,14 @@ class MultiKeyModel(Model):
         if f == "txn" or (op_key is None and _is_txn(argument)):
             return self._split_txn(op_key, argument, response)
         if op_key is not None:
-            return [KeyAccess(strict_key(op_key), f, argument, response)]
+            return [KeyAccess(value_key(op_key), f, argument, response)]
         if argument is None and type(response) is FrozenMap:
-            return [KeyAccess(strict_key(key), f, None, observed) for key, observed in response]
-        responses = dict(response) if type(response) is FrozenMap else {}
+            return [KeyAccess(value_key(key), f, None, observed) for key, observed in response]
+        responses = (
+            {value_key(key): item for key, item in response} if type(response) is FrozenMap else {}
+        )
         return [
-            KeyAccess(strict_key(key), f, requested, responses.get(key, UNKNOWN))
+            KeyAccess(value_key(key), f, requested, responses.get(value_key(key), UNKNOWN))
             for key, requested in argument or ()
         ]
 
@@ -357,7 +354,7 @@ class MultiKeyModel(Model):
         responses = response if has_response else requested
         return [
             KeyAccess(
-                strict_key(key if op_key is None else (op_key, key)),
+                value_key(key if op_key is None else (op_key, key)),
                 self._txn_aliases.get(f, f),
                 argument,
                 observed if has_response and f not in self.ignored_result_ops else UNKNOWN,
@@ -429,7 +426,7 @@ def _split_initial_value(model_class: Any, initial: Any) -> tuple[Any, dict[Any,
         int(key): value for key, value in initial.items() if re.fullmatch(r"-?\d+", str(key))
     }
     return model_class(), {
-        strict_key(freeze(key)): (freeze(value),) for key, value in {**int_keyed, **initial}.items()
+        value_key(key): (freeze(value),) for key, value in {**int_keyed, **initial}.items()
     }
 
 
@@ -446,6 +443,6 @@ def _is_map(f: str, value: Any) -> bool:
 
 def _is_txn_result(requested: Any, response: Any) -> bool:
     """Return whether `response` lists the same operations and keys as the `requested` txn."""
-    return _is_txn(response) and [micro_op[:2] for micro_op in response] == [
-        micro_op[:2] for micro_op in requested
-    ]
+    return _is_txn(response) and values_equal(
+        [micro_op[:2] for micro_op in response], [micro_op[:2] for micro_op in requested]
+    )

@@ -8,8 +8,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaklink.checker.models.base import UNKNOWN, UPDATE, FrozenMap, Model
+from weaklink.checker.models.base import UNKNOWN, UPDATE, Model
 from weaklink.harness.history import formatting
+from weaklink.harness.history.values import (
+    FrozenMap,
+    value_key,
+)
 
 
 class _LockModel(Model):
@@ -268,7 +272,7 @@ def get_client(value: Any, result: Any) -> Any:
     process, argument = value
     for source in (result, argument):
         if type(source) is FrozenMap and (client := dict(source).get("client")) is not None:
-            return (client,)
+            return (value_key(client),)
     return (process,)
 
 

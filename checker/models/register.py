@@ -5,17 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from weaklink.checker.models.base import (
-    BLIND,
-    OBSERVER,
-    UNKNOWN,
-    UPDATE,
-    Model,
-    OpClass,
-    freeze,
-    strict_equal,
-)
+from weaklink.checker.models.base import BLIND, OBSERVER, UNKNOWN, UPDATE, Model, OpClass
 from weaklink.harness.history import formatting
+from weaklink.harness.history.values import (
+    freeze,
+    values_equal,
+)
 
 
 class RegisterModel(Model):
@@ -44,7 +39,7 @@ class RegisterModel(Model):
         """Return the state after a read or write, or None if the operation is illegal."""
         if f == "write":
             return (value,)
-        return state if result is UNKNOWN or strict_equal(state[0], result) else None
+        return state if result is UNKNOWN or values_equal(state[0], result) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Return BLIND for a write and OBSERVER for a read.
@@ -88,11 +83,11 @@ class CasRegisterModel(RegisterModel):
         """Return the state after a read, write, cas or failed cas, or None if it is illegal."""
         if f == "cas":
             old, new = value
-            return (new,) if strict_equal(state[0], old) else None
+            return (new,) if values_equal(state[0], old) else None
         if f == "refused":
-            if strict_equal(state[0], value[0]):
+            if values_equal(state[0], value[0]):
                 return None
-            return state if result is UNKNOWN or strict_equal(state[0], result) else None
+            return state if result is UNKNOWN or values_equal(state[0], result) else None
         return super().step(state, f, value, result)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
@@ -101,7 +96,7 @@ class CasRegisterModel(RegisterModel):
         A compare-and-set from a value to itself is read-only.
         """
         if f == "cas":
-            return OBSERVER if strict_equal(value[0], value[1]) else UPDATE
+            return OBSERVER if values_equal(value[0], value[1]) else UPDATE
         return super().kind(f, value, result)
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
@@ -159,7 +154,7 @@ class VersionedRegisterModel(Model):
         """Return `(value, version)` after an operation, or None if the operation is illegal."""
         version = state[1]
         if f == "read":
-            return state if result is UNKNOWN or strict_equal(state, result) else None
+            return state if result is UNKNOWN or values_equal(state, result) else None
         if f == "refused":
             differs = version != value[0]
             return state if differs and is_consistent_result(state, result) else None
@@ -205,7 +200,7 @@ def is_consistent_result(state: Any, result: Any) -> bool:
     """
     if result is UNKNOWN or result is None:
         return True
-    return strict_equal(state, result) if is_pair(result) else bool(state[1] == result)
+    return values_equal(state, result) if is_pair(result) else bool(state[1] == result)
 
 
 def get_version(result: Any) -> int | None:

@@ -16,6 +16,9 @@ from weaklink.harness.contracts.state_machine import group_replicas
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.history.values import (
+    values_equal,
+)
 
 ABSENT = object()
 
@@ -128,7 +131,7 @@ def _entries_match(entry: Any, other: Any) -> bool:
     snapshot_flags = (
         item.get("type") == "snapshot" for item in (entry, other) if isinstance(item, dict)
     )
-    return entry == other or any(snapshot_flags)
+    return values_equal(entry, other) or any(snapshot_flags)
 
 
 def _split_by_group(states: Mapping[NodeId, NodeState]) -> list[dict[NodeId, NodeState]]:
@@ -140,7 +143,7 @@ def _split_by_group(states: Mapping[NodeId, NodeState]) -> list[dict[NodeId, Nod
 def _format_differences(states: Mapping[NodeId, NodeState], node_a: NodeId, node_b: NodeId) -> str:
     """Describe the keys whose values differ between two nodes, or return "" if none is known."""
     a, b = _state_by_key(states[node_a].state), _state_by_key(states[node_b].state)
-    keys = [key for key in {**a, **b} if a.get(key, ABSENT) != b.get(key, ABSENT)]
+    keys = [key for key in {**a, **b} if not values_equal(a.get(key, ABSENT), b.get(key, ABSENT))]
     if not keys:
         return ""
     rows = [

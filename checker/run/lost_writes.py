@@ -9,13 +9,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import (
-    filter_calls,
-    group_by,
-    group_by_key,
-    ok_calls,
-    value_key,
-)
+from weaklink.checker.base.op_queries import filter_calls, group_by, group_by_key, ok_calls
 from weaklink.checker.base.violation import (
     ConsistencyRule,
     Violation,
@@ -27,6 +21,9 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 
 class _AnomalousElement(Struct, frozen=True):
@@ -94,8 +91,8 @@ class LostWritesChecker:
             if not final_reads:
                 message = f"set {name} was not read after all adds had completed"
                 return CheckResult.unknown(FindingCode.NO_FINAL_READ.finding(message, key=name))
-            seen = {node: set(read.result or ()) for node, read in final_reads.items()}
-            acked = {call.invoke.value: call for call in key_adds if call.is_ok}
+            seen = {node: set(_element_keys(read)) for node, read in final_reads.items()}
+            acked = {value_key(call.invoke.value): call for call in key_adds if call.is_ok}
             for value, add in acked.items():
                 lacking = [node for node in seen if value not in seen[node]]
                 element = _AnomalousElement(
@@ -107,7 +104,7 @@ class LostWritesChecker:
                 for node in lacking:
                     missing.setdefault(node or "a node", []).append(element)
             observed = set().union(*seen.values())
-            possible = {call.invoke.value for call in key_adds if not call.is_failed}
+            possible = {value_key(call.invoke.value) for call in key_adds if not call.is_failed}
             unexpected += [
                 _AnomalousElement(name, value) for value in sorted(observed - possible, key=repr)
             ]
@@ -168,12 +165,17 @@ class LostWritesChecker:
         )
 
 
+def _element_keys(read: Call) -> Any:
+    return value_key(tuple(read.result or ()))
+
+
 def _find_duplicates(reads: Sequence[Call]) -> Iterable[tuple[Any, Call]]:
     """Return each element that a read returned more than once, with the first such read."""
     first: dict[Any, Call] = {}
     for read in reads:
-        if read.result and len(set(read.result)) < len(read.result):
-            first |= {v: read for v, n in Counter(read.result).items() if n > 1 and v not in first}
+        elements = _element_keys(read)
+        if len(set(elements)) < len(elements):
+            first |= {v: read for v, n in Counter(elements).items() if n > 1 and v not in first}
     return first.items()
 
 

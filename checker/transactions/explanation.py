@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import completion_order, value_key
+from weaklink.checker.base.op_queries import completion_order
 from weaklink.checker.base.violation import ConsistencyRule, Violation, make_edge
 from weaklink.checker.transactions.cycle_proof import CycleProof, ProofStep
 from weaklink.checker.transactions.isolation_levels import (
@@ -27,6 +27,9 @@ from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL, Rea
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 MAX_STEPS_SHOWN = 6  # steps of a cycle that are described and plotted
 MAX_ELEMENTS_SHOWN = 6  # Longer lists are abbreviated.

@@ -15,7 +15,7 @@ import numpy as np
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import MalformedHistoryError, value_key
+from weaklink.checker.base.op_queries import MalformedHistoryError
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history import formatting
@@ -30,6 +30,12 @@ from weaklink.harness.history.integer_encoding import (
     replace_object_codes,
 )
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OP_TYPES
+from weaklink.harness.history.values import (
+    SELF_KEYED_TYPES,
+    format_key_name,
+    value_key,
+    values_equal,
+)
 
 TXN = "txn"
 READ, APPEND, WRITE = "r", "append", "w"
@@ -39,7 +45,6 @@ Column = np.ndarray[Any, np.dtype[Any]]
 EXPECTED_FORMAT = '[["r", key, null], ["append", key, element], ...] (or "w" instead of "append")'
 
 _LIST_READ_TYPES = frozenset({list, tuple, type(None)})  # valid types for the result of a list read
-_SIMPLE_TYPES = frozenset({int, str, type(None)})
 
 
 class TransactionTable(Struct, frozen=True):
@@ -228,10 +233,13 @@ def apply_initial_values(
     Returns:
         The new table, and a mapping from each ambiguous read to the value ID that was not chosen.
     """
-    initial_values = [
-        initial.get(name, initial.get(str(name))) if isinstance(initial, Mapping) else initial
-        for name in txns.key_names
-    ]
+    initial_values = [initial] * len(txns.key_names)
+    if isinstance(initial, Mapping):
+        by_key = {value_key(name): value for name, value in initial.items()}
+        initial_values = [
+            by_key.get(value_key(name), by_key.get(format_key_name(name)))
+            for name in txns.key_names
+        ]
     initial_keys = list(map(value_key, initial_values))
     txn, key = txns.txn.tolist(), txns.key.tolist()
     # Null becomes an ordinary value.
@@ -324,7 +332,7 @@ def _parse_columns(
 def _merge_equal_objects(columns: HistoryColumns) -> MicroOpColumns:
     """Return the micro-operations with one code for all keys and values that are equal."""
     micro_ops = columns.micro_ops
-    if _SIMPLE_TYPES.issuperset(map(type, columns.objects)):
+    if SELF_KEYED_TYPES.issuperset(map(type, columns.objects)):
         return micro_ops
     first: dict[Any, int] = {}
     keys = enumerate(map(value_key, columns.objects))
@@ -397,7 +405,9 @@ def _parse_ops(history: History, invokes: Column, sources: Column) -> tuple[Any,
 
 def _intern_values(values: Sequence[Any]) -> Column:
     """Return an ID for each value, numbered from 0 by first appearance. True and 1 are distinct."""
-    keys = values if _SIMPLE_TYPES.issuperset(map(type, values)) else list(map(value_key, values))
+    keys = (
+        values if SELF_KEYED_TYPES.issuperset(map(type, values)) else list(map(value_key, values))
+    )
     ids = dict(zip(dict.fromkeys(keys), count(), strict=False))
     return np.fromiter(map(ids.__getitem__, keys), np.int64, len(keys))
 
@@ -472,8 +482,8 @@ def _completion_error(invoked: Sequence[Any], completed: Sequence[Any], write_f:
             f"{len(invoked)}"
         )
     for micro_op, reply in zip(invoked, completed, strict=True):
-        is_same = micro_op[0] == reply[0] and micro_op[1] == reply[1]
-        if not is_same or (micro_op[0] != READ and micro_op[2] != reply[2]):
+        is_same = micro_op[0] == reply[0] and values_equal(micro_op[1], reply[1])
+        if not is_same or (micro_op[0] != READ and not values_equal(micro_op[2], reply[2])):
             return (
                 f"the completion has {formatting.format_value(reply)} where the invocation has "
                 f"{formatting.format_value(micro_op)}"

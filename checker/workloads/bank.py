@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from itertools import chain
 from typing import Any
 
 from msgspec import Struct
@@ -22,11 +23,16 @@ from weaklink.checker.workloads.per_key_base import (
     NO_READS,
     IndependentChecker,
     KeyResult,
+    require_distinct_names,
     serialize_op,
 )
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    format_key_name,
+    value_key,
+)
 
 UNKNOWN_ACCOUNT, NULL_BALANCE, WRONG_TOTAL, NEGATIVE_BALANCE = (
     "unexpected-key",
@@ -92,7 +98,7 @@ class BankChecker(IndependentChecker):
         if total is not None and type(total) is not int:
             raise ValueError(f"the total must be an integer, not {total!r}")
         self._total = total
-        self._accounts = None if accounts is None else set(map(str, accounts))
+        self._accounts = None if accounts is None else set(map(format_key_name, accounts))
         self._allow_negative = negative
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
@@ -102,7 +108,7 @@ class BankChecker(IndependentChecker):
         each.
         """
         reads = sort_by_completion(ok_calls(calls, "read"))
-        balances = [_parse_balances(read) for read in reads]
+        balances = _read_balances_by_name(reads)
         first = next(filter(None, balances), {})
         total = self._total
         if total is None:
@@ -129,8 +135,19 @@ class BankChecker(IndependentChecker):
         return KeyResult(data, _explain_first_error(errors, total, calls))
 
 
-def _parse_balances(read: Call) -> dict[str, int | None]:
-    """Return a read's balances by account name, which is a string as in JSON.
+def _read_balances_by_name(reads: Sequence[Call]) -> list[dict[str, int | None]]:
+    """Return each read's balances by account name, which is a string as in JSON."""
+    balances = list(map(_parse_balances, reads))
+    if set(map(type, chain.from_iterable(balances))) in ({int}, {str}):
+        return [{str(account): n for account, n in row.items()} for row in balances]
+    require_distinct_names(
+        (account, read) for read, row in zip(reads, balances, strict=True) for account in row
+    )
+    return [{format_key_name(account): n for account, n in row.items()} for row in balances]
+
+
+def _parse_balances(read: Call) -> dict[Any, int | None]:
+    """Return a read's balances by account.
 
     Raises:
         MalformedHistoryError: If the result is not a collection of integer balances.
@@ -146,7 +163,9 @@ def _parse_balances(read: Call) -> dict[str, int | None]:
             f"{formatting.format_value(read.result)}"
         )
         raise MalformedHistoryError(message, read.last_op.index)
-    return {str(account): balance for account, balance in value.items()}
+    if len(value) < len(read.result):
+        raise MalformedHistoryError("a read must list each account only once", read.last_op.index)
+    return value
 
 
 def _rows_to_balances(rows: Sequence[Any]) -> Any:
@@ -155,10 +174,15 @@ def _rows_to_balances(rows: Sequence[Any]) -> Any:
     >>> _rows_to_balances([5, 7]), _rows_to_balances([["a", 5], {"id": "b", "balance": 7}])
     ({0: 5, 1: 7}, {'a': 5, 'b': 7})
     """
-    pairs = [list(row.values()) if isinstance(row, dict) else row for row in rows]
+    pairs = [_list_row_fields(row) if isinstance(row, dict) else row for row in rows]
     if not all(isinstance(pair, (list, tuple)) and len(pair) == 2 for pair in pairs):
         return dict(enumerate(rows))
-    return {str(account): balance for account, balance in pairs}
+    return {value_key(account): balance for account, balance in pairs}
+
+
+def _list_row_fields(row: dict[Any, Any]) -> list[Any]:
+    """Return the values of a row, with the field `balance` last."""
+    return [row[name] for name in sorted(row, key=lambda name: name == "balance")]
 
 
 def _check_read(

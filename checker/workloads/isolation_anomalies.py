@@ -33,7 +33,6 @@ from weaklink.checker.workloads.per_key_base import (
     NO_READS,
     IndependentChecker,
     KeyResult,
-    freeze_element,
     read_elements,
     serialize_op,
     sort_values,
@@ -43,6 +42,10 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
+from weaklink.harness.history.values import (
+    value_key,
+    values_equal,
+)
 
 # Long fork: two readers see two writes in opposite orders.
 
@@ -114,7 +117,7 @@ def _index_txns(
     for call in calls:
         mops = _parse_micro_ops(call.last_op if call.is_ok else call.invoke)
         if [f for f, _, _ in mops] == ["w"]:
-            key = freeze_element(mops[0][1])
+            key = value_key(mops[0][1])
             if not call.is_failed and writers.setdefault(key, call) is not call:
                 ambiguity = f"key {formatting.format_value(key)} was written more than once"
         elif any(f != "r" for f, _, _ in mops):
@@ -122,11 +125,11 @@ def _index_txns(
                 "a transaction must either read a group of keys or write one key", call.invoke.index
             )
         elif call.is_ok:
-            observed = {freeze_element(key): value for _, key, value in mops if value is not None}
+            observed = {value_key(key): value for _, key, value in mops if value is not None}
             for key, value in observed.items():
-                if values.setdefault(key, value) != value:
+                if not values_equal(values.setdefault(key, value), value):
                     ambiguity = f"key {formatting.format_value(key)} had more than one value"
-            group = frozenset(freeze_element(key) for _, key, _ in mops)
+            group = frozenset(value_key(key) for _, key, _ in mops)
             groups.setdefault(group, []).append(_GroupRead(call, frozenset(observed)))
     return writers, groups, ambiguity
 
@@ -212,11 +215,11 @@ class CausalReverseChecker(IndependentChecker):
         """
         writes: dict[Hashable, Call] = {}
         for call in filter_calls(calls, "write"):
-            writes.setdefault(freeze_element(call.invoke.value), call)
+            writes.setdefault(value_key(call.invoke.value), call)
         invoke_order = {value: i for i, value in enumerate(writes)}
         ack_times = dict.fromkeys(writes, FOREVER)
         for write in reversed(sort_by_completion(ok_calls(calls, "write"))):
-            ack_times[freeze_element(write.invoke.value)] = write.end_time
+            ack_times[value_key(write.invoke.value)] = write.end_time
         ack_order = sorted(writes, key=ack_times.__getitem__)
         times = [ack_times[value] for value in ack_order]
         reads = sort_by_completion(ok_calls(calls, "read"))
@@ -366,9 +369,8 @@ def _explain_missing_part(
 
 def _has_key(op: Op, key: Any) -> bool:
     """Return whether `key` is an op's `key` field, its value, or the first item of its value."""
-    return (
-        op.key == key or op.value == key or (isinstance(op.value, list) and op.value[:1] == [key])
-    )
+    first_item = op.value[:1] if isinstance(op.value, list) else []
+    return value_key(key) in map(value_key, [op.key, op.value, *first_item])
 
 
 # Causal: one process at a time reads and writes a register, and must see its own writes.
@@ -410,7 +412,7 @@ class CausalChecker(IndependentChecker):
         for call in calls:
             op = call.completion
             if call.invoke.f == "write" and call.is_indeterminate:
-                pending.append(call.invoke.value)
+                pending.append(value_key(call.invoke.value))
             if op is None or not call.is_ok:
                 continue
             # Weaklink's clients record the link in `observed`.
@@ -419,7 +421,7 @@ class CausalChecker(IndependentChecker):
             last_position = (
                 None if last is None or last.last_op.position is UNSET else last.last_op.position
             )
-            if link not in (UNSET, "init", last_position):
+            if link not in (UNSET, "init") and not values_equal(link, last_position):
                 error = (
                     f"names position {formatting.format_value(link)} as its predecessor, but the "
                     f"previous operation had position {formatting.format_value(last_position)}"
@@ -429,8 +431,8 @@ class CausalChecker(IndependentChecker):
                 )
             if op.f == "write":
                 value = op.value
-            elif (op.value or 0) != value:
-                if op.value not in pending:
+            elif not values_equal(0 if op.value is None else op.value, value):
+                if value_key(op.value) not in pending:
                     error = (
                         f"returned {formatting.format_value(op.value)}, not "
                         f"{formatting.format_value(value)}"
@@ -439,7 +441,7 @@ class CausalChecker(IndependentChecker):
                         call, last, FindingCode.CAUSAL_WRONG_VALUE, "wrong value", error
                     )
                 value = op.value
-                pending.remove(value)
+                pending.remove(value_key(value))
             last = call
         no_links = FindingCode.MISSING_FIELD.finding(
             "no operation records a link to its predecessor", field="link"
@@ -482,7 +484,7 @@ class WriteSkewChecker(IndependentChecker):
 
         The result's `data` counts the keys with one successful insert, and those with more.
         """
-        by_key = group_by(calls, lambda call: freeze_element(_split_key_value(call.invoke)[0]))
+        by_key = group_by(calls, lambda call: value_key(_split_key_value(call.invoke)[0]))
         inserts = {key: ok_calls(key_calls, "insert") for key, key_calls in by_key.items()}
         illegal = {key: oks for key, oks in inserts.items() if len(oks) > 1}
         legal = sum(len(oks) == 1 for oks in inserts.values())

@@ -28,7 +28,7 @@ from weaklink.checker.workloads.per_key_base import (
     MAX_LISTED_ERRORS,
     IndependentChecker,
     KeyResult,
-    freeze_element,
+    require_distinct_names,
     serialize_op,
     sort_values,
 )
@@ -36,6 +36,10 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    format_key_name,
+    value_key,
+)
 
 TXN_OPS = ("send", "poll", "txn")
 ASSIGN_OPS = ("assign", "subscribe")
@@ -85,6 +89,7 @@ class KafkaChecker(IndependentChecker):
         the log.
         """
         all_txns = [_parse_txn(call, history) for call in calls]
+        require_distinct_names(_iter_sent_keys(all_txns))
         logs = KafkaLogIndex([txn for txn in all_txns if txn.call.invoke.f in TXN_OPS])
         finders = (
             _find_aborted_reads,
@@ -148,7 +153,7 @@ class KafkaTxn(Struct, frozen=True, eq=False):
     @property
     def keys(self) -> list[str]:
         """The keys of an `assign` or `subscribe` operation."""
-        return list(map(str, self.call.invoke.value or ()))
+        return list(map(format_key_name, self.call.invoke.value or ()))
 
 
 def _summarize_errors(
@@ -227,16 +232,16 @@ def _parse_txn(call: Call, history: History) -> KafkaTxn:
     for mop in op.value if isinstance(op.value, (list, tuple)) else [None]:
         match mop:
             case ["send", key, [offset, value]]:
-                sent.setdefault(str(key), []).append((offset, freeze_element(value)))
+                sent.setdefault(format_key_name(key), []).append((offset, value_key(value)))
             case ["send", key, value]:
-                sent.setdefault(str(key), []).append((None, freeze_element(value)))
+                sent.setdefault(format_key_name(key), []).append((None, value_key(value)))
             case ["poll", {**batches}]:
                 for key, records in batches.items():
                     records = [
-                        (offset, freeze_element(value))
+                        (offset, value_key(value))
                         for offset, value in _validate_records(records, call)
                     ]
-                    polled.setdefault(str(key), []).extend(records)
+                    polled.setdefault(format_key_name(key), []).extend(records)
             case ["poll"] | ["poll", None]:
                 pass
             case _:
@@ -245,8 +250,14 @@ def _parse_txn(call: Call, history: History) -> KafkaTxn:
                 )
                 raise MalformedHistoryError(message, op.index)
     rebalances = history.details.get(op.index, {}).get("rebalance-log") or ()
-    rebalanced = {str(key) for event in rebalances for key in event.get("keys") or ()}
+    rebalanced = {format_key_name(key) for event in rebalances for key in event.get("keys") or ()}
     return KafkaTxn(call, sent, polled, rebalanced)
+
+
+def _iter_sent_keys(txns: Sequence[KafkaTxn]) -> Iterator[tuple[Any, Call]]:
+    for call in (txn.call for txn in txns if txn.sent):
+        mops = call.invoke.value if call.result is None else call.result
+        yield from ((mop[1], call) for mop in mops if mop[0] == "send")
 
 
 def _validate_records(records: Any, call: Call) -> Any:

@@ -20,6 +20,9 @@ from weaklink.checker.workloads.sets import SetFullChecker
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    values_equal,
+)
 
 MALFORMED = "malformed"  # The error code of a response that violates the protocol.
 
@@ -91,7 +94,9 @@ class EchoChecker(IndependentChecker):
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """Compare each response with its request. `data["errors"]` counts the mismatches."""
         echoes = ok_calls(calls, "echo")
-        mismatches = [call for call in echoes if _echoed_value(call) != call.invoke.value]
+        mismatches = [
+            call for call in echoes if not values_equal(_echoed_value(call), call.invoke.value)
+        ]
         data = {"errors": len(mismatches)}
         if not mismatches:
             no_echoes = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
@@ -115,7 +120,7 @@ def _echoed_value(call: Call) -> object:
     """Return the value that an echo returned. Maelstrom's own histories have the whole message."""
     body = call.result
     is_message = isinstance(body, dict) and body.get("type") == "echo_ok"
-    return body.get("echo") if is_message and body != call.invoke.value else body
+    return body.get("echo") if is_message and not values_equal(body, call.invoke.value) else body
 
 
 class BroadcastChecker(SetFullChecker):

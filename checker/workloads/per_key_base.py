@@ -16,17 +16,23 @@ from weaklink.checker.base.violation import (
     keys_suffix,
     result_from_violations,
 )
-from weaklink.checker.models.base import freeze
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
+from weaklink.harness.history.values import (
+    SELF_KEYED_TYPES,
+    format_key_name,
+    thaw,
+    to_json_data,
+    value_key,
+    values_equal,
+)
 
 MAX_LISTED_ERRORS = 32  # Per type of error. All errors are still counted.
 
-_PRIMITIVE_TYPES = frozenset({int, str})
 _SPLIT_HINT = " (use --partition-by key if the values are [key value] pairs)"
 NO_READS = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no read succeeded", operation="read")
 
@@ -79,10 +85,10 @@ class IndependentChecker:
                 if limit := budget.exceeded_limit():
                     message = f"{limit}: {len(key_results):,} keys checked"
                     return CheckResult.unknown(replace(limit, message=message))
+                key = group[0].invoke.key
                 with gc_paused():
-                    key_results[freeze_element(group[0].invoke.key)] = self.check_key(
-                        group, history
-                    )
+                    result = self.check_key(group, history)
+                key_results[key if key is UNSET else value_key(key)] = result
         except MalformedHistoryError as error:
             return CheckResult.unknown(error.finding(history))
         return _merge_key_results(history, key_results)
@@ -99,6 +105,7 @@ def _merge_key_results(history: History, key_results: dict[Any, KeyResult]) -> C
     else:
         results = {str(key): result.data for key, result in key_results.items()}
         data = {"results": results, "failures": list(violations)}
+    data = to_json_data(data)
     if not violations:
         for key, result in key_results.items():
             if result.unknown_reason:
@@ -131,13 +138,21 @@ def _prefix_with_key(key: Any, message: str) -> str:
 # Parsing the values of operations.
 
 
-def freeze_element(value: Any) -> Hashable:
-    """Return a hashable form of a set or queue element."""
-    return value if type(value) in _PRIMITIVE_TYPES else freeze(value)  # type: ignore[no-any-return]
+def require_distinct_names(keys: Iterable[tuple[Any, Call]]) -> None:
+    """Raise MalformedHistoryError if different keys, each with its call, have the same name.
+
+    Accounts and logs are matched by `format_key_name`, because JSON objects have only string keys.
+    """
+    by_name: dict[str, Hashable] = {}
+    for key, call in {value_key(key): call for key, call in keys}.items():
+        if (other := by_name.setdefault(format_key_name(key), key)) != key:
+            both = " and ".join(map(formatting.format_value, (other, key)))
+            message = f"this workload cannot distinguish the keys {both}: rename one of them"
+            raise MalformedHistoryError(message, call.last_op.index)
 
 
 def read_elements(call: Call) -> Sequence[Hashable]:
-    """Return the elements that a read returned, in hashable form. Null means no elements.
+    """Return the `value_key` of each element that a read returned. Null means no elements.
 
     Raises:
         MalformedHistoryError: If the result is not a list, or is a `[key, elements]` pair.
@@ -159,14 +174,14 @@ def read_elements(call: Call) -> Sequence[Hashable]:
         raise MalformedHistoryError(message, call.last_op.index)
     return (
         list(value)
-        if _PRIMITIVE_TYPES.issuperset(map(type, value))
-        else [freeze_element(v) for v in value]
+        if SELF_KEYED_TYPES.issuperset(map(type, value))
+        else [value_key(v) for v in value]
     )
 
 
 def _is_keyed_result(value: Any, key: Any) -> bool:
     """Return whether a result has the form `[key, elements]`."""
-    is_pair = isinstance(value, list) and len(value) == 2 and value[0] == key
+    is_pair = isinstance(value, list) and len(value) == 2 and values_equal(value[0], key)
     return is_pair and not isinstance(value[1], (int, str))
 
 
@@ -191,13 +206,14 @@ def parse_amount(op: Op) -> int:
 
 def serialize_op(op: Op) -> dict[str, Any]:
     """Convert an op to JSON-compatible data."""
-    return msgspec.to_builtins(op)  # type: ignore[no-any-return]
+    printable = replace(op, key=to_json_data(op.key), value=to_json_data(op.value))
+    return msgspec.to_builtins(printable, enc_hook=str)  # type: ignore[no-any-return]
 
 
 def sort_values(values: Iterable[Any]) -> list[Any]:
     """Sort values, by their `repr` if they are not comparable."""
     values = list(values)
     try:
-        return sorted(values)
+        return sorted(values, key=thaw)
     except TypeError:
         return sorted(values, key=repr)

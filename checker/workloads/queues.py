@@ -17,13 +17,15 @@ from weaklink.checker.base.violation import (
 from weaklink.checker.workloads.per_key_base import (
     IndependentChecker,
     KeyResult,
-    freeze_element,
     read_elements,
     sort_values,
 )
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 EMPTY_QUEUE_ERRORS = (None, "empty", "exhausted")  # Errors that mean that the queue was empty.
 _NO_ENQUEUES = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
@@ -65,8 +67,8 @@ class TotalQueueChecker(IndependentChecker):
         """
         enqueues = filter_calls(calls, "enqueue")
         acked = ok_calls(enqueues, "enqueue")
-        attempted = Counter(freeze_element(call.invoke.value) for call in enqueues)
-        enqueued = Counter(freeze_element(call.invoke.value) for call in acked)
+        attempted = Counter(value_key(call.invoke.value) for call in enqueues)
+        enqueued = Counter(value_key(call.invoke.value) for call in acked)
         dequeued = _dequeued_values(calls)
         received = Counter(value for value, _ in dequeued)
         recognized = Counter({value: n for value, n in received.items() if value in attempted})
@@ -104,7 +106,7 @@ class TotalQueueChecker(IndependentChecker):
         indeterminate = [
             call for call in calls if call.invoke.f == "dequeue" and call.is_indeterminate
         ]
-        named = [freeze_element(call.result) for call in indeterminate if call.result is not None]
+        named = [value_key(call.result) for call in indeterminate if call.result is not None]
         lost -= Counter(named)
         if lost.total() <= len(indeterminate) - len(named):
             return KeyResult(data)
@@ -118,7 +120,7 @@ def _dequeued_values(calls: Sequence[Call]) -> list[DequeuedValue]:
         if call.invoke.f == "drain":
             dequeued += [(value, call) for value in read_elements(call)]
         elif call.result is not None:
-            dequeued.append((freeze_element(call.result), call))
+            dequeued.append((value_key(call.result), call))
     return dequeued
 
 
@@ -199,7 +201,7 @@ def _explain_lost_value(
     `lost` counts such values, `acked` has the successful enqueues, and `calls` has all calls on the
     queue.
     """
-    enqueue = next(call for call in acked if freeze_element(call.invoke.value) in lost)
+    enqueue = next(call for call in acked if value_key(call.invoke.value) in lost)
     empty_read = max(filter(_shows_empty_queue, calls), key=lambda call: call.invoke.time)
     value = formatting.format_value(enqueue.invoke.value)
     message = f"{value}, which {format_process(enqueue)} had enqueued, was never dequeued"
@@ -236,7 +238,7 @@ class UnorderedQueueChecker(IndependentChecker):
         `error`.
         """
         enqueues = [call for call in filter_calls(calls, "enqueue") if not call.is_failed]
-        by_value = group_by(enqueues, lambda enqueue: freeze_element(enqueue.invoke.value))
+        by_value = group_by(enqueues, lambda enqueue: value_key(enqueue.invoke.value))
         consumed: dict[Hashable, list[Call]] = {}
         for value, dequeue in _dequeued_values(calls):
             sources, earlier = by_value.get(value, []), consumed.setdefault(value, [])
@@ -261,9 +263,7 @@ def _explain_impossible_dequeue(
     `calls` has all calls on the queue. `earlier` has the previous dequeues of the same value.
     """
     message = f"{format_process(dequeue)} dequeued {formatting.format_value(value)}"
-    enqueues = [
-        c for c in calls if c.invoke.f == "enqueue" and freeze_element(c.invoke.value) == value
-    ]
+    enqueues = [c for c in calls if c.invoke.f == "enqueue" and value_key(c.invoke.value) == value]
     if earlier:
         message += f", which {format_process(earlier[0])} had already dequeued"
         edges = (

@@ -28,7 +28,6 @@ from weaklink.checker.base.violation import (
 from weaklink.checker.workloads.per_key_base import (
     IndependentChecker,
     KeyResult,
-    freeze_element,
     read_elements,
     serialize_op,
     sort_values,
@@ -38,6 +37,9 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formats import edn
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 LATENCY_QUANTILES = (0, 0.5, 0.95, 0.99, 1)
 MAX_STALE_EXAMPLES = 8  # Stale elements that are reported with their operations.
@@ -59,8 +61,8 @@ class SetChecker(IndependentChecker):
 
         The result's `data` lists and counts the ok, lost, unexpected and recovered elements.
         """
-        adds = {freeze_element(call.invoke.value) for call in calls if call.invoke.f == "add"}
-        acked = {freeze_element(call.invoke.value): call for call in ok_calls(calls, "add")}
+        adds = {value_key(call.invoke.value) for call in calls if call.invoke.f == "add"}
+        acked = {value_key(call.invoke.value): call for call in ok_calls(calls, "add")}
         reads = ok_calls(calls, "read")
         data: dict[str, Any] = {"attempt-count": len(adds), "acknowledged-count": len(acked)}
         if not reads:
@@ -245,7 +247,7 @@ class SetElementHistory(Struct, frozen=True):
 
 def _track_elements(calls: Sequence[Call]) -> list[SetElementHistory]:
     """Return the history of each element that a client tried to add."""
-    added = group_by((add.invoke.value for add in filter_calls(calls, "add")), freeze_element)
+    added = group_by((add.invoke.value for add in filter_calls(calls, "add")), value_key)
     reads = ok_calls(calls, "read")
     known = _first_call_by_element(sort_by_completion([*ok_calls(calls, "add"), *reads]))
     reads.sort(key=invocation_order, reverse=True)
@@ -267,9 +269,7 @@ def _first_call_by_element(calls: Iterable[Call]) -> dict[Hashable, Call]:
     """Map each element to the first of `calls` that added or read it."""
     first: dict[Hashable, Call] = {}
     for call in calls:
-        values = (
-            read_elements(call) if call.invoke.f == "read" else [freeze_element(call.invoke.value)]
-        )
+        values = read_elements(call) if call.invoke.f == "read" else [value_key(call.invoke.value)]
         first |= dict.fromkeys(set(values).difference(first), call)
     return first
 
@@ -323,9 +323,7 @@ def _explain_missed_elements(
     violation = _explain_absent_value(
         rule, item.last_absent, [e.value for e in items], item.first_known
     )
-    if unexpected := set(read_elements(item.last_absent)) - {
-        freeze_element(e.value) for e in attempted
-    }:
+    if unexpected := set(read_elements(item.last_absent)) - {value_key(e.value) for e in attempted}:
         message = (
             f"{violation.message}; the same read returned {_format_values(unexpected)}, which no "
             "client had added"

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 
 from weaklink.checker.base.op_queries import is_list
-from weaklink.checker.zookeeper.request import TREE_ERRORS, ZooKeeperCall, values_equal
+from weaklink.checker.zookeeper.request import TREE_ERRORS, ZooKeeperCall
 from weaklink.checker.zookeeper.tree_model import (
     TreeUpdateOutcome,
     ZnodeTreeModel,
@@ -24,6 +24,9 @@ from weaklink.checker.zookeeper.tree_model import (
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.op import failed_index
+from weaklink.harness.history.values import (
+    values_equal,
+)
 
 # Kinds of difference: a malformed reply, a znode's data, anything that depends on its children, and
 # the number of a sequential znode.

@@ -9,7 +9,7 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import is_list, value_key
+from weaklink.checker.base.op_queries import is_list
 from weaklink.checker.base.violation import Violation
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.harness.history import formatting
@@ -139,11 +139,6 @@ def has_valid_args(f: str, value: Any) -> bool:
                 for p in ops
             )
     return f not in ARGUMENT_FORMATS and f != "check"
-
-
-def values_equal(a: Any, b: Any) -> bool:
-    """Return whether two values are equal, treating tuples and lists alike."""
-    return bool(a == b) or value_key(a) == value_key(b)
 
 
 def _parse_request(ops: Sequence[Op], invoke_line: int, completion_line: int) -> ZooKeeperCall:

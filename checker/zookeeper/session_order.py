@@ -18,7 +18,6 @@ from weaklink.checker.base.op_queries import (
     group_by,
     index_max_before,
     is_list,
-    value_key,
 )
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.zookeeper import reply_diff
@@ -37,6 +36,9 @@ from weaklink.checker.zookeeper.tree_model import (
     list_sub_ops,
 )
 from weaklink.harness.history import formatting
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 REGISTER_OPS = frozenset({"read", "write", "cas", "sync"})
 READ_ONLY_OPS = READ_OPS | {"sync"}

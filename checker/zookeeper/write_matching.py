@@ -26,7 +26,6 @@ from weaklink.checker.zookeeper.request import (
     format_request_origin,
     last_completion_line,
     parse_requests,
-    values_equal,
 )
 from weaklink.checker.zookeeper.tree_model import create_flags, list_sub_ops
 from weaklink.harness.contracts.findings import FindingCode
@@ -34,6 +33,9 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import error_code
+from weaklink.harness.history.values import (
+    values_equal,
+)
 
 ENTRY_TYPES_BY_OP = {
     "write": ("create", "setData"),
@@ -277,7 +279,7 @@ def _has_same_value(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
         return False
     if req.f in ("write", "cas"):
         return values_equal(entry.value[:2], req.update[1])
-    return req.value == entry.value or values_equal(
+    return values_equal(req.value, entry.value) or values_equal(
         _normalize_update(req.f, req.value), _normalize_update(req.f, entry.value)
     )
 

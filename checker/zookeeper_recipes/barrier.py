@@ -34,7 +34,6 @@ from weaklink.checker.base.op_queries import (
     invocation_order,
     is_list,
     result_int_field,
-    value_key,
 )
 from weaklink.checker.base.violation import (
     ConsistencyRule,
@@ -51,6 +50,9 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 ENTERED_EARLY = ConsistencyRule(
     FindingCode.BARRIER_ENTERED_EARLY,

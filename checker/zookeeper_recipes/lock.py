@@ -48,7 +48,6 @@ from weaklink.checker.base.op_queries import (
     result_int_field,
     result_list,
     running_max,
-    value_key,
 )
 from weaklink.checker.base.violation import (
     ConsistencyRule,
@@ -70,6 +69,10 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO
+from weaklink.harness.history.values import (
+    value_key,
+    values_equal,
+)
 
 TOKEN_REUSED = ConsistencyRule(
     FindingCode.TOKEN_REUSED, "token reused", "a fencing token was given out twice"
@@ -511,7 +514,11 @@ def _explain_partial_update(history: History, acquire: Call, read: Call) -> Viol
     """
     values, token = read.result, format_zxid(result_int_field(acquire, "token"))
     writes = filter_calls(history.calls, "write")
-    writers = [c for c in writes if c.invoke.key == read.invoke.key and c.invoke.value in values]
+    writers = [
+        c
+        for c in writes
+        if values_equal(c.invoke.key, read.invoke.key) and c.invoke.value in values
+    ]
     message = f"{format_process(read)}, which held the lock with token {token}, read {list(values)}"
     if interrupted := next((call for call in writers if not call.is_ok), None):
         message += (

@@ -48,6 +48,9 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 DUPLICATE_DELIVERY = ConsistencyRule(
     FindingCode.DUPLICATE_DELIVERY, "taken twice", "the queue delivered an item twice"
@@ -177,11 +180,12 @@ def _find_duplicate_takes(takes: Sequence[Call]) -> Iterator[Violation]:
 
     This is rule Q1 in the module docstring.
     """
-    first: dict[str, Call] = {}
+    first: dict[Any, Call] = {}
     for b in sort_by_completion(takes):
-        for label in (f"item {_item_number(b)}", f"value {_item_value(b)}"):
-            if (a := first.setdefault(label, b)) is b:
+        for noun, taken in (("item", _item_number(b)), ("value", _item_value(b))):
+            if (a := first.setdefault((noun, value_key(taken)), b)) is b:
                 continue
+            label = f"{noun} {taken}"
             message = (
                 f"{format_process(a)} and {format_process(b)} both took {label} of queue "
                 f"{b.invoke.key}, "
@@ -203,10 +207,10 @@ def _find_unexpected_items(
     `takes` are the successful takes, and `queue_calls` has all calls on the queue. This is rule Q2
     in the module docstring.
     """
-    puts = {str(call.invoke.value): call for call in queue_calls if call.invoke.f == "put"}
+    puts = {value_key(call.invoke.value): call for call in queue_calls if call.invoke.f == "put"}
     highest_before = index_max_before(ok_calls(puts.values(), "put"), _item_sort_key)
     for take in takes:
-        put = puts.get(str(_item_value(take)))
+        put = puts.get(value_key(_item_value(take)))
         if put is None:
             reason = "which no client put"
         elif put.is_failed:

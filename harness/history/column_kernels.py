@@ -116,7 +116,10 @@ class ObjectTable:
         if type(value) is not str:
             if isinstance(value, (list, dict, frozenset)) and len(value) > MAX_SHARED_LENGTH:
                 return self._store(value)
-            identity = dumps(value, 2)  # Later versions of marshal depend on reference counts.
+            try:
+                identity = dumps(value, 2)  # Later versions of marshal depend on reference counts.
+            except ValueError:  # It contains a frozen map or a `value_key`.
+                return self._store(value)
         code: Any = self._codes.get(identity)
         if code is None:
             code = self._store(value)

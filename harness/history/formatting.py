@@ -16,6 +16,10 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
+from weaklink.harness.history.values import (
+    FrozenMap,
+    to_json_data,
+)
 
 READ_OPS = ("read", "get")
 REMOVAL_OPS = ("dequeue", "pop", "extract-min")  # These remove the value that they return.
@@ -270,11 +274,11 @@ def format_value(item: Any, max_width: int = 40) -> str:
         text = sanitize_line(item) or '""'
         return text if len(text) <= max_width else "..." + text[3 - max_width :]
     try:
-        serializable = sorted(item, key=repr) if isinstance(item, (set, frozenset)) else item
-        text = strip_control_chars(json.dumps(serializable, ensure_ascii=False))
+        text = strip_control_chars(json.dumps(to_json_data(item), ensure_ascii=False))
     except (TypeError, ValueError):
         text = sanitize_line(str(item))
-    if len(text) <= max_width or not isinstance(item, (str, list, tuple)):
+    is_sequence = isinstance(item, (str, list, tuple)) and type(item) is not FrozenMap
+    if len(text) <= max_width or not is_sequence:
         return truncate_end(text, max_width)
     if isinstance(item, str):
         return '"...' + text[4 - max_width :]

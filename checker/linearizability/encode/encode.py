@@ -38,8 +38,6 @@ from weaklink.checker.models.base import (
     Model,
     OpClass,
     find_invalid_op,
-    freeze,
-    strict_key,
 )
 from weaklink.checker.models.register import interpret_failed_cas
 from weaklink.harness.history import formatting
@@ -53,6 +51,11 @@ from weaklink.harness.history.integer_encoding import (
     merge_equal_objects,
 )
 from weaklink.harness.history.op import INFO, INVOKE, OP_TYPES, Op
+from weaklink.harness.history.values import (
+    freeze,
+    value_key,
+    values_equal,
+)
 
 TYPE_INVOKE, TYPE_INFO = OP_TYPES.index(INVOKE), OP_TYPES.index(INFO)
 
@@ -316,13 +319,13 @@ def _validate_operations(
             op_id in op_ids
             and completion is not op
             and completion.key is not UNSET
-            and completion.key != op.key
+            and not _is_echo(completion.key, op.key)
         ):
             key_text = "without a key" if op.key is UNSET else f"with key {op.key!r}"
             raise MalformedHistoryError(
                 f"operation {op_id}: invoked {key_text}, but completed with key {completion.key!r}"
             )
-    count = len({strict_key(freeze(ops[op_id].key)) for op_id in op_ids}) if is_single_key else 1
+    count = len({value_key(ops[op_id].key) for op_id in op_ids}) if is_single_key else 1
     if count > 1:
         raise MalformedHistoryError(
             f"the history has {count} keys, but the model describes only one: partition the "
@@ -376,6 +379,11 @@ def _validate_classes(model: Model, ops_by_key: Sequence[OperationTable]) -> Non
             )
 
 
+def _is_echo(returned: Any, sent: Any) -> bool:
+    """Return whether a completion repeats its invocation. Models ignore the copy: 1.0 echoes 1."""
+    return bool(returned == sent) or values_equal(returned, sent)
+
+
 def _find_echo_mismatch(model: Model, op_classes: Sequence[OpClass]) -> tuple[int, str] | None:
     """Find the first `(f, argument, result)` whose result should equal its argument but differs.
 
@@ -390,7 +398,7 @@ def _find_echo_mismatch(model: Model, op_classes: Sequence[OpClass]) -> tuple[in
         ):
             continue
         may_have_key = f in READ_OPS and type(value) is tuple and len(value) == 2
-        if (value != result and value is not result) or (may_have_key and value[1] is None):
+        if not _is_echo(result, value) or (may_have_key and value[1] is None):
             hint = (
                 "; if values are [key, value], partition them by key (--partition-by key)"
                 * may_have_key

@@ -11,7 +11,7 @@ from functools import cached_property
 from typing import Any, overload
 
 from weaklink.checker.linearizability.encode.arrays import IntColumn, as_list
-from weaklink.checker.models.base import UNKNOWN, OpClass, freeze, strict_key
+from weaklink.checker.models.base import UNKNOWN, OpClass
 from weaklink.harness.history.integer_encoding import (
     ABSENT,
     INLINE_INT_LIMIT,
@@ -19,6 +19,10 @@ from weaklink.harness.history.integer_encoding import (
     ValueInterner,
     decode_value,
     object_code,
+)
+from weaklink.harness.history.values import (
+    freeze,
+    value_key,
 )
 
 # The columns of a class's row: its f, two codes for its argument, two for its result (ABSENT if
@@ -33,7 +37,7 @@ def identify_value(value: Any) -> tuple[Hashable, Any]:
     The key distinguishes values that Python considers equal, such as 1 and True.
     """
     frozen = freeze(value)
-    return strict_key(frozen), frozen
+    return value_key(frozen), frozen
 
 
 class InternedObjects(tuple[Any, ...]):
@@ -41,8 +45,8 @@ class InternedObjects(tuple[Any, ...]):
 
     @cached_property
     def index_by_key(self) -> dict[Hashable, int]:
-        """A mapping from the `strict_key` of each stored value to its index in this tuple."""
-        return {strict_key(value): i for i, value in enumerate(self)}
+        """A mapping from the `value_key` of each stored value to its index in this tuple."""
+        return {value_key(value): i for i, value in enumerate(self)}
 
     @cached_property
     def packed_strings(self) -> Any:
@@ -100,7 +104,7 @@ class OpClassTable(Sequence[OpClass]):
             return NULL
         if type(value) is int and abs(value) < INLINE_INT_LIMIT:
             return value
-        return object_code(self.objects.index_by_key.get(strict_key(value), len(self.objects)))
+        return object_code(self.objects.index_by_key.get(value_key(value), len(self.objects)))
 
     def __len__(self) -> int:
         return len(self.rows) // CLASS_ROW_WIDTH
@@ -143,7 +147,7 @@ def build_class_table(op_classes: Sequence[OpClass]) -> OpClassTable:
     for the expected value, and one for the new value.
     """
     name_ids: dict[str, int] = {}
-    codes = ValueInterner(lambda value: (strict_key(value), value))
+    codes = ValueInterner(lambda value: (value_key(value), value))
     rows: list[int] = []
     for f, value, result in op_classes:
         arg0, arg1 = (

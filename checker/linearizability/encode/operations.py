@@ -11,7 +11,10 @@ from msgspec import Struct
 
 from weaklink.checker.linearizability.encode.arrays import IntColumn, as_list
 from weaklink.checker.linearizability.encode.op_classes import OpClassTable
-from weaklink.checker.models.base import OpClass, strict_key
+from weaklink.checker.models.base import OpClass
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 FOREVER = 1 << 62  # The return rank of an operation that may still take effect.
 
@@ -268,7 +271,7 @@ def _intern_classes(op_classes: Iterable[OpClass]) -> tuple[list[OpClass], list[
     distinct: list[OpClass] = []
     class_ids = []
     for op_class in op_classes:
-        key = (op_class[0], strict_key(op_class[1]), strict_key(op_class[2]))
+        key = (op_class[0], value_key(op_class[1]), value_key(op_class[2]))
         class_id = id_by_key.get(key, -1)
         if class_id < 0:
             class_id = id_by_key[key] = len(distinct)

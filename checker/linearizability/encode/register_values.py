@@ -18,8 +18,11 @@ from weaklink.checker.linearizability.encode.operations import (
     OperationTable,
     as_op_table,
 )
-from weaklink.checker.models.base import Model, strict_key
+from weaklink.checker.models.base import Model
 from weaklink.checker.models.register import is_pair
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 INITIAL_VALUE_ID = 0
 REGISTER_OP_NAMES = ("write", "cas", "refused")
@@ -109,11 +112,11 @@ def get_class_info(model: Model, ops: OperationTable) -> RegisterClassInfo:
     and the one that it writes. The result is cached on `ops`.
     """
     initial, classes = model.initial()[0], ops.classes
-    if ops.register_cache is None or ops.register_cache[0] != strict_key(initial):
+    if ops.register_cache is None or ops.register_cache[0] != value_key(initial):
         is_coded = isinstance(classes, OpClassTable) and not is_pair(initial)
         info = _build_class_info(initial, classes) if is_coded else None  # type: ignore[arg-type]
         ops.register_cache = (
-            strict_key(initial),
+            value_key(initial),
             info or _build_class_info(initial, build_class_table(classes)),
         )
     return ops.register_cache[1]  # type: ignore[no-any-return]

@@ -16,10 +16,13 @@ from weaklink.checker.linearizability.encode.operations import (
     select_ops,
 )
 from weaklink.checker.linearizability.search.state_table import StateTable
-from weaklink.checker.models.base import OBSERVER, READ_OPS, Model, strict_equal
+from weaklink.checker.models.base import OBSERVER, READ_OPS, Model
 from weaklink.harness.contracts.checker import OTHER_VALUE, DependencyEdge, FoldedChain
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import WRITE_OPS
+from weaklink.harness.history.values import (
+    values_equal,
+)
 
 MAX_LISTED_OPS = 20  # Per explanation.
 SHORT_HISTORY_OPS = 300  # Up to this length, a counterexample may start at the beginning.
@@ -119,7 +122,7 @@ def find_writes_of(ops: Sequence[Operation], value: Any) -> list[Operation]:
 
 def stores_value(f: str, argument: Any, value: Any) -> bool:
     """Return whether an operation is a write or compare-and-set that stores `value`."""
-    return f in WRITE_OPS and strict_equal(argument[1] if f == "cas" else argument, value)
+    return f in WRITE_OPS and values_equal(argument[1] if f == "cas" else argument, value)
 
 
 def make_observer_predicate(model: Model, ops: Sequence[Operation]) -> Callable[[Operation], bool]:

@@ -45,13 +45,7 @@ from weaklink.checker.linearizability.explain.required_responses import (
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.monitors import registry
 from weaklink.checker.linearizability.monitors.register import RegisterConflict, standalone_ops
-from weaklink.checker.models.base import (
-    UNKNOWN,
-    Model,
-    as_model,
-    step_ignoring_result,
-    strict_equal,
-)
+from weaklink.checker.models.base import UNKNOWN, Model, as_model, step_ignoring_result
 from weaklink.harness.analysis.fault_intervals import (
     find_fault_and_epoch_intervals,
     format_fault_context,
@@ -65,6 +59,9 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    values_equal,
+)
 
 MAX_WINDOW_OPS = 500  # The operations nearest to the failing one are kept.
 # The work limit for testing whether a violation depends on a later response.
@@ -174,7 +171,7 @@ def _explain_with_monitor(
             optional_ids=frozenset(op.op_id for op in isolated_ops if not op.is_certain),
         )
         # The values differ if a chain was truncated.
-        if all(strict_equal(op.value, value_by_id.get(op.op_id)) for op in isolated_ops):
+        if all(values_equal(op.value, value_by_id.get(op.op_id)) for op in isolated_ops):
             counterexample = Counterexample(isolated_ops, [model.initial()])
     else:
         isolated_ops = [op for op in ops if op.op_id in value_by_id]
@@ -203,7 +200,7 @@ def _find_detection_rank(
         op
         for op in ops
         if op.call <= search_end < op.ret < FOREVER
-        and not strict_equal(op.result, op.value)  # An echo carries no information.
+        and not values_equal(op.result, op.value)  # An echo carries no information.
         and step_ignoring_result(model, initial, op.f, op.value)
         not in (None, initial)  # Excludes reads.
     ]

@@ -35,9 +35,12 @@ from weaklink.checker.linearizability.explain.required_responses import Response
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.search.depth_first import reachable_states_during
 from weaklink.checker.linearizability.search.state_table import StateTable
-from weaklink.checker.models.base import OBSERVER, Model, ModelWrapper, strict_key
+from weaklink.checker.models.base import OBSERVER, Model, ModelWrapper
 from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.history.history import History
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 PROBE_OP = "look whether it is this"
 MAX_PROBED_STATES = 40  # More than a message can list.
@@ -119,8 +122,8 @@ def _counterexample_from_ids(
     relevant = drop_irrelevant_ops(cuts.model, required + others, start_states)
     others = [op for op in reversed(relevant) if op.op_id not in required_ids]
     if len(others) > (room := MAX_LISTED_OPS - len(required)):
-        results = {strict_key(op.result) for op in required if op.result is not None}
-        others = [op for op in others if strict_key(op.value) in results] or others
+        results = {value_key(op.result) for op in required if op.result is not None}
+        others = [op for op in others if value_key(op.value) in results] or others
     return Counterexample(sorted(required + others[:room], key=lambda op: op.call), start_states)
 
 
@@ -191,7 +194,7 @@ def find_possible_states(
     checker, possible_states = BoundedChecker(budget, MAX_PROBE_WORK), []
     for state in (state for state in states if state is not UNCHOSEN_STATE):
         probe = Operation(
-            PROBE_OP, strict_key(state), None, last_op.call, last_op.ret, last_op.op_id
+            PROBE_OP, value_key(state), None, last_op.call, last_op.ret, last_op.op_id
         )
         probed = replace(
             example, ops=[probe if op.op_id == last_op.op_id else op for op in example.ops]
@@ -205,16 +208,16 @@ def find_possible_states(
 
 
 class StateProbeModel(ModelWrapper):
-    """Adds PROBE_OP to a model. It is legal only in the state with the given `strict_key`."""
+    """Adds PROBE_OP to a model. It is legal only in the state with the given `value_key`."""
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """Return the state after an operation, or None if the operation is illegal.
 
         The wrapped model handles all real operations. A probe (PROBE_OP) is an artificial read that
-        tests for one specific state. The probe is legal only if `value == strict_key(state)`.
+        tests for one specific state. The probe is legal only if `value == value_key(state)`.
         """
         if f == PROBE_OP:
-            return state if strict_key(state) == value else None
+            return state if value_key(state) == value else None
         return self.model.step(state, f, value, result)
 
     def kind(self, f: str, value: Any, result: Any) -> int:

@@ -10,7 +10,10 @@ from itertools import islice
 from typing import Any
 
 from weaklink.checker.linearizability.encode.operations import Operation, classify_ops
-from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model, strict_key
+from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 MAX_STEPS = (
     1_000_000  # Of the model. The work can be the number of states times that of operations.
@@ -90,7 +93,7 @@ def group_by_resulting_state(
     groups: dict[Any, tuple[Any, list[Operation]]] = {}
     for op in ops:
         if (state := get_resulting_state(model, op)) is not None:
-            groups.setdefault(strict_key(state), (state, []))[1].append(op)
+            groups.setdefault(value_key(state), (state, []))[1].append(op)
     return list(groups.values())
 
 
@@ -106,7 +109,7 @@ class _OptionalOpPruner:
 
     def drop_impossible(self, ops: list[Operation], start_states: Sequence[Any]) -> list[Operation]:
         """Drop the operations that are illegal in every state reachable from `start_states`."""
-        reached = {strict_key(state): state for state in start_states}
+        reached = {value_key(state): state for state in start_states}
         waiting = [op for op in ops if _op_kind(self._model, op) != OBSERVER]
         unvisited = list(reached.values())
         while unvisited:
@@ -116,8 +119,8 @@ class _OptionalOpPruner:
                     still_waiting.append(op)
                 elif (next_state := get_resulting_state(self._model, op)) is None:
                     return ops  # The operation could lead to any state.
-                elif strict_key(next_state) not in reached:
-                    reached[strict_key(next_state)] = next_state
+                elif value_key(next_state) not in reached:
+                    reached[value_key(next_state)] = next_state
                     unvisited.append(next_state)
             waiting = still_waiting
         impossible_ids = {op.op_id for op in waiting if op.op_id in self._optional_ids}

@@ -29,7 +29,7 @@ from weaklink.checker.linearizability.explain.messages.generic import (
     describe_dead_end,
     describe_illegal_op,
 )
-from weaklink.checker.models.base import Model, strict_key
+from weaklink.checker.models.base import Model
 from weaklink.harness.contracts.checker import (
     CheckBudget,
     IllegalNextOp,
@@ -37,6 +37,9 @@ from weaklink.harness.contracts.checker import (
     PartialLinearization,
 )
 from weaklink.harness.history.history import History
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 MAX_LINEARIZATIONS = 5  # Reported per anomaly.
 MAX_EARLIER_DEAD_ENDS = 50  # Dead ends retained from earlier returns.
@@ -162,7 +165,7 @@ class _PartialLinearizationSearch:
         for goal, order in sorted(
             dead_ends, key=lambda dead_end: (-dead_end[0].ret, _order_length(dead_end[1]))
         ):
-            distinct.setdefault((goal.op_id, strict_key(order.state)), (goal, order))
+            distinct.setdefault((goal.op_id, value_key(order.state)), (goal, order))
         return tuple(
             self._describe_dead_end(history, *dead_end)
             for dead_end in [*distinct.values()][:MAX_LINEARIZATIONS]
@@ -207,7 +210,7 @@ class _PartialLinearizationSearch:
         def enqueue(order: LinearizationPath) -> int:
             """Return the index of a path that subsumes `order`, queuing it if none does."""
             similar = known.setdefault(
-                (order.done_mask & self._required_mask, strict_key(order.state)), []
+                (order.done_mask & self._required_mask, value_key(order.state)), []
             )
             self._visits += len(similar) / COMPARISONS_PER_VISIT
             for i in similar:
@@ -353,7 +356,7 @@ class _PartialLinearizationSearch:
         """
         first = max((i for i, order in enumerate(orders) if order.op.ret < goal.call), default=0)
         for position in range(first, len(orders) - 1):
-            is_new = position == first or strict_key(orders[position].state) != strict_key(
+            is_new = position == first or value_key(orders[position].state) != value_key(
                 orders[position - 1].state
             )
             if is_new and self._step(orders[position].state, goal) is None:

@@ -56,6 +56,9 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formats.import_assumptions import iter_single_key_ops
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
+from weaklink.harness.history.values import (
+    values_equal,
+)
 
 MAX_RECHECK_WORK = 40_000  # Operations and configurations, for all rechecks together.
 MIN_BISECTION_RECHECKS = 20  # Bisection cannot succeed if the work limit allows fewer.
@@ -296,7 +299,7 @@ def _find_failed_ops(history: History, model: Model, last_op: Operation) -> Iter
         ends = (history.type_column == OP_TYPES.index(FAIL)).nonzero()[0].tolist()
     for op_id in (partner[end] for end in ends if partner[end] >= 0):
         op = ops[op_id]
-        if op.is_client and (op.key == key or model.multi_key):
+        if op.is_client and (values_equal(op.key, key) or model.multi_key):
             yield op_id
 
 
@@ -412,7 +415,9 @@ def describe_hidden_results(
     for op in select_ops(ops, lambda f, _: f in op_names):
         if op.is_certain and op.result is not None:
             invocation, completion = history.ops[op.op_id], history.ops[history.partner[op.op_id]]
-            is_hidden = invocation.value == completion.value and invocation.f != "increment"
+            is_hidden = (
+                values_equal(invocation.value, completion.value) and invocation.f != "increment"
+            )
             if history.op_index(op.op_id) in shown and is_hidden:
                 value_text = formatting.format_value(completion.value)
                 yield f"{describe_op(history, op)} returned {value_text}"

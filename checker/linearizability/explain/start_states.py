@@ -31,9 +31,12 @@ from weaklink.checker.linearizability.explain.irrelevant_ops import drop_irrelev
 from weaklink.checker.linearizability.search.common import EventScan
 from weaklink.checker.linearizability.search.depth_first import reachable_states_by_step
 from weaklink.checker.linearizability.search.state_table import StateTable
-from weaklink.checker.models.base import BLIND, UNKNOWN, Model, strict_key
+from weaklink.checker.models.base import BLIND, UNKNOWN, Model
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 EXHAUSTIVE_SEARCH_SLICES = 200  # The work limit for exploring all linearizations.
 MAX_STATES_AT_CUT = 64
@@ -216,4 +219,4 @@ def _distinguishable_states(ops: Iterable[Operation]) -> list[Any]:
     for all other values.
     """
     values = (value for op in ops for value in observed_values(op) if value is not UNKNOWN)
-    return [*{strict_key(value): (value,) for value in values}.values(), (OTHER_STATE,)]
+    return [*{value_key(value): (value,) for value in values}.values(), (OTHER_STATE,)]

@@ -11,7 +11,10 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
 from weaklink.checker.linearizability.encode.operations import Operation
-from weaklink.checker.models.base import Model, strict_key
+from weaklink.checker.models.base import Model
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 MAX_CONFIGURATIONS = 20_000  # Counterexamples are small, but a chain can make one long.
 MAX_OPS = 400
@@ -44,7 +47,7 @@ def is_nonlinearizable(
         done, state = stack.pop()
         if done & required == required:
             return False
-        if (config := (done, strict_key(state))) in seen:
+        if (config := (done, value_key(state))) in seen:
             continue
         seen.add(config)
         if len(seen) > MAX_CONFIGURATIONS:

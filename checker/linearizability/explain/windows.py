@@ -42,8 +42,12 @@ from weaklink.checker.linearizability.explain.relaxed_search import (
     RelaxedSearchLimitError,
 )
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
-from weaklink.checker.models.base import BLIND, strict_equal, strict_key
+from weaklink.checker.models.base import BLIND
 from weaklink.harness.contracts.checker import CheckBudget
+from weaklink.harness.history.values import (
+    value_key,
+    values_equal,
+)
 
 MAX_KEPT_OPS = 60  # Before minimization.
 MAX_WINDOW_OPS = 3_000  # Completed operations, in all windows together.
@@ -148,8 +152,8 @@ class WindowedFinder:
             return repeated
         indeterminate = (op for op in reversed(steps) if not op.is_certain)
         for state, _ in group_by_resulting_state(self._model, indeterminate):
-            if strict_key(state) not in self._examined_states:
-                self._examined_states.add(strict_key(state))
+            if value_key(state) not in self._examined_states:
+                self._examined_states.add(value_key(state))
                 if consumers := list(self._find_consumers(state)):
                     return consumers
         refuting = search.find_refuting_ops(order, kept)
@@ -179,12 +183,12 @@ class WindowedFinder:
             if others:
                 consumed_at = op.ret
                 yield from (op, max(others, key=lambda it: (self._is_blind(it), it.call)))
-            elif since < 0 and not strict_equal(state, self._model.initial()):
+            elif since < 0 and not values_equal(state, self._model.initial()):
                 consumed_at = op.ret
                 yield op
 
     def _leads_to(self, op: Operation, state: Any) -> bool:
-        return strict_equal(get_resulting_state(self._model, op), state)
+        return values_equal(get_resulting_state(self._model, op), state)
 
     def _sees(self, op: Operation, state: Any) -> bool:
         is_legal = self._model.step(state, op.f, op.value, op.result) is not None

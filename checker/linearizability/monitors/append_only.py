@@ -35,9 +35,12 @@ from weaklink.checker.linearizability.monitors.bad_prefix import (
     find_first_bad_return,
     has_unique_values,
 )
-from weaklink.checker.models.base import UNKNOWN, Model, strict_key
+from weaklink.checker.models.base import UNKNOWN, Model
 from weaklink.checker.models.collections import AppendListModel
 from weaklink.checker.models.counter import CounterModel
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 PHANTOM = "phantom"  # ops: the operation that saw a value that no operation can have produced
 DIVERGENT_READS = "divergent lists"  # two reads
@@ -157,13 +160,13 @@ def _build_list_chain(invoked: Sequence[Operation], end: int) -> StateChain | Co
     `invoked` are the operations on the list. Calls and returns are numbered in time order, and
     returns after number `end` are ignored. Returns a Contradiction if no order explains all reads.
     """
-    unread_appends = {strict_key(op.value): op for op in invoked if op.f == "append"}
+    unread_appends = {value_key(op.value): op for op in invoked if op.f == "append"}
     reads = [op for op in invoked if op.f == "read" and op.ret <= end]
     reads.sort(key=lambda read: -len(read.result or ()))
-    longest = tuple(map(strict_key, reads[0].result or ())) if reads else ()
+    longest = tuple(map(value_key, reads[0].result or ())) if reads else ()
     readers: dict[int, list[Operation]] = {}
     for read in reads:
-        elements = tuple(map(strict_key, read.result or ()))
+        elements = tuple(map(value_key, read.result or ()))
         if longest[: len(elements)] != elements:
             return Contradiction(DIVERGENT_READS, (reads[0], read))
         readers.setdefault(len(elements), []).append(read)

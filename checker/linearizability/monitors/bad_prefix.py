@@ -9,7 +9,9 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
-from weaklink.checker.models.base import strict_key
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 UNDECIDED = -1  # A monitor cannot decide the key, so a search is needed.
 WHOLE_HISTORY = FOREVER - 1  # a rank after all events
@@ -95,5 +97,5 @@ def return_ranks(ops: Iterable[Operation]) -> list[int]:
 
 def has_unique_values(ops: Iterable[Operation], f: str) -> bool:
     """Return whether all operations named `f` have distinct values."""
-    values = [strict_key(op.value) for op in ops if op.f == f]
+    values = [value_key(op.value) for op in ops if op.f == f]
     return len(set(values)) == len(values)

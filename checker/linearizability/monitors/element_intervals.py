@@ -32,7 +32,10 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 
 from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
-from weaklink.checker.models.base import UNKNOWN, strict_key
+from weaklink.checker.models.base import UNKNOWN
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 DRAIN_RANK = FOREVER - 2  # after all events
 NO_OP = Operation("", None, None, FOREVER, FOREVER, -1)  # placeholder for a missing operation
@@ -105,13 +108,13 @@ def group_by_element(model: Any, ops: Sequence[Operation]) -> CollectionOps:
     empty_takes, indeterminate_takes = [], []
     for op in ops:
         if op.f == model.put_op:
-            elements.setdefault(strict_key(op.value), ElementOps(len(elements))).put = op
+            elements.setdefault(value_key(op.value), ElementOps(len(elements))).put = op
         elif op.result is UNKNOWN:
             indeterminate_takes.append(op)
         elif op.result is None:
             empty_takes.append(op)
         else:
-            element = elements.setdefault(strict_key(op.result), ElementOps(len(elements)))
+            element = elements.setdefault(value_key(op.result), ElementOps(len(elements)))
             element.first_take_call = min(element.first_take_call, op.call)
             if op.ret < element.take.ret:
                 element.take, element.second_take = op, element.take

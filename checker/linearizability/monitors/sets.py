@@ -25,8 +25,11 @@ from weaklink.checker.linearizability.monitors.bad_prefix import (
     has_unique_values,
     return_ranks,
 )
-from weaklink.checker.models.base import Model, strict_key
+from weaklink.checker.models.base import Model
 from weaklink.checker.models.collections import SetModel, element_keys
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 PHANTOM = "never added"  # ops: the observer, and the add if it was called too late
 DUPLICATE = "duplicate element"  # ops: the read
@@ -98,7 +101,7 @@ def _group_by_element(ops: Iterable[Operation]) -> OpsByElement:
     groups: OpsByElement = {}
     for op in ops:
         if op.f in ("add", "remove") or (op.f == "contains" and op.is_certain):
-            groups.setdefault(strict_key(op.value), []).append(op)
+            groups.setdefault(value_key(op.value), []).append(op)
     return groups
 
 
@@ -167,7 +170,7 @@ class GrowOnlySetLevels:
         The reads of the whole set are sorted by size, and compared with each other. The first
         impossible read is saved, and `check_prefix` reports it later.
         """
-        self._adds = {strict_key(op.value): op for op in ops if op.f == "add"}
+        self._adds = {value_key(op.value): op for op in ops if op.f == "add"}
         self._lookups = [op for op in ops if op.f == "contains" and op.is_certain]
         # sorted by size, which is the level
         self._reads: list[tuple[frozenset[Any], Operation]] = []
@@ -274,8 +277,8 @@ class GrowOnlySetLevels:
         if earlier.f == later.f == "read":
             missing = set(element_keys(later.result)) - set(element_keys(earlier.result))
             return [self._adds[next(iter(missing))]]
-        ops = [self._adds[strict_key(op.value)] for op in (earlier, later) if op.f == "contains"]
-        first, second = strict_key(earlier.value), strict_key(later.value)
+        ops = [self._adds[value_key(op.value)] for op in (earlier, later) if op.f == "contains"]
+        first, second = value_key(earlier.value), value_key(later.value)
         if "read" in (earlier.f, later.f) or first == second:
             return ops
         reads = (read for seen, read in self._reads if first in seen and second not in seen)

@@ -15,8 +15,11 @@ from weaklink.checker.linearizability.monitors.bad_prefix import (
     Contradiction,
     PrefixSearch,
 )
-from weaklink.checker.models.base import Model, strict_key
+from weaklink.checker.models.base import Model
 from weaklink.checker.models.counter import UniqueIdsModel
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 DUPLICATE_ID = "duplicate id"  # ops: two operations that returned the same ID, in return order
 
@@ -46,7 +49,7 @@ def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contr
     """
     issued: dict[Hashable, Operation] = {}
     for op in sorted((op for op in ops if op.ret <= end), key=lambda op: op.ret):
-        first = issued.setdefault(strict_key(op.result), op)
+        first = issued.setdefault(value_key(op.result), op)
         if first is not op:
             return Contradiction(DUPLICATE_ID, (first, op))
     return None

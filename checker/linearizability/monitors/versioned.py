@@ -44,12 +44,16 @@ from weaklink.checker.linearizability.monitors.bad_prefix import (
     find_shortest_bad_prefix,
     return_ranks,
 )
-from weaklink.checker.models.base import Model, strict_equal, strict_key
+from weaklink.checker.models.base import Model
 from weaklink.checker.models.register import (
     VersionedRegisterModel,
     get_version,
     is_consistent_result,
     is_pair,
+)
+from weaklink.harness.history.values import (
+    value_key,
+    values_equal,
 )
 
 # Kinds of contradiction, in addition to those in append_only.py. Their `value` is a version.
@@ -178,7 +182,7 @@ class _VersionChain:
         """Record that `op` saw `value` at `version`, and return any contradiction."""
         if version not in self._values:
             self._values[version], self._value_sources[version] = value, op
-        elif not strict_equal(self._values[version], value):
+        elif not values_equal(self._values[version], value):
             source = self._value_sources.get(version)
             return Contradiction(CONFLICTING_VALUES, (source, op) if source else (op,), version)
         return None
@@ -188,7 +192,7 @@ class _VersionChain:
         if op.f not in ("write", "cas"):
             return
         if (version := _op_version(op)) is None:
-            self._pending_writes.setdefault(strict_key(op.value), []).append(op)
+            self._pending_writes.setdefault(value_key(op.value), []).append(op)
         elif is_consistent_result((op.written_value, version), op.result):
             self._candidates.setdefault(version, []).append(op)
 
@@ -204,12 +208,12 @@ class _VersionChain:
         deadlines = self._deadlines = self.chain.deadlines()
         for version, ops in self._candidates.items():
             for op in ops:
-                fits = version not in values or strict_equal(values[version], op.written_value)
+                fits = version not in values or values_equal(values[version], op.written_value)
                 if fits and op.call <= deadlines.get(version, -1):
                     writers.setdefault(version, op)
         gaps = sorted(deadlines.keys() - writers.keys())
         for version in (gap for gap in gaps if gap in values):
-            writes = self._pending_writes.get(strict_key(values[version]), [])
+            writes = self._pending_writes.get(value_key(values[version]), [])
             in_time = bisect_right(writes, deadlines[version], key=lambda op: op.call)
             if not in_time:
                 return Contradiction(PHANTOM, (self._value_sources[version],), version)

@@ -45,13 +45,16 @@ from weaklink.checker.linearizability.search.common import (
     ResumableSearch,
     SearchProgress,
 )
-from weaklink.checker.models.base import UNKNOWN, Model, strict_key
+from weaklink.checker.models.base import UNKNOWN, Model
 from weaklink.checker.models.collections import (
     AppendListModel,
     FifoQueueModel,
     PriorityQueueModel,
     StackModel,
     priority_key,
+)
+from weaklink.harness.history.values import (
+    value_key,
 )
 
 PUT_OPERATIONS = {
@@ -110,7 +113,7 @@ class LazyInsertScan(EventScan):
             PendingPut(
                 op.ret,
                 op.call,
-                strict_key(op.value),
+                value_key(op.value),
                 priority_key(op.value) if put == "insert" else None,
             )
             for op in ops
@@ -362,5 +365,5 @@ def _result_elements(op: Operation) -> tuple[Hashable, ...]:
     if op.result is None:
         return ()
     if op.f != "read":
-        return (strict_key(op.result),)
-    return tuple(map(strict_key, op.result)) if type(op.result) is tuple else (UNKNOWN,)
+        return (value_key(op.result),)
+    return tuple(map(value_key, op.result)) if type(op.result) is tuple else (UNKNOWN,)

@@ -19,7 +19,10 @@ from weaklink.checker.linearizability.search.common import (
     ResumableSearch,
     SearchProgress,
 )
-from weaklink.checker.models.base import UNKNOWN, strict_key
+from weaklink.checker.models.base import UNKNOWN
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 NO_STACKS, EMPTY_STACK = 0, 1  # IDs of the empty set, and of the set of only the empty stack
 
@@ -48,11 +51,11 @@ class StackSetDag:
         possible top value if its result is unknown.
         """
         if f == "push":
-            return [self._intern({strict_key(value): set_id})]
+            return [self._intern({value_key(value): set_id})]
         tops = self.tops[set_id]
         if result is UNKNOWN:
             return list(tops.values())
-        return [tops[strict_key(result)]] if strict_key(result) in tops else []
+        return [tops[value_key(result)]] if value_key(result) in tops else []
 
     def union(self, a: int, b: int) -> Generator[int, None, int]:
         """Return the ID of the union of two sets, yielding the DAG's size after each slice of work.

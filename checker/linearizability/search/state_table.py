@@ -9,7 +9,10 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple
 
-from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model, OpClass, strict_key
+from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model, OpClass
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 ILLEGAL = -1
 MAX_TABLE_ENTRIES = 50_000  # limit for a fully expanded table, which compiled searches need
@@ -47,8 +50,9 @@ class TransitionCache:
 
     def intern_state(self, state: Any) -> int:
         """Return the ID of `state`, assigning a new one if needed."""
-        state_id = self._state_ids.setdefault(strict_key(state), len(self.states))
+        state_id = self._state_ids.setdefault(value_key(state), len(self.states))
         if state_id == len(self.states):
+            hash(state)  # Reject a mutable state, which a later step could change.
             self.states.append(state)
             self._rows.append({})
         return state_id

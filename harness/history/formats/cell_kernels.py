@@ -16,7 +16,6 @@ else:
 
 MAX_DEPTH = cython.declare(int64, 50)
 NANOS_PER_SECOND = cython.declare(int64, 10**9)
-LARGE_INT = cython.declare(object, 1 << 64)
 MAX_SHARED_CELLS = cython.declare(int64, 1 << 13)  # Per column.
 
 
@@ -85,26 +84,26 @@ def read_common_cell(cells: list[Any], read_other: Any, row: Any) -> Any:
     return read_other(row)
 
 
-def convert_leaves(value: Any, convert: Any) -> Any:
-    """Apply `convert` to the strings and large integers in decoded JSON, in place.
+def convert_strings(value: Any, texts: Any, convert: Any) -> Any:
+    """Apply `convert` to those strings in decoded JSON that are among `texts`, in place.
 
     Raises:
         RecursionError: If `value` is nested more than MAX_DEPTH levels deep.
     """
-    return _convert_leaves(value, convert, 0)
+    return _convert_strings(value, texts, convert, 0)
 
 
 @cython.cfunc
-def _convert_leaves(value: Any, convert: Any, depth: int64) -> Any:
+def _convert_strings(value: Any, texts: Any, convert: Any, depth: int64) -> Any:
     if depth > MAX_DEPTH:
         raise RecursionError
     if type(value) is list:
         for i in range(len(value)):
-            value[i] = _convert_leaves(value[i], convert, depth + 1)
+            value[i] = _convert_strings(value[i], texts, convert, depth + 1)
     elif type(value) is dict:
         for name in value:
-            value[name] = _convert_leaves(value[name], convert, depth + 1)
-    elif type(value) is str or (type(value) is int and abs(value) > LARGE_INT):  # type: ignore[operator]
+            value[name] = _convert_strings(value[name], texts, convert, depth + 1)
+    elif type(value) is str and value in texts:
         return convert(value)
     return value
 

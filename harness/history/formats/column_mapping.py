@@ -27,7 +27,7 @@ DEFAULT_COLUMN_NAMES = {
 }
 NANOS_PER_UNIT = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
 
-_OPTION_CHOICES = {"unit": tuple(NANOS_PER_UNIT), "values": ("text", "numbers")}
+_OPTION_CHOICES = {"unit": tuple(NANOS_PER_UNIT), "values": ("text", "numbers", "json")}
 _PATTERN_GROUPS = ("f", "type", "only", "skip")
 
 

@@ -1,14 +1,12 @@
 """Read and write EDN, the format of Jepsen's histories.
 
-Keywords are read as strings, lists and vectors as lists, and records and other tagged values as
-their contents. Every error includes the line number. This parser defines the accepted syntax;
-edn_scanner.py is a faster one for the common subset.
+This parser defines the accepted syntax, and reports errors with their line. edn_scanner.py is a
+faster one for the common subset. Both convert forms to values with edn_values.py.
 """
 
 from __future__ import annotations
 
 import re
-import sys
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
@@ -17,8 +15,20 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.harness.base.errors import HistoryError, truncate_middle
+from weaklink.harness.base.errors import HistoryError
+from weaklink.harness.history.formats.edn_values import (
+    LITERALS,
+    apply_tag,
+    build_map,
+    build_set,
+    parse_atom,
+    parse_char,
+    unescape,
+)
 from weaklink.harness.history.op import Op
+from weaklink.harness.history.values import (
+    thaw,
+)
 
 _TOKEN = re.compile(
     r"""[\s,]*(?:;[^\n]*(?:\n|\Z)[\s,]*)*      # blanks and comments
@@ -30,26 +40,8 @@ _TOKEN = re.compile(
       |(?P<bad>\S))?""",
     re.VERBOSE | re.DOTALL,
 )
-_NUMBER = re.compile(r"[+-]?\d")
 _CLOSING_DELIMITERS = {"[": "]", "(": ")", "{": "}", "#{": "}"}
-_NAMED_CHARS = {"newline": "\n", "space": " ", "tab": "\t", "return": "\r"}
-_ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", '"': '"', "\\": "\\", "/": "/"}
-_ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)", re.DOTALL)
-_LITERALS: dict[str, Any] = {
-    "nil": None,
-    "true": True,
-    "false": False,
-    "##Inf": float("inf"),
-    "##-Inf": float("-inf"),
-    "##NaN": float("nan"),
-}
 _NON_FINITE_FLOATS = {"inf": "##Inf", "-inf": "##-Inf", "nan": "##NaN"}
-
-
-class EdnKeyword(str):
-    """An EDN keyword, without its colon. It behaves like any other string."""
-
-    __slots__ = ()
 
 
 class EdnReader:
@@ -64,6 +56,7 @@ class EdnReader:
         self._source = source
         self._first_line = first_line
         self.offset = 0
+        self._multiline_start = -1  # Of the current record's first string with a line break.
         self._newline_offsets: list[int] | None = None
 
     def line_number(self, offset: int) -> int:
@@ -77,6 +70,7 @@ class EdnReader:
         while (token := self._next_token()) is not None:
             if not self._skip_discard(token):
                 yield self._read_form_with_offset(token)
+                self._multiline_start = -1
 
     def iter_records(self) -> Iterator[tuple[int, Any]]:
         """Yield `(character offset, parsed value)` for each record of an EDN history.
@@ -94,6 +88,7 @@ class EdnReader:
         while (inner := self._next_nested_token(open_offset)).lastgroup != "close":
             if not self._skip_discard(inner):
                 yield self._read_form_with_offset(inner)
+                self._multiline_start = -1
         self._expect_closer(inner, closer, open_offset)
         if self._next_token() is not None:
             raise self._syntax_error(
@@ -109,11 +104,13 @@ class EdnReader:
             return None
         self._token_start = match.start(match.lastgroup)
         if match.lastgroup == "bad":
-            if match["bad"] == '"':
-                raise self._syntax_error(
-                    self._token_start, "unterminated string: the file is truncated"
-                )
-            raise self._syntax_error(self._token_start, f"unexpected {match['bad']!r}")
+            column = self._token_start - self._text.rfind("\n", 0, self._token_start)
+            raise self._syntax_error(
+                self._token_start,
+                f"unterminated string: the quote in column {column} is never closed",
+            )
+        if match.lastgroup == "string" and self._multiline_start < 0 and "\n" in match["string"]:
+            self._multiline_start = self._token_start
         return match
 
     def _next_nested_token(self, open_offset: int) -> re.Match[str]:
@@ -153,7 +150,7 @@ class EdnReader:
         if kind == "string":
             return unescape(token["string"][1:-1])
         if kind == "char":
-            return _parse_char(token["char"][1:])
+            return parse_char(token["char"][1:])
         if kind == "close":
             raise self._syntax_error(self._token_start, f"unexpected {token['close']!r}")
         return self._read_collection(token["open"])
@@ -169,11 +166,13 @@ class EdnReader:
             if not self._skip_discard(token):
                 items.append(self._read_form(token))
         self._expect_closer(token, closer, open_offset)
-        if opener == "{":
-            return self._build_map(items, open_offset)
-        if opener == "#{":
-            return frozenset(to_hashable(item) for item in items)
-        return items
+        if closer != "}":
+            return items
+        try:
+            return build_map(items) if opener == "{" else build_set(items)
+        except ValueError as error:
+            message = f"{error}: {self._excerpt(open_offset)}"
+            raise self._syntax_error(open_offset, message) from None
 
     def _expect_closer(self, token: re.Match[str], closer: str, open_offset: int) -> None:
         """Raise HistoryError unless `token` is the expected closing delimiter `closer`.
@@ -187,41 +186,30 @@ class EdnReader:
                 f"{self.line_number(open_offset)}, got {token['close']!r}",
             )
 
-    def _build_map(self, items: list[Any], open_offset: int) -> dict[Any, Any]:
-        """Build a dict from alternating keys and values, or raise HistoryError if unpaired.
-
-        `open_offset` is the position of the map's opening brace, for the error message.
-        """
-        if len(items) % 2:
-            raise self._syntax_error(
-                open_offset, f"this map has a key without a value: {self._excerpt(open_offset)}"
-            )
-        keys, values = items[::2], items[1::2]
-        try:
-            return dict(zip(keys, values, strict=True))
-        except TypeError:  # A key is a collection.
-            return dict(zip(map(to_hashable, keys), values, strict=True))
-
     def _read_atom(self, atom: str) -> Any:
-        """Convert `atom`, one EDN token such as a keyword or a number, to a Python value.
-
-        If the token is a tag (`#name`) or metadata (`^`), discard it and return the value that
-        follows.
-        """
-        if atom[0] in "#^" and atom not in _LITERALS:
-            if atom == "^":
-                self._read_form(self._next_nested_token(self._token_start))
-            return self._read_form(self._next_nested_token(self._token_start))
+        """Convert a word. A tag applies to the next form, and metadata (`^`) is discarded."""
+        start = self._token_start
         try:
-            return parse_atom(atom)
+            if atom[0] not in "#^" or atom in LITERALS:
+                return parse_atom(atom)
+            if atom == "^":
+                self._read_form(self._next_nested_token(start))
+            form = self._read_form(self._next_nested_token(start))
+            return form if atom[0] == "^" else apply_tag(atom[1:], form)
         except ValueError as error:
-            raise self._syntax_error(self._token_start, str(error)) from None
+            raise self._syntax_error(start, str(error)) from None
 
     def _excerpt(self, offset: int) -> str:
         return repr(self._text[offset : offset + 60].split("\n")[0])
 
     def _syntax_error(self, offset: int, message: str) -> HistoryError:
         """Create a HistoryError that names the file and the line of the character at `offset`."""
+        if self._multiline_start >= 0:  # A stray quote inverts all strings after it.
+            message = (
+                "a quote may be stray or missing here, because a string continues on the next "
+                f"line, and line {self.line_number(offset)} then has an error: {message}"
+            )
+            offset = self._multiline_start
         return HistoryError(
             f"{self._source}:{self.line_number(offset)}: {message}",
             path=self._source,
@@ -242,69 +230,6 @@ def loads(text: str, source: str = "edn", first_line: int = 1) -> list[Any]:
     [{'f': 'read', 'value': None}, [1, 2.5, 'a']]
     """
     return [form for _, form in EdnReader(text, source, first_line).iter_forms()]
-
-
-def parse_atom(atom: str) -> Any:
-    """Convert a keyword, number, literal or symbol to a Python value. Raises ValueError."""
-    if atom[0] == ":":
-        if len(atom) == 1:
-            raise ValueError("a keyword without a name")
-        return EdnKeyword(atom[1:])
-    return _parse_number(atom) if _NUMBER.match(atom) else _LITERALS.get(atom, atom)
-
-
-def _parse_number(atom: str) -> int | float:
-    try:
-        if "/" in atom:
-            numerator, denominator = atom.split("/")
-            return int(numerator) / int(denominator)
-        if atom.startswith("0x"):  # Clojure prints the identity of an object in this way.
-            return int(atom, 16)
-        if atom.endswith("M") and atom[:-1].isdigit() and int(atom[:-1]) > 2**53:
-            return int(atom[:-1])  # A float would merge it with its neighbors.
-        if "." in atom or "e" in atom or "E" in atom or "M" in atom:
-            return float(atom.rstrip("M"))
-        return int(atom.rstrip("N"))
-    except (ValueError, ArithmeticError):
-        is_too_long = 0 < sys.get_int_max_str_digits() < sum(map(str.isdigit, atom))
-        problem = "a number with too many digits" if is_too_long else "not a number"
-        raise ValueError(f"{problem}: {truncate_middle(atom, 60)!r}") from None
-
-
-def keywords_to_strings(value: Any) -> Any:
-    """Convert EDN keywords to plain strings, recursively."""
-    if isinstance(value, EdnKeyword):
-        return str(value)
-    if isinstance(value, (list, tuple, frozenset)) and not {int}.issuperset(map(type, value)):
-        return type(value)([keywords_to_strings(item) for item in value])
-    if isinstance(value, dict):
-        return {keywords_to_strings(key): keywords_to_strings(item) for key, item in value.items()}
-    return value
-
-
-def unescape(text: str) -> str:
-    """Replace the backslash escapes in an EDN string with the characters that they denote."""
-    if "\\" not in text:
-        return text
-    return _ESCAPE.sub(
-        lambda m: chr(int(m[1][1:], 16)) if len(m[1]) == 5 else _ESCAPES.get(m[1], m[1]), text
-    )
-
-
-def _parse_char(name: str) -> str:
-    """Return the character for an EDN character literal, such as `a`, `newline` or `u00e9`."""
-    if len(name) == 5 and name[0] == "u":
-        return chr(int(name[1:], 16))
-    return _NAMED_CHARS.get(name, name)
-
-
-def to_hashable(value: Any) -> Any:
-    """Make a value hashable: lists become tuples, and maps become tuples of pairs."""
-    if isinstance(value, list):
-        return tuple(to_hashable(item) for item in value)
-    if isinstance(value, dict):
-        return tuple((key, to_hashable(item)) for key, item in value.items())
-    return value
 
 
 _EXTENSION_FIELDS = (
@@ -367,6 +292,7 @@ def format_edn(value: Any) -> str:
     """
     if type(value) is int:  # The most common case.
         return repr(value)
+    value = thaw(value)
     if value is None:
         return "nil"
     if isinstance(value, bool):

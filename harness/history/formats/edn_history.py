@@ -8,8 +8,14 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from weaklink.harness.base.errors import HistoryError, SourceLocation
-from weaklink.harness.history.formats.edn import EdnReader, keywords_to_strings
+from weaklink.harness.history.formats.edn import EdnReader
 from weaklink.harness.history.formats.edn_scanner import EdnScanner
+from weaklink.harness.history.formats.edn_values import (
+    TAG_KEY,
+    EdnKeyword,
+    NotationTable,
+    strip_notation,
+)
 
 _LIST_START = re.compile(rb"(?:[\s,]|;[^\n]*+)*+[\[(]")
 _BATCH_BYTES = 1 << 15  # Small enough for the entries of a batch to stay in the CPU cache.
@@ -37,7 +43,8 @@ def iter_entry_batches(data: bytes, source: str, fields: frozenset[str]) -> Iter
     Raises:
         HistoryError: If the text is not EDN, or an entry is not a map.
     """
-    scanner, head_size = EdnScanner(data, fields), 0
+    notations = NotationTable()
+    scanner, head_size = EdnScanner(data, fields, notations), 0
     if opener := _LIST_START.match(data):
         _advance(scanner, opener[0])
     start = scanner.offset
@@ -48,7 +55,8 @@ def iter_entry_batches(data: bytes, source: str, fields: frozenset[str]) -> Iter
         if batch.entries:
             yield batch
         elif irregular := _parse_next_entry(data, scanner):
-            yield _convert_entry(irregular[1], SourceLocation(source, irregular[0]), fields)
+            line, form = irregular
+            yield _convert_entry(form, SourceLocation(source, line), fields, notations)
         else:
             break
     # What remains is the end of the file, or an error. The parser gets the file with blank lines in
@@ -58,7 +66,8 @@ def iter_entry_batches(data: bytes, source: str, fields: frozenset[str]) -> Iter
     reader = EdnReader(done + data[scanner.offset :].decode(), source)
     for offset, form in reader.iter_records():
         if offset >= len(done):
-            yield _convert_entry(form, SourceLocation(source, reader.line_number(offset)), fields)
+            location = SourceLocation(source, reader.line_number(offset))
+            yield _convert_entry(form, location, fields, notations)
 
 
 def _advance(scanner: EdnScanner, text: bytes) -> None:
@@ -83,14 +92,20 @@ def _parse_next_entry(data: bytes, scanner: EdnScanner) -> tuple[int, dict[Any, 
             return None
 
 
-def _convert_entry(form: Any, location: SourceLocation, fields: frozenset[str]) -> EntryBatch:
+def _convert_entry(
+    form: Any, location: SourceLocation, fields: frozenset[str], notations: NotationTable
+) -> EntryBatch:
     """Convert a form from the parser to an entry like those of the scanner."""
     if not isinstance(form, dict):
         raise HistoryError.from_location(location, f"not a map: {str(form)[:60]!r}")
+    form.pop(TAG_KEY, None)
     try:
-        entry = keywords_to_strings({name: form[name] if name in fields else None for name in form})
+        notations.add_entry(form)
+        entry = strip_notation({name: form[name] if name in fields else None for name in form})
+    except ValueError as error:
+        raise HistoryError.from_location(location, str(error)) from None
     except RecursionError:
         raise HistoryError.from_location(location, "nested too deeply") from None
-    if isinstance(form.get("value"), str):
+    if isinstance(form.get("value"), EdnKeyword):
         entry["value"] = form["value"]
     return EntryBatch([location.line or 1], [entry])

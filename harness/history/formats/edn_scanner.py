@@ -1,7 +1,8 @@
 """A fast scanner for the entries of an EDN history. See harness/base/kernels.py.
 
 The scanner reports no errors. It stops before an entry that is invalid or has rare syntax, such as
-a character, metadata or `#_`. edn_history.py passes that entry to the reference parser in edn.py.
+a character, metadata or `#_`, or that conflicts with the `NotationTable`. edn_history.py passes
+that entry to the reference parser in edn.py.
 """
 
 from __future__ import annotations
@@ -9,7 +10,19 @@ from __future__ import annotations
 from array import array
 from typing import Any
 
-from weaklink.harness.history.formats.edn import EdnKeyword, parse_atom, to_hashable, unescape
+from weaklink.harness.history.formats.edn_values import (
+    COMPARED_FIELDS,
+    LITERALS,
+    MICRO_OP_NAMES,
+    TAG_KEY,
+    EdnKeyword,
+    apply_tag,
+    build_map,
+    build_set,
+    parse_atom,
+    strip_notation,
+    unescape,
+)
 from weaklink.harness.history.op import FAIL, INFO
 
 try:
@@ -52,6 +65,7 @@ class EdnScanner:
 
     The values of keys that are not in `fields` are validated, but read as None. Keywords are read
     as plain strings, except for one that is the whole `:value` of a `:fail` or `:info` entry.
+    The scanner updates `notations` as `NotationTable.add_entry` would.
 
     Attributes:
         offset: The position of the next byte.
@@ -65,15 +79,21 @@ class EdnScanner:
     _bytes: ReadOnlyBytes
     _classes: ReadOnlyBytes
     _fields: frozenset[Any]
-    _word_start: int64  # Of the last word, or -1 if a string followed it.
+    _notation: Any  # The type that the parser gives the last atom.
+    _is_compared: bool  # Whether the current field is one of the COMPARED_FIELDS.
+    _key_notations: dict[Any, Any]
+    _other_notations: dict[Any, Any]
     # A direct-mapped cache of words and strings: the place of an occurrence, and its value.
     _token_starts: Int64Array
     _token_sizes: Int64Array
     _token_values: list[Any]
+    _token_notations: list[Any]
     _shared_ints: list[Any]
 
-    def __init__(self, data: bytes, fields: frozenset[Any]) -> None:
-        self.offset, self.line, self._word_start = 0, 1, -1
+    def __init__(self, data: bytes, fields: frozenset[Any], notations: Any) -> None:
+        self.offset, self.line, self._notation, self._is_compared = 0, 1, None, False
+        self._key_notations, self._other_notations = notations.map_keys, notations.others
+        self._token_notations = [None] * TOKEN_SLOTS
         self._data, self._bytes, self._fields = data, memoryview(data), fields
         self._classes = memoryview(bytes(map(_classify_byte, range(256))))
         self._token_starts = memoryview(array("q", [0]) * TOKEN_SLOTS)
@@ -89,29 +109,51 @@ class EdnScanner:
         lines, entries = [], []
         while self.offset < stop:
             offset, line = self.offset, self.line
+            key_count, other_count = len(self._key_notations), len(self._other_notations)
             try:
                 self._skip_blanks()
                 first_line = self.line
-                entries.append(self._read_entry())
+                entry: dict[Any, Any] = self._read_entry()
             except (ValueError, TypeError, IndexError):  # IndexError is the end of the data.
                 self.offset, self.line = offset, line
+                self._truncate_notations(key_count, other_count)
                 break
+            if type(entry.get("process")) is str:
+                self._truncate_notations(key_count, other_count)
+            entries.append(entry)
             lines.append(first_line)
         return lines, entries
 
     @cython.cfunc
+    def _truncate_notations(self, key_count: int64, other_count: int64) -> None:
+        while len(self._key_notations) > key_count:
+            self._key_notations.popitem()
+        while len(self._other_notations) > other_count:
+            self._other_notations.popitem()
+
+    @cython.cfunc
+    def _add_notation(self, value: Any, known: dict[Any, Any]) -> None:
+        is_tracked: bool = self._is_compared and (type(value) is str or type(value) is float)
+        if is_tracked and known.setdefault(value, self._notation) is not self._notation:
+            raise ValueError
+
+    @cython.cfunc
     def _read_entry(self) -> Any:
-        if self._skip_tags() != ord("{"):
+        self._skip_tag(True)
+        if self._skip_blanks() != ord("{"):
             raise ValueError
         self.offset += 1
         entry: dict[Any, Any] = {}
         is_keyword: bool = False
         while self._skip_blanks() != ord("}"):
-            name = self._read_form(1, True)
-            value = self._read_form(1, name in self._fields)
-            entry[name] = value
-            if (is_keyword or type(value) is str) and name == "value":
-                is_keyword = type(value) is str and self._is_after_keyword()
+            name, size = self._read_form(1, True), len(entry)
+            self._is_compared = name in COMPARED_FIELDS
+            value = entry[name] = self._read_form(1, name in self._fields)
+            if len(entry) == size or type(name) is not str:
+                raise ValueError
+            self._add_notation(value, self._other_notations)
+            if self._is_compared and type(value) is str and name == "value":
+                is_keyword = self._notation is EdnKeyword
         self.offset += 1
         if is_keyword and entry.get("type") in (FAIL, INFO):
             entry["value"] = EdnKeyword(entry["value"])
@@ -122,10 +164,6 @@ class EdnScanner:
     def _class_at(self, offset: int64) -> int64:
         byte: int64 = self._bytes[offset]
         return self._classes[byte]
-
-    @cython.cfunc
-    def _is_after_keyword(self) -> bool:
-        return self._word_start >= 0 and self._bytes[self._word_start] == ord(":")
 
     @cython.cfunc
     def _skip_blanks(self) -> int64:
@@ -144,21 +182,41 @@ class EdnScanner:
                 return byte
 
     @cython.cfunc
-    def _skip_tags(self) -> int64:
-        """Advance past blanks and tags, such as `#inst`, and return the next byte."""
-        byte = self._skip_blanks()
-        while byte == ord("#") and self._bytes[self.offset + 1] not in b"{#_":
-            while self._class_at(self.offset) <= LETTER:
-                self.offset += 1
-            if self._class_at(self.offset) == UNUSUAL:
-                raise ValueError
-            byte = self._skip_blanks()
-        return byte
+    def _skip_tag(self, keep: bool) -> bool:
+        """Advance past a tag such as `#inst`, and return whether there was one."""
+        if self._bytes[self.offset] != ord("#") or self._bytes[self.offset + 1] in b"{#_":
+            return False
+        if keep and self._bytes[self.offset + 1] == ord(":"):  # A namespace for the keys of a map.
+            raise ValueError
+        while self._class_at(self.offset) <= LETTER:
+            self.offset += 1
+        if self._class_at(self.offset) == UNUSUAL:
+            raise ValueError
+        return True
+
+    @cython.cfunc
+    def _read_tagged(self, start: int64, depth: int64, keep: bool) -> Any:
+        """Parse the form after the tag from `start` to `offset`."""
+        tag = self._data[start + 1 : self.offset].decode("ascii")
+        form = self._read_form(depth + 1, keep)
+        if not keep:
+            return None
+        value = apply_tag(tag, form)
+        if type(value) is dict:
+            self._add_notation(form, self._other_notations)
+            return value
+        self._notation = type(value)
+        return str(value)
 
     @cython.cfunc
     def _read_form(self, depth: int64, keep: bool) -> Any:
         """Parse the next form. Unless `keep` is set, only validate it, and return None."""
-        byte = self._skip_tags()
+        if depth > MAX_DEPTH:
+            raise ValueError
+        byte = self._skip_blanks()
+        start = self.offset
+        if byte == ord("#") and self._skip_tag(keep):
+            return self._read_tagged(start, depth, keep)
         if byte == ord('"'):
             return self._read_string(keep)
         if byte == ord("["):
@@ -171,7 +229,7 @@ class EdnScanner:
         if byte == ord("#") and self._bytes[self.offset + 1] == ord("{"):
             self.offset += 1
             items = self._read_items(ord("}"), 1, depth, keep)
-            return _build_set(items) if keep else None
+            return build_set(items) if keep else None
         if byte in b"])}\\^":
             raise ValueError
         return self._read_word(depth, keep)
@@ -179,17 +237,24 @@ class EdnScanner:
     @cython.cfunc
     def _read_items(self, closer: int64, group_size: int64, depth: int64, keep: bool) -> Any:
         """Parse a collection into a list, whose length must be a multiple of `group_size`."""
-        if depth > MAX_DEPTH:
-            raise ValueError
         self.offset += 1
         items: Any = [] if keep else None
         while self._skip_blanks() != closer:
-            for _ in range(group_size):
+            for i in range(group_size):
                 item = self._read_form(depth + 1, keep)
-                if keep:
-                    items.append(item)
+                if not keep:
+                    continue
+                if group_size == 2 and i == 0:
+                    self._add_notation(item, self._key_notations)
+                elif closer == ord("}") or len(items) or not self._is_micro_op_name(item):
+                    self._add_notation(item, self._other_notations)
+                items.append(item)
         self.offset += 1
         return items
+
+    @cython.cfunc
+    def _is_micro_op_name(self, item: Any) -> bool:
+        return type(item) is str and self._notation is EdnKeyword and item in MICRO_OP_NAMES
 
     @cython.cfunc
     def _read_string(self, keep: bool) -> Any:
@@ -201,12 +266,12 @@ class EdnScanner:
             if self._bytes[i] == ord("\n"):
                 self.line += 1
             i += 1
-        self.offset, self._word_start = i + 1, -1
+        self.offset = i + 1
         return self._convert_token(start) if keep else None
 
     @cython.cfunc
     def _read_word(self, depth: int64, keep: bool) -> Any:
-        start = self._word_start = self.offset
+        start = self.offset
         first: int64 = self._bytes[start]
         digits_start: int64 = start + (first == ord("-"))
         i: int64 = digits_start
@@ -256,9 +321,13 @@ class EdnScanner:
             while i < size and self._bytes[cached + i] == self._bytes[start + i]:
                 i += 1
             if i == size:
+                self._notation = self._token_notations[slot]
                 return self._token_values[slot]
         value = _parse_token(self._data[start : self.offset].decode("utf-8"))
         self._token_starts[slot], self._token_sizes[slot] = start, size
+        self._notation = self._token_notations[slot] = type(value)
+        if type(value) not in (str, int, float):
+            value = strip_notation(value)
         self._token_values[slot] = value
         return value
 
@@ -272,24 +341,16 @@ def _parse_token(text: str) -> Any:
         return int(text)
     if not text.isprintable():  # It may contain whitespace.
         raise ValueError
-    value = parse_atom(text)
-    if text[0] == "#" and type(value) is str:  # A discarded form, or a tag that starts with "##".
+    if text[0] == "#" and text not in LITERALS:  # A discarded form, or a tag that starts with "##".
         raise ValueError
-    return str(value) if type(value) is EdnKeyword else value
+    return parse_atom(text)
 
 
 @cython.cfunc
 def _build_map(items: list[Any]) -> Any:
+    """Return `build_map(items)`, with a shortcut for distinct strings and integers as keys."""
     result = {}
     for i in range(0, len(items), 2):
-        key = items[i]
-        result[to_hashable(key) if isinstance(key, (list, dict)) else key] = items[i + 1]
-    return result
-
-
-@cython.cfunc
-def _build_set(items: list[Any]) -> Any:
-    try:
-        return frozenset(items)
-    except TypeError:
-        return frozenset(map(to_hashable, items))
+        if type(items[i]) is str or type(items[i]) is int:
+            result[items[i]] = items[i + 1]
+    return result if 2 * len(result) == len(items) and TAG_KEY not in result else build_map(items)

@@ -14,7 +14,7 @@ from array import array
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import chain, count
 from operator import attrgetter, eq
 from pathlib import Path
@@ -35,8 +35,13 @@ from weaklink.harness.base.errors import (
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.base.json_errors import describe_lone_surrogate
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
-from weaklink.harness.history.formats.edn import EdnKeyword, keywords_to_strings, loads
+from weaklink.harness.history.formats.edn import loads
 from weaklink.harness.history.formats.edn_history import EntryBatch, iter_entry_batches
+from weaklink.harness.history.formats.edn_values import (
+    EdnKeyword,
+    NotationTable,
+    strip_notation,
+)
 from weaklink.harness.history.formats.otel_spans import SPANS_FILE_START, read_spans
 from weaklink.harness.history.formats.tabular import (
     TableEvents,
@@ -66,6 +71,9 @@ from weaklink.harness.history.op import (
     WATCH,
     Op,
     OpFields,
+)
+from weaklink.harness.history.values import (
+    values_equal,
 )
 
 EventRow = tuple[int, dict[str, Any]]  # (line number, fields)
@@ -204,8 +212,9 @@ def _load_table(
     if history is None:
         rows = list(zip(events.lines, map(_to_row, events), strict=True))
         history = _history_from_rows(rows, source, split_key)
-    history.assumptions = tuple(events.notes)
-    history.value_format = "text" if mapping.settings.get("values") == "text" else "cells"
+    history.assumptions = events.list_assumptions()
+    values = mapping.settings.get("values", "")
+    history.value_format = values if values in ("text", "json") else "cells"
     return history
 
 
@@ -253,7 +262,7 @@ def _extract_details(history: History, rows: Sequence[EventRow]) -> dict[int, di
     if len(history) > len(rows):
         indices = [i for i, op in enumerate(history) if op.type != INVOKE]
     details = {
-        i: {name: keywords_to_strings(row[name]) for name in DETAIL_FIELDS if name in row}
+        i: {name: row[name] for name in DETAIL_FIELDS if name in row}
         for i, (_, row) in zip(indices, rows, strict=False)
     }
     return {i: fields for i, fields in details.items() if fields}
@@ -676,7 +685,7 @@ def _all_values_include_keys(rows: list[EventRow]) -> bool:
 def _value_includes_key(row: dict[str, Any]) -> bool:
     """Return whether a row's value is a `[key value]` pair that repeats the row's `key` field."""
     value = row.get("value")
-    return isinstance(value, list) and len(value) == 2 and value[0] == row["key"]
+    return isinstance(value, list) and len(value) == 2 and values_equal(value[0], row["key"])
 
 
 # Operation lines in jepsen.log and history.txt. Tabs or spaces separate the process, type, f and
@@ -727,6 +736,8 @@ def read_jepsen_log(text: str, source: str, split_key: bool) -> History:
     ops: list[Op] = []
     lines: list[int] = []
     match_op = _BARE_OP.match if _BARE_OP_START.match(text) else _LOG_OP.search
+    notations = NotationTable()
+    parse_op = lru_cache(10_000)(partial(_parse_op, notations))
     messages = _LogMessageFilter(text.count("\n") + 1)
     for line_number, line in enumerate(text.split("\n"), 1):
         match = match_op(line.rstrip("\r"))
@@ -740,13 +751,13 @@ def read_jepsen_log(text: str, source: str, split_key: bool) -> History:
                 )
             continue
         process, *op_fields = match.groups()
-        op, i = _parse_op(*op_fields, split_key), len(ops)
-        if op and process.isascii() and process.isdigit() and len(process) < 19:
+        i, is_client = len(ops), process.isascii() and process.isdigit() and len(process) < 19
+        if is_client and (op := parse_op(*op_fields, split_key)):
             value = list(op.value) if type(op.value) is list else op.value
             ops.append(Op(i, i, int(process), op.type, op.f, value, op.error, op.key))
         else:
             row, location = (
-                _parse_log_fields(match.groups(), source, line_number),
+                _parse_log_fields(match.groups(), source, line_number, notations),
                 SourceLocation(source, line_number),
             )
             ops.append(
@@ -810,9 +821,10 @@ class _LogMessageFilter:
         return not line.strip() or (self._op_count_at_last_message == op_count and not is_truncated)
 
 
-@lru_cache(10_000)
-def _parse_op(type_: str, f: str, rest: str, split_key: bool) -> Op | None:
-    """Parse a client op from the fields of a Jepsen log line, and cache the result.
+def _parse_op(
+    notations: NotationTable, type_: str, f: str, rest: str, split_key: bool
+) -> Op | None:
+    """Parse a client op from the fields of a Jepsen log line, for caching.
 
     `type_` and `f` are the op's type and function, and `rest` is the remaining text. With
     `split_key`, a `[key value]` value is split into the op's key and value.
@@ -821,7 +833,7 @@ def _parse_op(type_: str, f: str, rest: str, split_key: bool) -> Op | None:
     identical lines share the cached op.
     """
     try:
-        row = _parse_log_fields(("0", type_, f, rest), "", 0)
+        row = _parse_log_fields(("0", type_, f, rest), "", 0, notations)
         no_location = SourceLocation("")
         op = normalize_op(
             op_from_fields(row, 0, 0, no_location), row, no_location, split_key=split_key
@@ -832,7 +844,9 @@ def _parse_op(type_: str, f: str, rest: str, split_key: bool) -> Op | None:
     return op if is_flat and type(op.error) is not list else None
 
 
-def _parse_log_fields(groups: tuple[str, ...], source: str, line_number: int) -> dict[str, Any]:
+def _parse_log_fields(
+    groups: tuple[str, ...], source: str, line_number: int, notations: NotationTable
+) -> dict[str, Any]:
     """Parse the `(process, type, f, rest)` groups of a log line into op fields."""
     process, type_, f, rest = groups
     processes = loads(process, source, line_number)
@@ -850,6 +864,11 @@ def _parse_log_fields(groups: tuple[str, ...], source: str, line_number: int) ->
     }
     if len(values) > 1:
         fields["error"] = values[1]
+    try:
+        notations.add_entry(fields)
+    except ValueError as conflict:
+        location = SourceLocation(source, line_number)
+        raise HistoryError.from_location(location, str(conflict)) from None
     return fields
 
 
@@ -911,7 +930,7 @@ def _assign_processes(clients: Sequence[dict[str, Any]]) -> None:
             continue
         candidates = [call for call in pending if call.get("f") == fields.get("f")]
         candidates = [
-            call for call in candidates if call.get("value") == fields.get("value")
+            call for call in candidates if values_equal(call.get("value"), fields.get("value"))
         ] or candidates
         if len(candidates) == 1:
             fields["process"] = candidates[0]["process"]
@@ -968,11 +987,11 @@ def op_from_fields(fields: dict[str, Any], index: int, time: int, location: Sour
         )
     try:
         extra = {
-            name: keywords_to_strings(fields[name])
+            name: strip_notation(fields[name])
             for name in _OPTIONAL_FIELDS.intersection(fields)
             if fields[name] is not UNSET
         }
-        value = keywords_to_strings(fields.get("value"))
+        value = strip_notation(fields.get("value"))
     except RecursionError:
         raise HistoryError.from_location(location, "nested too deeply") from None
     process = str(process) if isinstance(process, str) else process

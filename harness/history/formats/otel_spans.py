@@ -191,6 +191,8 @@ def _parse_attributes(pairs: Any) -> dict[str, Any]:
 def _parse_any_value(any_value: Any) -> Any:
     """Unwrap an OTLP AnyValue, such as `{"intValue": "5"}`."""
     kind, value = next(iter((any_value or {"": None}).items()))
+    if kind == "intValue" and re.fullmatch(r"-?[0-9]{1,20}", str(value)):
+        return int(value)
     if kind == "arrayValue":
         return [_parse_any_value(item) for item in value.get("values", ())]
     return _parse_attributes(value.get("values")) if kind == "kvlistValue" else value

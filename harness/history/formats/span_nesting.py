@@ -11,6 +11,8 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.harness.history.values import values_equal
+
 _SYNONYMS = {"get": "read", "put": "write"}
 _REMOTE_KINDS = ("server", "consumer")  # These may start after their parent has ended.
 
@@ -106,5 +108,11 @@ def _repeats(outer: SpanOperation, inner: SpanOperation) -> bool:
     is_later = outer.end is not None and inner.start > outer.end
     if is_later and inner.cells["span.kind"] not in _REMOTE_KINDS:
         return False
-    has_same_value = inner.value in (None, outer.value) or _is_same_kind(outer.f, "read")
-    return inner.key in (None, outer.key) and has_same_value
+    has_same_value = _is_missing_or_equal(inner.value, outer.value) or _is_same_kind(
+        outer.f, "read"
+    )
+    return _is_missing_or_equal(inner.key, outer.key) and has_same_value
+
+
+def _is_missing_or_equal(inner: Any, outer: Any) -> bool:
+    return inner is None or values_equal(inner, outer)

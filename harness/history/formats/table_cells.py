@@ -1,7 +1,7 @@
 """Parse the cells of a table as values and times.
 
-`parse_cell` and `parse_time_ns` define the syntax. `create_cell_parser` and `parse_time_column`
-have shortcuts for common spellings, and pass any other cell to them.
+`CellParser.parse` and `parse_time_ns` define the syntax. `CellParser.parse_quickly` and
+`parse_time_column` have shortcuts for common spellings, and pass any other cell to them.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
-from decimal import Decimal
+from decimal import Context, Decimal
 from functools import lru_cache
 from typing import Any
 from warnings import catch_warnings, simplefilter
 
 import msgspec
 
-from weaklink.harness.history.formats.cell_kernels import convert_leaves, parse_common_times
+from weaklink.harness.history.formats.cell_kernels import convert_strings, parse_common_times
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
 
 _NULL_SPELLINGS = r",null,NULL,\N,nil,(nil),<nil>,None,undefined,nan,NaN,NaT,<NA>"
@@ -29,6 +29,7 @@ _LITERALS = dict.fromkeys(_NULL_SPELLINGS.split(",")) | _BOOLEANS
 _BOOLEAN_SPELLINGS = {"true": True, "t": True, "false": False, "f": False}
 NUMERIC_TIME = re.compile(r"-?\d{1,30}(?:\.\d*)?(?:[eE][-+]?\d\d?)?")
 _JSON_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?")
+_INTEGER = re.compile(r"0|-?[1-9][0-9]*")
 _FRACTION = re.compile(r"(?:(?<=:\d\d)|(?<=\d{6}))[.,](\d+)")
 _LITERAL_EVAL_ERRORS = SyntaxError, ValueError, TypeError, MemoryError  # what `literal_eval` raises
 _WORDS = _LITERALS | {"true": True, "false": False}
@@ -36,8 +37,12 @@ _NUMERAL_IN_TEXT = re.compile(r"(?<![\w.-])-?[0-9]++(?:\.[0-9]*+)?(?:[eE][-+]?[0
 _DIGITS_TO_ZERO = str.maketrans("123456789", "000000000")
 # A search for a pattern that starts with one fixed character is several times faster.
 _NUMERAL_MARKS = [("-", "-0"), *((mark, rf"[{mark}](?<=[0-9].)") for mark in ".eE")]
-# A Python list of integers, None and simple strings, which two replacements turn into JSON.
-_SIMPLE_PYTHON_LIST = re.compile(r"\[(?:[-0-9, \[\]]++|None|'[-a-z0-9_ ]*+')*+")
+# A Python list or dict of integers, None and simple strings, which two replacements turn into JSON.
+_SIMPLE_PYTHON_LITERAL = re.compile(r"(?:[-0-9,: \[\]{}]++|None|'[-a-z0-9_ ]*+')*+")
+_POSTGRESQL_ARRAY = re.compile(r"\{[\w,.-]+\}")
+_INTEGER_ARRAY = re.compile(r"\{[0-9,]+\}")
+_JSON_COLLECTION_START = re.compile(r"""\[|\{\s*["'][^"']*["']\s*:""")
+_FLOAT_DIGITS = 17  # This many significant digits identify any float.
 _ISO_SECONDS = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d")
 _CACHE_SIZE = 512
 _JOINED_CELLS = 1024
@@ -60,90 +65,150 @@ def iter_numerals(value: Any) -> Iterator[Numeral]:
 def parse_numeral(text: str) -> int | float | str:
     """Convert a JSON number to an exact int if it is whole, and otherwise to a float.
 
-    A number beyond the range of a float stays text.
+    A number beyond the range or the precision of a float stays text.
     """
+    if text.lstrip("-").isdigit():
+        with suppress(ValueError):  # Python limits the number of digits.
+            return int(text)
     number = float(text)
-    if abs(number) == float("inf"):
+    if abs(number) == float("inf") or (number == 0 and text.lower().split("e")[0].strip("-0.")):
         return text
-    if not number.is_integer() or number == 0:
+    if number == 0 or (len(text) <= _FLOAT_DIGITS and not number.is_integer()):
         return number or 0
-    exact = Decimal(text)
-    return int(exact) if exact == int(exact) else int(number)
+    exact = Decimal(text).normalize(Context(prec=len(text)))
+    if exact == int(exact):
+        return int(exact)
+    printed = Decimal(repr(number)), Decimal(f"{number:.{len(exact.as_tuple().digits) - 1}e}")
+    return number if exact in printed else str(exact)
 
 
-def parse_cell(cell: Any, parse_number: Callable[[str], Any] = parse_numeral) -> Any:
-    """Parse a table cell as JSON or a Python literal, so that 1, 1.0 and "1" all become 1.
+class TableDialect(msgspec.Struct):
+    """What the other cells of a table imply about an ambiguous one.
 
-    Without this, a store that is given 1 and returns "1" would cause a false positive.
-    `parse_number` converts the text of each number.
-
-    >>> [parse_cell(cell) for cell in ("1", "1.0", '"1"', "007", "NULL", '["1", 2.5]')]
-    [1, 1, 1, '007', None, [1, 2.5]]
-    """
-    if type(cell) in (int, float):
-        return parse_number(repr(cell)) if _JSON_NUMBER.fullmatch(repr(cell)) else cell
-    if isinstance(cell, list):
-        return [parse_cell(item, parse_number) for item in cell]
-    if isinstance(cell, dict):
-        return {name: parse_cell(item, parse_number) for name, item in cell.items()}
-    if not isinstance(cell, str):
-        return cell
-    if _JSON_NUMBER.fullmatch(cell):
-        is_id = type(cell) is str and re.fullmatch(r"\d+[eE]\d+", cell)  # "12e3" may be a hex ID.
-        return cell if is_id else parse_number(str(cell))
-    if re.fullmatch(r"\{[\w,.-]*\}", cell):  # A PostgreSQL array.
-        return parse_cell(re.findall(r"[^{},]+", cell), parse_number)
-    with suppress(*JSON_DECODE_ERRORS):
-        msgspec.json.decode(cell)  # This rejects what only Python's decoder accepts, such as NaN.
-        return parse_cell(json.loads(cell, parse_float=Numeral), parse_number)
-    if cell[:1] in ("[", "("):  # A Python list or tuple.
-        with suppress(*JSON_DECODE_ERRORS, *_LITERAL_EVAL_ERRORS), catch_warnings():
-            simplefilter("ignore")
-            items = msgspec.json.decode(msgspec.json.encode(ast.literal_eval(cell)))
-            return parse_cell(items, parse_number)
-    return _LITERALS.get(cell, cell)
-
-
-def create_cell_parser(labels: Collection[str] = ()) -> Callable[[Any], Any]:
-    """Return a faster `parse_cell` for strings. The numerals in `labels` stay text.
-
-    The parser may return the same list or map for equal cells.
+    Attributes:
+        bare_texts: Texts that occur as whole cells. A quoted string with such a text has the value
+            of that cell, because a set that is given the cell `1` may return `["1"]`.
+        has_json_maps: Whether `{}` is an empty map instead of an empty PostgreSQL array.
+        unquoted_example: Set by the parser to a string that became another type, if any did.
     """
 
-    def parse_number(text: str) -> Any:
-        return text if text in labels else parse_numeral(text)
+    bare_texts: Collection[str] = ()
+    has_json_maps: bool = False
+    unquoted_example: str = ""
 
-    def parse_nested_number(text: str) -> Any:
-        if isinstance(number := parse_number(text), str):
-            raise ValueError  # `convert_leaves` would parse it again.
-        return number
 
-    decode = msgspec.json.Decoder(float_hook=parse_nested_number).decode
+def infer_dialect(cells: set[str], arguments: set[str]) -> TableDialect:
+    """Infer the dialect from the cells that hold values, and those of them that clients sent."""
+    has_json_maps = (
+        "{}" in cells
+        and any(map(_JSON_COLLECTION_START.match, cells))
+        and not any(map(_POSTGRESQL_ARRAY.fullmatch, cells))
+    )
+    if any(cell[-1] == '"' for cell in arguments if cell[:1] == '"'):
+        return TableDialect((), has_json_maps)  # The recorder quotes strings, so cells have types.
+    missing = {word for word in _NULL_SPELLINGS.split(",") if not word or word not in arguments}
+    return TableDialect(cells - missing, has_json_maps)
 
-    @lru_cache(_CACHE_SIZE)
-    def parse(cell: Any) -> Any:
-        if type(cell) is not str or not cell or cell[-1].isspace() or cell in labels:
-            return parse_cell(cell, parse_number)
-        first = cell[0]
-        if "1" <= first <= "9" and cell.isdigit() and cell.isascii() and len(cell) < 100:
-            return int(cell)
-        if first.isalpha() or (first.isdigit() and not _JSON_NUMBER.fullmatch(cell)):
-            return _WORDS.get(cell, cell)
-        if first in '["' or cell.startswith('{"'):
-            text = cell
-            if ("'" in cell or "None" in cell) and _SIMPLE_PYTHON_LIST.fullmatch(cell):
+
+class CellParser:
+    """Parses cells as JSON, Python literals or PostgreSQL arrays, and otherwise as text.
+
+    Args:
+        dialect: Resolves ambiguous cells.
+        parse_number: Converts the text of each number.
+
+    Attributes:
+        parse_quickly: A faster `parse` for strings, if `parse_number` leaves integers as they are.
+            It may return the same list or map for equal cells.
+
+    >>> parser = CellParser(TableDialect(bare_texts={"1"}))
+    >>> [parser.parse(cell) for cell in ("1", "1.0", "007", "NULL", '["1", "2", "nil"]')]
+    [1, 1, '007', None, [1, '2', 'nil']]
+    """
+
+    def __init__(
+        self, dialect: TableDialect, parse_number: Callable[[str], Any] = parse_numeral
+    ) -> None:
+        self._dialect, self._parse_number = dialect, parse_number
+        self._decode = msgspec.json.Decoder(float_hook=parse_number).decode
+        self._unquote_quickly = lru_cache(_CACHE_SIZE)(self._unquote)
+        self.parse_quickly = lru_cache(_CACHE_SIZE)(self._parse_with_shortcuts)
+
+    def parse(self, cell: Any) -> Any:
+        """Parse the text of a cell, or the attribute of a span. Raises RecursionError."""
+        if not isinstance(cell, str):
+            return self._convert_literal(cell)
+        if _JSON_NUMBER.fullmatch(cell):
+            is_id = re.fullmatch(r"\d+[eE]\d+", cell)  # "12e3" may be a hex ID.
+            return cell if is_id else self._parse_number(cell)
+        if _POSTGRESQL_ARRAY.fullmatch(cell) or (cell == "{}" and not self._dialect.has_json_maps):
+            return [self.parse(item) for item in cell[1:-1].split(",") if item]
+        with suppress(*JSON_DECODE_ERRORS):
+            self._decode(cell)  # This rejects what only Python's decoder accepts, such as NaN.
+            return self._convert_literal(json.loads(cell, parse_float=Numeral))
+        if cell[:1] in ("[", "(", "{"):
+            with suppress(RecursionError, *_LITERAL_EVAL_ERRORS), catch_warnings():
+                simplefilter("ignore")
+                return self._convert_literal(ast.literal_eval(cell))
+        return _LITERALS.get(cell, cell)
+
+    def _convert_literal(self, value: Any) -> Any:
+        if type(value) in (int, float, Numeral):
+            return self._parse_number(str(value)) if _JSON_NUMBER.fullmatch(str(value)) else value
+        if isinstance(value, str):
+            value.encode()  # This rejects an unpaired surrogate, which cannot be printed.
+            return self._unquote(value) if value in self._dialect.bare_texts else value
+        if isinstance(value, (list, tuple)):
+            return [self._convert_literal(item) for item in value]
+        if isinstance(value, dict):
+            return {name: self._convert_literal(item) for name, item in value.items()}
+        if value is None or isinstance(value, bool):
+            return value
+        raise TypeError(f"a cell cannot contain {type(value).__name__}")
+
+    def _unquote(self, text: str) -> Any:
+        value = _WORDS.get(text, text) if _is_word(text) else self.parse(text)
+        if not isinstance(value, str):
+            self._dialect.unquoted_example = text
+        return value
+
+    def _parse_with_shortcuts(self, cell: str) -> Any:
+        first, text = cell[:1], cell
+        if first not in ("[", "{", '"') or cell == "{}":
+            if "." in cell and _JSON_NUMBER.fullmatch(cell):
+                return self._parse_number(cell)
+            return _WORDS.get(cell, cell) if _is_word(cell) else self.parse(cell)
+        if '"' not in cell:
+            if _INTEGER_ARRAY.fullmatch(cell):
+                text = f"[{cell[1:-1]}]"
+            elif _POSTGRESQL_ARRAY.fullmatch(cell):
+                return [self.parse_quickly(item) for item in cell[1:-1].split(",") if item]
+            elif ("'" in cell or "None" in cell) and _SIMPLE_PYTHON_LITERAL.fullmatch(cell):
                 text = cell.replace("'", '"').replace("None", "null")
-            try:
-                return convert_leaves(decode(text), parse)
-            except (*JSON_DECODE_ERRORS, ValueError):
-                return parse_cell(cell, parse_number)
-        return (
-            parse_number(cell)
-            if "." in cell and _JSON_NUMBER.fullmatch(cell)
-            else parse_cell(cell, parse_number)
-        )
+        try:
+            value = self._decode(text)
+            return convert_strings(value, self._dialect.bare_texts, self._unquote_quickly)
+        except JSON_DECODE_ERRORS:
+            return self.parse(cell)
 
-    return parse
+
+def _is_word(text: str) -> bool:
+    """Return True only for a cell that is plain text or one of the _WORDS."""
+    first = text[:1]
+    is_text = first.isalpha() or (first.isdigit() and not _JSON_NUMBER.fullmatch(text))
+    return is_text and not text[-1].isspace()
+
+
+def parse_key(text: str) -> Any:
+    """Parse a key. A key is a name, so unlike in a value, `1.10` and `null` are text.
+
+    >>> [parse_key(text) for text in ("1", "1.10", "null", '"1"', '{"a": 1}')]
+    [1, '1.10', 'null', '1', {'a': 1}]
+    """
+    if text[0] in '[{"' or text in ("true", "false") or _INTEGER.fullmatch(text):
+        with suppress(*JSON_DECODE_ERRORS):
+            return msgspec.json.decode(text)
+    return text
 
 
 def find_respelled_numbers(cells: list[str]) -> set[float]:

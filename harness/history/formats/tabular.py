@@ -10,17 +10,18 @@ import csv
 import io
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from functools import partial
 from itertools import chain, compress, islice, pairwise
 from operator import le, lt
 from typing import Any
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Struct, json
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import HistoryError
+from weaklink.harness.base.errors import HistoryError, truncate_middle
 from weaklink.harness.history.formats.cell_kernels import CsvColumns, read_common_cell
 from weaklink.harness.history.formats.column_mapping import (
     DEFAULT_COLUMN_NAMES,
@@ -30,21 +31,27 @@ from weaklink.harness.history.formats.column_mapping import (
 from weaklink.harness.history.formats.span_nesting import SpanOperation, merge_nested_spans
 from weaklink.harness.history.formats.table_cells import (
     NUMERIC_TIME,
+    CellParser,
     Numeral,
-    create_cell_parser,
+    TableDialect,
     find_respelled_numbers,
     find_shapes,
+    infer_dialect,
     is_empty,
     is_null,
     iter_numerals,
     mentions_number,
     parse_boolean,
-    parse_cell,
+    parse_key,
     parse_numeral,
     parse_time_column,
 )
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OpFields
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, JSON_DECODE_ERRORS, OK, OpFields
+from weaklink.harness.history.values import (
+    format_key_name,
+    values_equal,
+)
 
 _TYPE_SYNONYMS = {
     word: type_
@@ -61,11 +68,12 @@ _VALUELESS_OPS = _READ_OPS | {"acquire", "release", "delete"}
 _ARITHMETIC_OPS = frozenset({"increment", "transfer", "insert"})
 _TIME_ZONE = re.compile(r":\d\d(?:[.,]\d+)? ?[-+ZU]")
 _UNIT_SUFFIX = re.compile(r"_(s|ms|us|ns)$")
+_QUOTING_HINT = 'Enclose a cell that contains quotes in "...", and double the quotes inside it'
 _OUTPUT_HINT = "--columns output=NAME"
 # In ns: the year 1973 as a timestamp, and longer than any test.
 _EPOCH_TIMESTAMP_THRESHOLD = 10**17
 _DECIMAL_COMMA = re.compile(r"-?\d+,\d+")
-_INTEGER_KEY = re.compile(r"0|-?[1-9][0-9]{0,17}")
+_PROCESS_NUMBER = re.compile(r"0|[1-9][0-9]{0,17}")
 _VALUE_FIELDS = "value", "output", "old"
 
 
@@ -137,7 +145,17 @@ def read_csv(data: bytes, source: str) -> HistoryTable:
     try:
         names = _read_csv_rows(rows)
     except csv.Error as error:
-        raise HistoryError(f"{source}:{rows.line}: {error}", path=source, line=rows.line) from None
+        message = str(error)
+        if message == "unexpected end of data":
+            message = f"a quote in this row is never closed. {_QUOTING_HINT}"
+        elif "expected after" in message:
+            message = (
+                f"a quoted cell starts in this row, but text follows its closing quote on line "
+                f"{reader.line_num}. {_QUOTING_HINT}"
+            )
+        raise HistoryError(
+            f"{source}:{rows.line}: {message}", path=source, line=rows.line
+        ) from None
     columns, unstripped = {}, {}
     for name, raw in compress(zip(names, rows.columns, strict=True), names):
         column = list(map(str.strip, raw))
@@ -201,8 +219,10 @@ class TableEvents:
         self._text_numerals: dict[str, set[str]] = {}  # By key. See `_find_text_numerals`.
         self._note_columns()
         self._has_keys = not all(map(is_empty, chain(*self._present_columns("key"))))
+        self._dialect = TableDialect()
         self._select_rows()
         self._fs: list[str] = self._map_rows(self._read_f, "f")
+        self._dialect = self._infer_dialect(self._fs)
         if "values" not in mapping.settings:
             self._find_text_numerals()
         self._schedule_events()
@@ -380,12 +400,14 @@ class TableEvents:
         unit = NANOS_PER_UNIT[self.mapping.settings.get("unit", "ns")]
         cells = list(map(self.table.get_cells, self.table.rows))
         starts, ends = (self._read_time_column(field, unit, spans) for field in ("start", "end"))
+        self._dialect = self._infer_dialect(self._map_rows(self._read_f, "f"))
+        read_value, read_output = map(self._create_value_reader, ("value", "output"))
         rows = {
             SpanOperation(
                 cells[span],
                 self._read_f(span),
                 self._read_key(span) if self._has_cell(span, "key") else None,
-                self._read_value(span, "value" if self._has_cell(span, "value") else "output"),
+                read_value(span) if self._has_cell(span, "value") else read_output(span),
                 start,
                 end,
             ): span
@@ -411,6 +433,14 @@ class TableEvents:
                     merged.columns[self.field_columns["end"]][row] = str(Decimal(end) / unit)
         return merged
 
+    def _infer_dialect(self, fs: list[str]) -> TableDialect:
+        """Infer how values are spelled, given the operation name of each row."""
+        names = set(fs)
+        fields = {*_VALUE_FIELDS, *(["key"] if "txn" in names else [])} & {*self.field_columns}
+        has_argument = map((names - _VALUELESS_OPS).__contains__, fs)
+        arguments = set(compress(self._text_column("value"), has_argument))
+        return infer_dialect(set().union(*map(self._text_column, fields)), arguments)
+
     def _find_text_numerals(self) -> None:
         """Find the numerals that are labels instead of quantities, such as versions 1.1 and 1.10.
 
@@ -424,6 +454,7 @@ class TableEvents:
         numbers = find_respelled_numbers(cells)
         if not numbers:
             return
+        parser = CellParser(self._dialect, Numeral)
         written: dict[tuple[str, Any, int], set[str]] = {}  # Keys and values are kept apart.
         seen: dict[tuple[str, Any], set[str]] = {}
 
@@ -433,7 +464,7 @@ class TableEvents:
             ):
                 return
             f, key = self._fs[row], str(self._cell(row, "key"))
-            values = [self._parse_cell(row, field, Numeral) for field in _VALUE_FIELDS]
+            values = self._read_spellings(row, parser)
             is_request = "start" in self.field_columns or self._read_type(row) == INVOKE
             for numeral in iter_numerals(values):
                 seen.setdefault((key, parse_numeral(numeral)), set()).add(str(numeral))
@@ -443,7 +474,7 @@ class TableEvents:
                     written.setdefault((key, parse_numeral(numeral), role), set()).add(str(numeral))
 
         self._map_rows(collect_spellings, "f", "key", "type", *_VALUE_FIELDS)
-        arithmetic_keys, examples = self._find_arithmetic_keys(), []
+        arithmetic_keys, examples = self._find_arithmetic_keys(parser), []
         for (key, number, _), numerals in written.items():
             if len(numerals) > 1 and numerals == seen[key, number] and key not in arithmetic_keys:
                 self._text_numerals.setdefault(key, set()).update(numerals - {str(number)})
@@ -454,7 +485,7 @@ class TableEvents:
                 "with --columns values=numbers)"
             )
 
-    def _find_arithmetic_keys(self) -> set[str]:
+    def _find_arithmetic_keys(self, parser: CellParser) -> set[str]:
         """Return the keys that are counters, accounts or priority queues."""
         keys = list(map(str, self._column("key")))
         uses = set(zip(self._fs, keys, strict=True))
@@ -462,8 +493,7 @@ class TableEvents:
         for row, (f, key) in enumerate(zip(self._fs, keys, strict=True)):
             # An `add` is arithmetic if the key is read as a number instead of a set.
             if f in _READ_OPS and ("add", key) in uses and key not in found:
-                values = (self._parse_cell(row, field, Numeral) for field in _VALUE_FIELDS)
-                if Numeral in map(type, values):
+                if Numeral in map(type, self._read_spellings(row, parser)):
                     found.add(key)
         return found
 
@@ -614,6 +644,16 @@ class TableEvents:
                 error = self._find_span_failure(row) or UNSET
             yield None, time, process, type_, f, result, error, key, node
 
+    def list_assumptions(self) -> tuple[str, ...]:
+        """Return the notes, including those that result from iterating."""
+        if not (text := truncate_middle(self._dialect.unquoted_example, 40)):
+            return tuple(self.notes)
+        note = (
+            f"{text} occurs with and without quotes: treating both as the same value (change this "
+            "with --columns values=json)"
+        )
+        return (*self.notes, note)
+
     def _incomplete_row_error(self, row: int) -> HistoryError:
         if not self._fs[row]:
             return self._row_error(row, f"{self.field_columns['f']} is empty")
@@ -639,7 +679,7 @@ class TableEvents:
         """
         if value is None or self.mapping.settings.get("output"):
             return output
-        if output not in (None, value):
+        if output is not None and not values_equal(output, value):
             both = f"{self.field_columns['value']} or {self.field_columns['output']}"
             raise self._row_error(
                 row,
@@ -684,7 +724,10 @@ class TableEvents:
     def _read_key(self, row: int) -> Any:
         if is_empty(cell := self._cell(row, "key")):
             return UNSET
-        return int(cell) if _INTEGER_KEY.fullmatch(str(cell)) else str(cell)
+        if self.mapping.settings.get("values") == "json":
+            with suppress(*JSON_DECODE_ERRORS):
+                return json.decode(cell) if isinstance(cell, str) else cell
+        return parse_key(format_key_name(cell))
 
     def _read_node(self, row: int) -> Any:
         return str(self._cell(row, "node")) if self._has_cell(row, "node") else UNSET
@@ -739,15 +782,15 @@ class TableEvents:
         return type_
 
     def _create_value_reader(self, field: str) -> Callable[[int], Any]:
-        """Return a function of the row that is equivalent to `_read_value`, but faster."""
-        if self.table.is_spans or field not in self.field_columns:
-            return partial(self._read_value, field=field)
-        cells = self._column(field)
-        if self.mapping.settings.get("values") == "text":
-            texts = self.table.unstripped.get(self.field_columns[field], cells)
-            return lambda row: texts[row] or None
-        parse, keys = create_cell_parser(), self._column("key")
-        by_key = {key: create_cell_parser(labels) for key, labels in self._text_numerals.items()}
+        """Return a function that gives the value of a row's cell for a field such as "value"."""
+        cells, mode = self._column(field), self.mapping.settings.get("values")
+        if mode == "text" or field not in self.field_columns:
+            texts = self.table.unstripped.get(self.field_columns.get(field, ""), cells)
+            return lambda row: None if is_empty(texts[row]) else str(texts[row])
+        if mode == "json":
+            return partial(self._read_json_cell, cells)
+        parse, keys = self._create_cell_parser(()), self._column("key")
+        by_key = {key: self._create_cell_parser(s) for key, s in self._text_numerals.items()}
 
         def read(row: int) -> Any:
             try:
@@ -755,28 +798,24 @@ class TableEvents:
             except RecursionError:
                 raise self._row_error(row, "nested too deeply") from None
 
-        return partial(read_common_cell, cells, read)
+        return read if self.table.is_spans else partial(read_common_cell, cells, read)
 
-    def _read_value(self, row: int, field: str) -> Any:
-        """Return the parsed value of a row's cell in the column for `field`, such as "value".
+    def _create_cell_parser(self, labels: Collection[str]) -> Callable[[Any], Any]:
+        """Return a parser that keeps the numerals in `labels` as text."""
+        parser = CellParser(self._dialect, lambda n: n if n in labels else parse_numeral(n))
+        return parser.parse if self.table.is_spans else parser.parse_quickly
 
-        The cell is kept as text if the user's `--columns` option has the `values` setting.
-        """
-        cell = self._cell(row, field)
-        if self.mapping.settings.get("values") == "text":
-            unstripped = self.table.unstripped.get(self.field_columns.get(field, ""))
-            text = cell if unstripped is None else unstripped[row]
-            return None if is_empty(text) else str(text)
-        if labels := self._text_numerals.get(str(self._cell(row, "key"))):
-            return self._parse_cell(
-                row, field, lambda text: text if text in labels else parse_numeral(text)
-            )
-        return self._parse_cell(row, field, parse_numeral)
-
-    def _parse_cell(self, row: int, field: str, parse_number: Callable[[str], Any]) -> Any:
-        """Apply `parse_cell` to a row's cell for an op field such as "value"."""
+    def _read_json_cell(self, cells: list[Any], row: int) -> Any:
+        cell = cells[row]
         try:
-            return parse_cell(self._cell(row, field), parse_number)
+            return json.decode(cell or "null") if isinstance(cell, str) else cell
+        except JSON_DECODE_ERRORS as error:
+            message = f"values=json is set, but {truncate_middle(cell, 60)!r} is not JSON: {error}"
+            raise self._row_error(row, message) from None
+
+    def _read_spellings(self, row: int, parser: CellParser) -> list[Any]:
+        try:
+            return [parser.parse(self._cell(row, field)) for field in _VALUE_FIELDS]
         except RecursionError:
             raise self._row_error(row, "nested too deeply") from None
 
@@ -795,7 +834,7 @@ class TableEvents:
         numbers = {name: i for i, name in enumerate(dict.fromkeys(names))}
         if "" in numbers:
             raise self._row_error(names.index(""), f"{self.field_columns['process']} is empty")
-        if all(_INTEGER_KEY.fullmatch(name) and name[0] != "-" for name in numbers):
+        if all(map(_PROCESS_NUMBER.fullmatch, numbers)):
             numbers = {name: int(name) for name in numbers}
         else:
             self.notes.append(
@@ -806,7 +845,7 @@ class TableEvents:
     def _text_column(self, field: str) -> list[str]:
         cells = self._column(field)
         if self.table.is_spans or field not in self.field_columns:
-            return ["" if cell is None else str(cell) for cell in cells]
+            return ["" if cell is None else format_key_name(cell) for cell in cells]
         return cells
 
     def _read_times(self, fields: Sequence[str]) -> list[list[Any]]:

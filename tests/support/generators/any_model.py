@@ -15,9 +15,12 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.checker.linearizability.encode.encode import attach_key
-from weaklink.checker.models.base import UNKNOWN, Model, freeze
+from weaklink.checker.models.base import UNKNOWN, Model
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
+from weaklink.harness.history.values import (
+    freeze,
+)
 
 OPS_WITHOUT_ARGUMENT = frozenset(
     ("read", "get", "dequeue", "pop", "extract-min", "generate", "delete", "take", "peek")

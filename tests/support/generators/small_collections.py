@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from tests.support.oracles import linearizability
-from weaklink.checker.models.base import freeze
 from weaklink.harness.history.op import FAIL, OK, Op
+from weaklink.harness.history.values import (
+    freeze,
+)
 
 
 class CollectionHistoryGenerator(linearizability.SmallHistoryGenerator):

@@ -39,11 +39,14 @@ from weaklink.checker.linearizability.search.native import depth_first as native
 from weaklink.checker.linearizability.search.native.beam import beam_search
 from weaklink.checker.linearizability.search.native.tables import TabulatedSteps, build_state_table
 from weaklink.checker.linearizability.search.stack_dag import stack_dag_search
-from weaklink.checker.models.base import Model, freeze, strict_key
+from weaklink.checker.models.base import Model
 from weaklink.checker.models.collections import StackModel
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 MAX_TABLE_SIZE = 50, 500  # States and entries. Larger tables skip the compiled search.
 
@@ -118,10 +121,10 @@ def _is_valid_by_key(registered_model: Any, history: History, valid: bool) -> bo
     The two can differ when the checker partitions by key, because it then orders more events with
     equal timestamps (see checker/linearizability/encode/operations.py).
     """
-    keys = {strict_key(freeze(op.key)) for op in history.ops}
+    keys = {value_key(op.key) for op in history.ops}
     if len(keys) < 2 or not choose_partitioning(history, registered_model, "key")[1]:
         return valid
-    subhistories = [[op for op in history.ops if strict_key(freeze(op.key)) == key] for key in keys]
+    subhistories = [[op for op in history.ops if value_key(op.key) == key] for key in keys]
     return all(
         linearizability.is_linearizable(registered_model, History(subhistory))
         for subhistory in subhistories

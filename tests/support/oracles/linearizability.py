@@ -13,9 +13,12 @@ from msgspec import UNSET
 
 from weaklink import UNKNOWN
 from weaklink.checker.linearizability.encode.operations import Operation, find_sequential_ties
-from weaklink.checker.models.base import freeze, strict_key
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
+from weaklink.harness.history.values import (
+    freeze,
+    value_key,
+)
 
 GENERATED_MODELS = (
     "register",
@@ -129,7 +132,7 @@ def _search(
     """
     if not any(ops[i][5] for i in remaining):
         return True
-    configuration = remaining, strict_key(state)
+    configuration = remaining, value_key(state)
     if configuration in dead_ends:
         return False
     earliest_return = min(ops[i][4] for i in remaining if ops[i][5])

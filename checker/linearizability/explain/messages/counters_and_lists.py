@@ -20,11 +20,13 @@ from weaklink.checker.linearizability.monitors.append_only import (
     OUT_OF_ORDER,
 )
 from weaklink.checker.linearizability.monitors.bad_prefix import Contradiction
-from weaklink.checker.models.base import strict_equal
 from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
+from weaklink.harness.history.values import (
+    values_equal,
+)
 
 
 def format_headline(context: HeadlineContext, lower: int, upper: int) -> str | None:
@@ -158,7 +160,7 @@ def _describe_mismatch(history: History, violation: Contradiction) -> tuple[Find
 
 def _describe_divergence(a: Any, b: Any) -> str:
     """Describe the first position at which two lists differ, and their elements there."""
-    index = next(i for i, pair in enumerate(zip(a, b, strict=False)) if not strict_equal(*pair))
+    index = next(i for i, pair in enumerate(zip(a, b, strict=False)) if not values_equal(*pair))
     left, right = formatting.format_value(a[index]), formatting.format_value(b[index])
     prefix = "neither list is a prefix of the other"
     return f"{prefix}; at position {index + 1}, one has {left} and the other has {right}"

@@ -26,20 +26,17 @@ from weaklink.checker.linearizability.explain.messages import (
     versions,
 )
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
-from weaklink.checker.models.base import (
-    READ_OPS,
-    UNKNOWN,
-    Model,
-    step_ignoring_result,
-    strict_equal,
-    strict_key,
-)
+from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model, step_ignoring_result
 from weaklink.checker.models.lock import FencedLockModel, get_fencing_token
 from weaklink.checker.models.register import is_pair
 from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
+from weaklink.harness.history.values import (
+    value_key,
+    values_equal,
+)
 
 SEARCH_VIOLATION_KIND = "no linearization"
 NO_ORDER_SUFFIX = ", which no order of the operations allows"
@@ -180,7 +177,7 @@ def _describe_self_contradiction(op: Operation) -> str:
     This covers a failed compare-and-set that observed its expected value, and a transaction whose
     read differs from its own earlier write or read.
     """
-    if op.f == "refused" and is_pair(op.value) and strict_equal(op.value[0], op.result):
+    if op.f == "refused" and is_pair(op.value) and values_equal(op.value[0], op.result):
         return ", though that is the value it compared with"
     micro_ops = op.result[1] if op.f == "txn" and type(op.result) is tuple else None
     last_access: dict[Any, tuple[str, Any]] = {}
@@ -188,16 +185,16 @@ def _describe_self_contradiction(op: Operation) -> str:
         f, key, value = (
             micro_op if type(micro_op) is tuple and len(micro_op) == 3 else (None, None, None)
         )
-        verb, previous = last_access.get(strict_key(key), ("", value))
-        if f in ("r", *READ_OPS) and not strict_equal(previous, value):
+        verb, previous = last_access.get(value_key(key), ("", value))
+        if f in ("r", *READ_OPS) and not values_equal(previous, value):
             previous_text, read_text = (
                 formatting.format_value(previous),
                 formatting.format_value(value),
             )
             return f", though it had {verb} {previous_text} and then read {read_text}"
-        last_access[strict_key(key)] = ("read" if f in ("r", *READ_OPS) else "written", value)
+        last_access[value_key(key)] = ("read" if f in ("r", *READ_OPS) else "written", value)
         if f not in ("r", *READ_OPS, "w", "write", "put"):
-            del last_access[strict_key(key)]
+            del last_access[value_key(key)]
     return ""
 
 
@@ -254,7 +251,7 @@ def find_duplicate_result(
     duplicates = (
         op
         for op in increments
-        if op.is_certain and op.op_id != last_op.op_id and strict_equal(op.result, last_op.result)
+        if op.is_certain and op.op_id != last_op.op_id and values_equal(op.result, last_op.result)
     )
     return next(duplicates, None)
 
@@ -329,7 +326,7 @@ def describe_illegal_op(model: Model, state: Any, op: Operation) -> str:
     next_state = None if result is UNKNOWN else step_ignoring_result(model, state, f, value)
     if next_state is None:
         return f"is not possible, because {fact}"
-    if type(next_state) in (int, float) and not strict_equal(next_state, state):
+    if type(next_state) in (int, float) and not values_equal(next_state, state):
         fact += f" and would be {model.format_state(next_state)}"
     return f"returned {formatting.format_value(response)}, but {fact}"
 
@@ -341,9 +338,7 @@ def describe_dead_end(model: Model, state: Any, next_state: Any) -> str:
     illegal.
     """
     effect = (
-        "no change"
-        if strict_key(next_state) == strict_key(state)
-        else model.format_state(next_state)
+        "no change" if value_key(next_state) == value_key(state) else model.format_state(next_state)
     )
     return f"is legal and leads to {effect}, but the operation that must come next is still illegal"
 

@@ -10,10 +10,14 @@ from msgspec import UNSET, Struct
 from weaklink.checker.base.violation import format_process
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.counterexample import ViolationExplanation
-from weaklink.checker.models.base import READ_OPS, Model, freeze, strict_equal
+from weaklink.checker.models.base import READ_OPS, Model
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    freeze,
+    values_equal,
+)
 
 
 class HeadlineContext(Struct, frozen=True):
@@ -118,7 +122,11 @@ def format_unknown_origin(history: History, op_id: int, value: Any, verb: str) -
 def other_calls_on_key(history: History, op_id: int) -> Iterator[tuple[int, Call]]:
     """Yield `(op_id, call)` for every other operation on the same key as operation `op_id`."""
     ops = history.ops
-    op_ids = (i for i in history.invocation_indices if i != op_id and ops[i].key == ops[op_id].key)
+    op_ids = (
+        i
+        for i in history.invocation_indices
+        if i != op_id and values_equal(ops[i].key, ops[op_id].key)
+    )
     return ((i, get_call(history, i)) for i in op_ids)
 
 
@@ -128,9 +136,9 @@ def similar_value_hint(history: History, op_id: int, wanted: Any) -> str:
     For example, 1, 1.0 and "1" are three different values in JSON and EDN.
     """
     for value in (freeze(call.invoke.value) for _, call in other_calls_on_key(history, op_id)):
-        contains_wanted = type(value) is tuple and any(strict_equal(part, wanted) for part in value)
+        contains_wanted = type(value) is tuple and any(values_equal(part, wanted) for part in value)
         is_similar = contains_wanted or _normalize_value(value) == _normalize_value(wanted)
-        if value is not None and not strict_equal(value, wanted) and is_similar:
+        if value is not None and not values_equal(value, wanted) and is_similar:
             return (
                 f" ({formatting.format_value(value)} appears in the history, but is a different "
                 "value)"
@@ -159,7 +167,7 @@ def find_failed_write(history: History, op_id: int, wanted: Any) -> tuple[int | 
 def writes_value(call: Call, value: Any) -> bool:
     """Return whether a call tried to write or add `value`."""
     f, argument = call.invoke.f, call.invoke.value
-    return f in ("write", "cas", "add") and strict_equal(
+    return f in ("write", "cas", "add") and values_equal(
         freeze(argument[1] if f == "cas" else argument), value
     )
 

@@ -27,11 +27,14 @@ from weaklink.checker.linearizability.monitors.collections import (
     PutTakePair,
 )
 from weaklink.checker.linearizability.monitors.element_intervals import NOT_EMPTY
-from weaklink.checker.models.base import UNKNOWN, strict_equal
+from weaklink.checker.models.base import UNKNOWN
 from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
+from weaklink.harness.history.values import (
+    values_equal,
+)
 
 COLLECTION_NOUNS = {"fifo-queue": "queue", "priority-queue": "queue", "stack": "stack"}
 PAST_PARTICIPLES = {"enqueue": "enqueued", "push": "pushed", "insert": "inserted"}
@@ -46,11 +49,11 @@ def format_headline(context: HeadlineContext) -> str | None:
         return f"the {noun} said that it was empty when it was not"
     value = formatting.format_value(culprit.result)
     puts = [op for op in ops if op.f not in formatting.REMOVAL_OPS and op.call < culprit.ret]
-    put_count = sum(strict_equal(op.value, culprit.result) for op in puts)
+    put_count = sum(values_equal(op.value, culprit.result) for op in puts)
     takes = [op for op in ops if op.f in formatting.REMOVAL_OPS and op.ret <= culprit.ret]
     if not put_count:
         return f"the {noun} delivered {value}, which was never put in"
-    if sum(strict_equal(op.result, culprit.result) for op in takes) > put_count:
+    if sum(values_equal(op.result, culprit.result) for op in takes) > put_count:
         return f"the {noun} delivered {value} {'twice' if put_count == 1 else 'too often'}"
     return f"the {noun} delivered {value} out of order"
 

@@ -26,12 +26,15 @@ from weaklink.checker.linearizability.explain.messages import phrases
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
 from weaklink.checker.linearizability.monitors import register
 from weaklink.checker.linearizability.monitors.register import RegisterConflict
-from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model, strict_equal
+from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
+from weaklink.harness.history.values import (
+    values_equal,
+)
 
 REGISTER_OPS = frozenset({*READ_OPS, *formatting.WRITE_OPS, "refused"})
 MODEL_NAMES = ("register", "cas-register", "kv", "kv-append")
@@ -56,7 +59,7 @@ def format_headline(context: HeadlineContext) -> str | None:
         context.culprit,
     )
     if culprit.f == "refused" and (
-        culprit.result is UNKNOWN or strict_equal(culprit.result, culprit.value[0])
+        culprit.result is UNKNOWN or values_equal(culprit.result, culprit.value[0])
     ):
         return "a compare-and-set was rejected, though the value matched"
     if culprit.f not in (*READ_OPS, "cas", "refused"):
@@ -75,7 +78,7 @@ def format_headline(context: HeadlineContext) -> str | None:
     if (
         culprit.f == "cas"
         and write_count == 1
-        and any(strict_equal(op.value[0], observed) for op in rivals)
+        and any(values_equal(op.value[0], observed) for op in rivals)
     ):
         return f"lost update: two compare-and-sets both replaced {value_text}"
     earlier_ops = (
@@ -83,7 +86,7 @@ def format_headline(context: HeadlineContext) -> str | None:
         for op in explanation.ops
         if op.f in (*READ_OPS, *formatting.WRITE_OPS) and op.ret < culprit.call
     )
-    others = [op for op in earlier_ops if not strict_equal(_value_after(op), observed)]
+    others = [op for op in earlier_ops if not values_equal(_value_after(op), observed)]
     write = _find_overwriter(model, ops, observed, culprit)
     # Prefer an operation that is plotted.
     newer = explanation.newer_op or max(others, key=_write_rank, default=write)
@@ -112,7 +115,7 @@ def _count_reads_missing_write(context: HeadlineContext, write: Operation, old_v
     reads = [op for op in context.ops if op.call > write.ret and op.f in READ_OPS and op.is_certain]
     is_lost = (
         len(reads) > 1
-        and all(strict_equal(read.result, old_value) for read in reads)
+        and all(values_equal(read.result, old_value) for read in reads)
         and context.serving_node(write) in map(context.serving_node, reads)
     )
     return len(reads) if is_lost else 0
@@ -136,12 +139,12 @@ def blame_older_read(context: HeadlineContext, last_op: Operation) -> ViolationE
         return explanation
     newest = max(writers, key=_write_rank)
     reads = [op for op in explanation.ops if op.f in READ_OPS and op.is_certain and op != last_op]
-    for read in (op for op in reads if not strict_equal(op.result, new_value)):
+    for read in (op for op in reads if not values_equal(op.result, new_value)):
         older_writes = _find_writers(ops, read.result, read)
         evidence = [
             op
             for op in (newest, *reads)
-            if op.ret < read.call and strict_equal(_value_after(op), new_value)
+            if op.ret < read.call and values_equal(_value_after(op), new_value)
         ]
         if evidence and older_writes and max(map(_write_rank, older_writes)) < _write_rank(newest):
             return _explain_stale_read(context.history, explanation, read, evidence[0], last_op)
@@ -221,7 +224,7 @@ def _find_overwriter(
         if last_return < op.call and op.ret < reader.call and op.f in formatting.WRITE_OPS
     )
     return max(
-        (op for op in writes if not strict_equal(op.written_value, value)),
+        (op for op in writes if not values_equal(op.written_value, value)),
         key=_write_rank,
         default=None,
     )

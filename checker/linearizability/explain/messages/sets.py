@@ -23,12 +23,15 @@ from weaklink.checker.linearizability.monitors.sets import (
     OUT_OF_ORDER,
     WRONG_MEMBERSHIP,
 )
-from weaklink.checker.models.base import READ_OPS, freeze, strict_key
+from weaklink.checker.models.base import READ_OPS
 from weaklink.checker.models.collections import element_keys
 from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
+from weaklink.harness.history.values import (
+    value_key,
+)
 
 
 def format_headline(context: HeadlineContext) -> str | None:
@@ -45,9 +48,9 @@ def format_headline(context: HeadlineContext) -> str | None:
     if culprit.f == "contains":
         value, added_keys = (
             formatting.format_value(culprit.value),
-            {strict_key(op.value) for op in adds},
+            {value_key(op.value) for op in adds},
         )
-        if culprit.result is True and strict_key(culprit.value) not in added_keys:
+        if culprit.result is True and value_key(culprit.value) not in added_keys:
             return f"{subject} found {value}, which was never added"
         return None if culprit.result else f"{subject} did not find {value}, which had been added"
     if culprit.f not in READ_OPS:
@@ -61,9 +64,9 @@ def format_headline(context: HeadlineContext) -> str | None:
         )
     if not isinstance(result, (tuple, frozenset)):
         return None
-    seen, added = [*map(strict_key, result)], [strict_key(op.value) for op in adds]
+    seen, added = [*map(value_key, result)], [value_key(op.value) for op in adds]
     seen_keys, known_keys = set(seen), set(added)
-    if unexpected := [value for value in result if strict_key(value) not in known_keys]:
+    if unexpected := [value for value in result if value_key(value) not in known_keys]:
         reason = (
             "was never added"
             if explanation.failed_op_id is None
@@ -72,11 +75,11 @@ def format_headline(context: HeadlineContext) -> str | None:
         return f"{subject} returned {formatting.format_value(unexpected[0])}, which {reason}"
     if len(seen_keys) < len(seen) and len(known_keys) == len(added):
         return f"{subject} returned an element twice, though it was added only once"
-    if missing := [value for value in acknowledged if strict_key(value) not in seen_keys]:
+    if missing := [value for value in acknowledged if value_key(value) not in seen_keys]:
         return _describe_missing(subject, missing, acknowledged)
     reads = (op.result for op in explanation.ops if op.f in READ_OPS and op.ret < culprit.call)
     for earlier in (read for read in reads if isinstance(read, (tuple, frozenset))):
-        if vanished := [value for value in earlier if strict_key(value) not in seen_keys]:
+        if vanished := [value for value in earlier if value_key(value) not in seen_keys]:
             value = formatting.format_value(vanished[0])
             return f"{subject} did not return {value}, which an earlier read had seen"
     return (
@@ -155,8 +158,8 @@ def _describe_phantom(history: History, violation: Contradiction) -> tuple[str, 
     calls = (
         call for _, call in phrases.other_calls_on_key(history, reader.op_id) if not call.is_failed
     )
-    added = {strict_key(freeze(call.invoke.value)) for call in calls if call.invoke.f == "add"}
-    unexpected = [element for element in reader.result if strict_key(element) not in added]
+    added = {value_key(call.invoke.value) for call in calls if call.invoke.f == "add"}
+    unexpected = [element for element in reader.result if value_key(element) not in added]
     failed_id, reason = (
         phrases.find_failed_write(history, reader.op_id, unexpected[0])
         if len(unexpected) == 1
@@ -228,6 +231,6 @@ def _reports_present(op: Operation, add: Operation) -> bool | None:
     if not op.is_certain:
         return None
     if op.f == "read":
-        return strict_key(add.value) in element_keys(op.result)
-    is_lookup = op.f == "contains" and strict_key(op.value) == strict_key(add.value)
+        return value_key(add.value) in element_keys(op.result)
+    is_lookup = op.f == "contains" and value_key(op.value) == value_key(add.value)
     return bool(op.result) if is_lookup else None

@@ -14,11 +14,14 @@ import pytest
 from tests.support.oracles import isolation_levels
 from tests.support.seeds import Seeds
 from tests.unit.checker.transactions.test_list_append_differential import random_list_append_history
-from weaklink.checker.base.op_queries import MalformedHistoryError, value_key
+from weaklink.checker.base.op_queries import MalformedHistoryError
 from weaklink.checker.transactions.micro_ops import TransactionTable, parse_transactions
 from weaklink.checker.transactions.reads_from import build_reads_from
 from weaklink.harness.history import history as history_module
 from weaklink.harness.history.history import History, encode_jsonl_line
+from weaklink.harness.history.values import (
+    value_key,
+)
 from weaklink.harness.store.history_loader import load
 
 INTEGER_KEYS = {"x": 0, "y": -7, "z": 10**17}

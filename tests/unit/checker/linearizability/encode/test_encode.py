@@ -33,13 +33,7 @@ from weaklink.checker.linearizability.encode.operations import (
     take_prefix,
 )
 from weaklink.checker.linearizability.encode.register_values import INITIAL_VALUE_ID, get_class_info
-from weaklink.checker.models.base import (
-    PRECONDITION_FAILED,
-    UNKNOWN,
-    freeze,
-    strict_equal,
-    strict_key,
-)
+from weaklink.checker.models.base import PRECONDITION_FAILED, UNKNOWN
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel, VersionedRegisterModel
 from weaklink.harness.history.history import (
@@ -50,6 +44,11 @@ from weaklink.harness.history.history import (
 )
 from weaklink.harness.history.integer_encoding import object_code
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, Op
+from weaklink.harness.history.values import (
+    freeze,
+    value_key,
+    values_equal,
+)
 
 VALUES: tuple[Any, ...] = (0, 1, 1.0, True, None, "a", [1], [True], [[1], {"b": 1}], {"b": [2]})
 
@@ -126,7 +125,7 @@ def assert_encoded_correctly(
     """Assert that each key has the expected operations, with ranks in time order."""
     encoded = encode_history(history, model, split, early)
     calls = dict(zip(history.invocation_indices, history.calls, strict=True))
-    key = {at: strict_key(freeze(call.invoke.key)) if split else None for at, call in calls.items()}
+    key = {at: value_key(call.invoke.key) if split else None for at, call in calls.items()}
     op_classes = {
         at: op_class
         for at, call in calls.items()
@@ -153,7 +152,7 @@ def assert_encoded_correctly(
     for name, ops in zip(encoded.keys, encoded.ops_by_key, strict=True):
         indices = by_key.pop(key[ops[0].op_id])
         given = history.ops[indices[0]].key
-        assert strict_equal(name, freeze(given) if split and given is not UNSET else None)
+        assert values_equal(name, freeze(given) if split and given is not UNSET else None)
         assert [operation.op_id for operation in ops] == sorted(indices, key=event_order)
         assert all(repr((t.f, t.value, t.result)) == repr(op_classes[t.op_id]) for t in ops)
         assert all(
@@ -269,16 +268,16 @@ def test_values_share_an_id_only_if_equal(seeds: Seeds) -> None:
         model = CasRegisterModel(rng.choice(values))
         (operations,) = encode_history(History(ops), model, "key").ops_by_key
         numbers = get_class_info(model, operations)
-        pairs = {(strict_key(model.initial()[0]), INITIAL_VALUE_ID)}
+        pairs = {(value_key(model.initial()[0]), INITIAL_VALUE_ID)}
         for (f, value, result), old, new in zip(
             operations.classes, numbers.old, numbers.new, strict=True
         ):
             if f in ("write", "cas"):
-                pairs.add((strict_key(value[1] if f == "cas" else value), new))
+                pairs.add((value_key(value[1] if f == "cas" else value), new))
             if f == "cas" or (f == "refused" and result is UNKNOWN):
-                pairs.add((strict_key(value[0]), old))
+                pairs.add((value_key(value[0]), old))
             elif f != "write" and result is not UNKNOWN:
-                pairs.add((strict_key(result), old))
+                pairs.add((value_key(result), old))
         assert len({value for value, _ in pairs}) == len(pairs)
         assert sorted(number for _, number in pairs) == list(range(numbers.value_count))
 
@@ -402,9 +401,9 @@ def test_nan_equals_itself() -> None:
     ]
     encoded = encode_history(History(ops), CasRegisterModel(), "key")
     (_, written, _), (_, _, read) = encoded.ops_by_key[0].classes
-    assert strict_equal(written, read)
-    assert strict_equal(written, pickle.loads(pickle.dumps(read)))  # As sent to a worker.
-    assert not strict_equal(written, 1.0)
+    assert values_equal(written, read)
+    assert values_equal(written, pickle.loads(pickle.dumps(read)))  # As sent to a worker.
+    assert not values_equal(written, 1.0)
 
 
 def test_operation_table_round_trips(seeds: Seeds) -> None:

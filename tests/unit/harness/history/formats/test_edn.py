@@ -9,13 +9,13 @@ from hypothesis import given, strategies as st
 
 from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.formats.edn import (
-    EdnKeyword,
     EdnReader,
     dump_edn,
     encode_edn,
     format_edn,
     loads,
 )
+from weaklink.harness.history.formats.edn_values import EdnKeyword
 from weaklink.harness.history.op import Op
 
 
@@ -45,9 +45,14 @@ def test_collections_comments_and_commas() -> None:
     assert loads(text) == [{"a": [1, 2, [3]], "b": frozenset({1}), "c": {}}, [2]]
 
 
-def test_tags_records_and_metadata_are_unwrapped() -> None:
+def test_tags_are_kept_and_metadata_is_discarded() -> None:
     text = '#inst "2020" #jepsen.history.Op{:index 0, :type :ok} ^:private [1] ^{:a 1} {:b 2}'
-    assert loads(text) == ["2020", {"index": 0, "type": "ok"}, [1], {"b": 2}]
+    assert loads(text) == [
+        "2020-01-01T00:00:00Z",
+        {"#tag": "jepsen.history.Op", "index": 0, "type": "ok"},
+        [1],
+        {"b": 2},
+    ]
 
 
 def test_maps_may_have_collections_as_keys() -> None:
@@ -69,6 +74,10 @@ def test_fast_path_agrees_with_the_general_parser() -> None:
         ('{:a "b', "x:1: unterminated string"),
         ("{:a 1 :b}", "x:1: this map has a key without a value"),
         ("[1\n2}", "x:2: expected ']' to close the collection from line 1, got '}'"),
+        ("{:a 1\n:a 2}", "x:1: 'a' occurs twice"),
+        ("\n#{[1] (1)}", "x:2: '[1]' occurs twice"),
+        ('{"#tag" 1}', "x:1: the map key '#tag' is reserved"),
+        ('{:a "x\ny"}\n{:a 1"}\n{:a 2}\n{:a "b"}', "x:3: a quote may be stray"),
         ("1 )", "x:1: unexpected ')'"),
         ("12x", "x:1: not a number: '12x'"),
         ("{:a 1/0}", "x:1: not a number: '1/0'"),

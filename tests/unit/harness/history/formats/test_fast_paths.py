@@ -20,13 +20,14 @@ from tests.support.history_files import (
 )
 from tests.support.seeds import Seeds
 from weaklink.checker.linearizability.encode.op_classes import identify_value
-from weaklink.harness.base.errors import HistoryError
+from weaklink.harness.base.errors import SourceLocation
 from weaklink.harness.history.formats import edn_history, file_loader
 from weaklink.harness.history.formats.cell_kernels import read_common_cell
 from weaklink.harness.history.formats.edn import EdnReader
+from weaklink.harness.history.formats.edn_values import NotationTable
 from weaklink.harness.history.formats.table_cells import (
-    create_cell_parser,
-    parse_cell,
+    CellParser,
+    TableDialect,
     parse_numeral,
     parse_time_column,
     parse_time_ns,
@@ -41,12 +42,11 @@ from weaklink.harness.history.integer_encoding import (
 
 
 def parse_without_scanner(data: bytes, source: str) -> Iterator[tuple[int, Any]]:
-    reader = EdnReader(data.decode(), source)
+    reader, notations = EdnReader(data.decode(), source), NotationTable()
     for offset, form in reader.iter_records():
-        line = reader.line_number(offset)
-        if not isinstance(form, dict):
-            raise HistoryError(f"{source}:{line}: not a map: {str(form)[:60]!r}")
-        yield line, form
+        location = SourceLocation(source, reader.line_number(offset))
+        batch = edn_history._convert_entry(form, location, file_loader._EDN_FIELDS, notations)
+        yield batch.lines[0], batch.entries[0]
 
 
 def renumber_objects(events: EncodedEvents) -> Any:
@@ -115,14 +115,15 @@ def test_keywords_in_a_set_are_plain_strings() -> None:
 
 
 @pytest.mark.parametrize("labels", [(), ("1.10", "1.0", "-0")])
-def test_cell_parser_agrees_with_parse_cell(labels: tuple[str, ...], seeds: Seeds) -> None:
-    parse = create_cell_parser(labels)
+def test_cell_shortcuts_agree_with_the_reference(labels: tuple[str, ...], seeds: Seeds) -> None:
+    dialect = TableDialect({"1", "a", "None", "[1]", "1.10"}, has_json_maps=bool(labels))
+    parser = CellParser(dialect, lambda n: n if n in labels else parse_numeral(n))
     for seed in seeds(1000):
         rng = Random(seed)
         text = generate_value(rng, CELL_ATOMS)
         for cell in (text, mutate_text(text, rng)):
-            expected = parse_cell(cell, lambda n: n if n in labels else parse_numeral(n))
-            assert with_types(parse(cell)) == with_types(expected), cell
+            expected = parser.parse(cell)
+            assert with_types(parser.parse_quickly(cell)) == with_types(expected), cell
             if (common := read_common_cell([cell], lambda _: ..., 0)) is not ...:
                 assert with_types(common) == with_types(expected), cell
 

@@ -233,7 +233,7 @@ def test_values_can_be_read_as_strings() -> None:
             "",
             "h:4: the row has 4 cells, but the header has 6 columns",
         ),
-        (CSV_HEADER + '1,write,"a,1,2,ok', "", "h:2: unexpected end of data"),
+        (CSV_HEADER + '1,write,"a,1,2,ok', "", "h:2: a quote in this row is never closed"),
         (CSV_HEADER + "1,read,1,soon,2,ok", "", "h:2: start is 'soon': expected a number"),
         (CSV_HEADER + "1,read,1,3,2,ok", "", "h:2: the operation ends before it starts"),
         (CSV_HEADER + "1,read,1,1,1e30,ok", "", "h:2: this time is centuries after"),

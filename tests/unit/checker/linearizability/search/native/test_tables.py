@@ -24,9 +24,12 @@ from weaklink.checker.linearizability.search.state_table import (
     StateArrays,
     StateTable,
 )
-from weaklink.checker.models.base import UNKNOWN, OpClass, strict_equal
+from weaklink.checker.models.base import UNKNOWN, OpClass
 from weaklink.checker.models.lock import MutexModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
+from weaklink.harness.history.values import (
+    values_equal,
+)
 
 VALUES: tuple[Any, ...] = (None, 0, 1, True, "a", (1,), 2)
 
@@ -120,7 +123,7 @@ def reachable_states(model: Any, states: StateArrays, classes: Sequence[OpClass]
             if after >= 0 and after not in found:
                 found[after] = expected
                 todo.append(after)
-            assert after < 0 or strict_equal(found[after], expected)
+            assert after < 0 or values_equal(found[after], expected)
     return found
 
 
@@ -139,7 +142,7 @@ def test_register_table_matches_model(seeds: Seeds) -> None:
         for c, landing in enumerate(table.target_states):
             actual = int(states.target_states[c])
             assert (actual < 0) == (landing < 0)
-            assert actual not in found or strict_equal(found[actual], table.states[landing])
+            assert actual not in found or values_equal(found[actual], table.states[landing])
 
 
 def test_relaxed_key_keeps_all_but_the_dropped_operations(seeds: Seeds) -> None:
