@@ -90,6 +90,7 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import (
+    to_json_data,
     value_key,
     values_equal,
 )
@@ -178,7 +179,7 @@ class BoundedStalenessChecker(StagedChecker):
         data = {
             "keys": len(checks),
             "decided": decided,
-            "invalid_keys": [checks[i].name for i in invalid],
+            "invalid_keys": [to_json_data(checks[i].name) for i in invalid],
         }
         data |= _staleness_stats(checks, history)
         if invalid:

@@ -30,6 +30,7 @@ from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH
 from weaklink.harness.history.values import (
+    to_json_data,
     values_equal,
 )
 
@@ -103,7 +104,7 @@ def location_fields(call: Call) -> dict[str, Any]:
     """Return the fields of a finding that locate an operation in its history."""
     return {
         "index": call.invoke.index,
-        "key": None if call.invoke.key is UNSET else call.invoke.key,
+        "key": None if call.invoke.key is UNSET else to_json_data(call.invoke.key),
         "node": call.served_by or None,
         "time_ns": call.end_time,
     }

@@ -49,6 +49,7 @@ from weaklink.harness.history.formats.import_assumptions import detect_echoed_in
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE
 from weaklink.harness.history.values import (
+    to_json_data,
     value_key,
 )
 
@@ -188,7 +189,7 @@ class LinearizabilityChecker(StagedChecker):
             "ok": encoded.ok_count,
             "keys": len(ops_by_key),
             "decided": len(verdicts),
-            "invalid_keys": [keys[i] for i in invalid],
+            "invalid_keys": [to_json_data(keys[i]) for i in invalid],
             "algorithms": count_sorted(verdict.algorithm for verdict in verdicts.values()),
         }
         if invalid and self.explain:
@@ -199,7 +200,7 @@ class LinearizabilityChecker(StagedChecker):
             yield _make_unexplained_result(history, verdicts[invalid[0]], data)
         elif len(verdicts) < len(ops_by_key):
             undecided_keys = [
-                summarize_undecided_key(history, keys[i], ops_by_key[i], progress)
+                summarize_undecided_key(history, to_json_data(keys[i]), ops_by_key[i], progress)
                 for i, progress in sorted(decider.undecided.items())
             ]
             data["undecided"] = msgspec.to_builtins(undecided_keys)

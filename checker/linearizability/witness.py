@@ -30,6 +30,7 @@ from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.values import (
+    to_json_data,
     value_key,
 )
 
@@ -72,7 +73,7 @@ def find_linearizations(
     for key, table in zip(encoded.keys, encoded.ops_by_key, strict=True):
         order = find_linearization(model, table, budget)
         steps = None if order is None else list(_describe_steps(history, model, order))
-        linearizations.append(KeyLinearization(key, steps))
+        linearizations.append(KeyLinearization(to_json_data(key), steps))
     return linearizations
 
 

@@ -19,6 +19,10 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, OK
+from weaklink.harness.history.values import (
+    to_json_data,
+    value_key,
+)
 from weaklink.harness.report.plots.dependency_graph import EDGE_STYLES, VALUE_LABELED_KINDS
 from weaklink.harness.report.plots.swimlanes import get_return_time, index_calls
 
@@ -127,7 +131,7 @@ def _build_rows(
     step = max(1, min(_COLUMNS_PER_EVENT, _MAX_BAR_COLUMNS // max(len(events), 1)))
     column = {(i, is_end): position * step for position, (_, is_end, i) in enumerate(events)}
     last_column = len(events) * step
-    has_multiple_keys = len({repr(calls[i].invoke.key) for i in op_indices}) > 1
+    has_multiple_keys = len({value_key(calls[i].invoke.key) for i in op_indices}) > 1
     rows = []
     for number, i in enumerate(op_indices, 1):
         start, end = column[i, 0], column.get((i, 1), last_column)
@@ -204,7 +208,7 @@ def anomaly_to_dict(anomaly: Anomaly, calls: Mapping[int, Call]) -> dict[str, ob
     return {
         "description": anomaly.description,
         "kind": anomaly.kind,
-        "key": anomaly.key,
+        "key": to_json_data(anomaly.key),
         "violating_op": anomaly.violating_op,
         "verified": anomaly.verified,
         "counterexample": [_call_to_dict(anomaly, i, calls[i]) for i in op_indices],

@@ -42,7 +42,7 @@ _SIMPLE_PYTHON_LITERAL = re.compile(r"(?:[-0-9,: \[\]{}]++|None|'[-a-z0-9_ ]*+')
 _POSTGRESQL_ARRAY = re.compile(r"\{[\w,.-]+\}")
 _INTEGER_ARRAY = re.compile(r"\{[0-9,]+\}")
 _JSON_COLLECTION_START = re.compile(r"""\[|\{\s*["'][^"']*["']\s*:""")
-_FLOAT_DIGITS = 17  # This many significant digits identify any float.
+_FLOAT_DIGITS = 15  # A float keeps apart all numbers with this many digits.
 _ISO_SECONDS = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d")
 _CACHE_SIZE = 512
 _JOINED_CELLS = 1024
@@ -67,14 +67,16 @@ def parse_numeral(text: str) -> int | float | str:
 
     A number beyond the range or the precision of a float stays text.
     """
+    number = float(text)
+    if number % 1 > 0 and (len(text) <= _FLOAT_DIGITS or repr(number) == text):
+        return number
     if text.lstrip("-").isdigit():
         with suppress(ValueError):  # Python limits the number of digits.
             return int(text)
-    number = float(text)
     if abs(number) == float("inf") or (number == 0 and text.lower().split("e")[0].strip("-0.")):
         return text
-    if number == 0 or (len(text) <= _FLOAT_DIGITS and not number.is_integer()):
-        return number or 0
+    if number == 0:
+        return 0
     exact = Decimal(text).normalize(Context(prec=len(text)))
     if exact == int(exact):
         return int(exact)

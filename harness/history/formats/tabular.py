@@ -219,7 +219,6 @@ class TableEvents:
         self._text_numerals: dict[str, set[str]] = {}  # By key. See `_find_text_numerals`.
         self._note_columns()
         self._has_keys = not all(map(is_empty, chain(*self._present_columns("key"))))
-        self._dialect = TableDialect()
         self._select_rows()
         self._fs: list[str] = self._map_rows(self._read_f, "f")
         self._dialect = self._infer_dialect(self._fs)
@@ -401,7 +400,7 @@ class TableEvents:
         cells = list(map(self.table.get_cells, self.table.rows))
         starts, ends = (self._read_time_column(field, unit, spans) for field in ("start", "end"))
         self._dialect = self._infer_dialect(self._map_rows(self._read_f, "f"))
-        read_value, read_output = map(self._create_value_reader, ("value", "output"))
+        read_value, read_output, _ = self._create_value_readers()
         rows = {
             SpanOperation(
                 cells[span],
@@ -609,7 +608,7 @@ class TableEvents:
         schedule, fs, processes = self._schedule, self._fs, self._processes
         keys, nodes = self._map_rows(self._read_key, "key"), self._map_rows(self._read_node, "node")
         errors = self._map_rows(self._read_error, "error")
-        read_value, read_output, read_old = map(self._create_value_reader, _VALUE_FIELDS)
+        read_value, read_output, read_old = self._create_value_readers()
         has_output, has_old = "output" in self.field_columns, "old" in self.field_columns
         pending: dict[int, tuple[int, Any, Any]] = {}  # By process: the row, value and argument.
         for row, type_, time in zip(schedule.rows, schedule.types, schedule.times, strict=True):
@@ -781,7 +780,12 @@ class TableEvents:
             )
         return type_
 
-    def _create_value_reader(self, field: str) -> Callable[[int], Any]:
+    def _create_value_readers(self) -> list[Callable[[int], Any]]:
+        """Return a reader for each of the _VALUE_FIELDS. They share one cache of parsed cells."""
+        parse = self._create_cell_parser(())
+        return [self._create_value_reader(field, parse) for field in _VALUE_FIELDS]
+
+    def _create_value_reader(self, field: str, parse: Callable[[Any], Any]) -> Callable[[int], Any]:
         """Return a function that gives the value of a row's cell for a field such as "value"."""
         cells, mode = self._column(field), self.mapping.settings.get("values")
         if mode == "text" or field not in self.field_columns:
@@ -789,8 +793,8 @@ class TableEvents:
             return lambda row: None if is_empty(texts[row]) else str(texts[row])
         if mode == "json":
             return partial(self._read_json_cell, cells)
-        parse, keys = self._create_cell_parser(()), self._column("key")
         by_key = {key: self._create_cell_parser(s) for key, s in self._text_numerals.items()}
+        keys = self._column("key")
 
         def read(row: int) -> Any:
             try:

@@ -28,6 +28,9 @@ def to_utf8(data: bytes) -> bytes:
         return data
     # Concatenated files have a mark at the start of each part.
     data = data.removeprefix(codecs.BOM_UTF8).replace(b"\n" + codecs.BOM_UTF8, b"\n")
+    with suppress(UnicodeError):
+        data.decode()
+        return data
     return _ESCAPED_BYTE.sub(_decode_legacy_byte, data.decode(errors="surrogateescape")).encode()
 
 

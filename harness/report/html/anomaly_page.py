@@ -23,6 +23,10 @@ from weaklink.harness.history.formatting import (
     sanitize_line,
 )
 from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.values import (
+    value_key,
+    values_equal,
+)
 from weaklink.harness.report.html.run_page import (
     TEMPLATES_DIR,
     RenderedAnomaly,
@@ -577,11 +581,11 @@ def _select_same_key_calls(
     anomaly: Anomaly, calls: Mapping[int, Call], involved: Sequence[Call]
 ) -> list[Call]:
     """Return the operations on the anomaly's key, or all operations if it has no single key."""
-    keys = {repr(call.invoke.key) for call in involved}
+    keys = {value_key(call.invoke.key) for call in involved}
     if anomaly.key is None or len(keys) != 1:
         return list(calls.values())
     key = involved[0].invoke.key
-    return [call for call in calls.values() if call.invoke.key == key]
+    return [call for call in calls.values() if values_equal(call.invoke.key, key)]
 
 
 def _get_end_time(call: Call, default: Nanos) -> Nanos:
