@@ -58,7 +58,7 @@ def value_key(value: Any) -> Hashable:
     if kind is FrozenMap or isinstance(value, dict):
         return _map_key(value if kind is FrozenMap else freeze(value))
     if isinstance(value, float):
-        return _TypedKey(float, value) if value == value else _NAN_KEY
+        return _TypedKey(float, value or 0.0) if value == value else _NAN_KEY  # -0.0 is 0.0.
     content = tuple(map(value_key, value)) if isinstance(value, tuple) else value
     return value if isinstance(value, str) else _TypedKey(kind, content)
 
@@ -154,4 +154,4 @@ def format_key_name(key: Any) -> str:
     """
     if type(key) is int or isinstance(key, str):
         return str(key)
-    return json.dumps(to_json_data(freeze(key)), ensure_ascii=False, default=str)
+    return json.dumps(to_json_data(value_key(key)), ensure_ascii=False, default=str)

@@ -10,7 +10,7 @@ import ast
 import json
 import re
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import Context, Decimal
@@ -99,8 +99,12 @@ class TableDialect(msgspec.Struct):
     unquoted_example: str = ""
 
 
-def infer_dialect(cells: set[str], arguments: set[str]) -> TableDialect:
-    """Infer the dialect from the cells that hold values, and those of them that clients sent."""
+def infer_dialect(columns: list[list[str]], arguments: Iterable[str]) -> TableDialect:
+    """Infer the dialect from the columns of values, and the cells that clients sent as values."""
+    texts = (text for column in columns for text in _iter_joined(column))
+    if not any('"' in text or "'" in text or "{}" in text for text in texts):
+        return TableDialect()
+    cells, arguments = set().union(*columns), set(arguments)
     has_json_maps = (
         "{}" in cells
         and any(map(_JSON_COLLECTION_START.match, cells))
@@ -108,6 +112,9 @@ def infer_dialect(cells: set[str], arguments: set[str]) -> TableDialect:
     )
     if any(cell[-1] == '"' for cell in arguments if cell[:1] == '"'):
         return TableDialect((), has_json_maps)  # The recorder quotes strings, so cells have types.
+    if any(map(_JSON_COLLECTION_START.match, arguments)):
+        # The values have types, but a store may still return a whole document as a string.
+        return TableDialect({cell for cell in arguments if cell[:1] in ("[", "{")}, has_json_maps)
     missing = {word for word in _NULL_SPELLINGS.split(",") if not word or word not in arguments}
     return TableDialect(cells - missing, has_json_maps)
 

@@ -436,9 +436,9 @@ class TableEvents:
         """Infer how values are spelled, given the operation name of each row."""
         names = set(fs)
         fields = {*_VALUE_FIELDS, *(["key"] if "txn" in names else [])} & {*self.field_columns}
-        has_argument = map((names - _VALUELESS_OPS).__contains__, fs)
-        arguments = set(compress(self._text_column("value"), has_argument))
-        return infer_dialect(set().union(*map(self._text_column, fields)), arguments)
+        sends_one_value = map((names - _VALUELESS_OPS - {"cas", "txn"}).__contains__, fs)
+        arguments = compress(self._text_column("value"), sends_one_value)
+        return infer_dialect(list(map(self._text_column, fields)), arguments)
 
     def _find_text_numerals(self) -> None:
         """Find the numerals that are labels instead of quantities, such as versions 1.1 and 1.10.

@@ -268,6 +268,7 @@ def test_duplicate_in_edn_is_rejected(entry: str) -> None:
     [
         ("1", '["1"]', "valid"),
         ("1.10", "['1.10']", "valid"),
+        ("[1]", '["[1]"]', "valid"),
         ("None", '["None"]', "valid"),
         ("1.10", '["1.1"]', "invalid"),
         ('"true"', "[true]", "invalid"),
@@ -282,6 +283,11 @@ def test_duplicate_in_edn_is_rejected(entry: str) -> None:
 def test_untyped_cell_is_compared_with_an_element(added: str, read: str, verdict: str) -> None:
     script = [("add", A, A), ("read", None, B)]
     assert find_verdict("set", load_script(script, "csv", added, read)) == verdict
+
+
+def test_table_with_structured_values_keeps_quoted_numerals() -> None:
+    history = load_script([("write", 1, 1), *_REGISTER[0]], "csv", "[1]", '["1"]')
+    assert find_verdict("register", history) == "invalid"
 
 
 def test_merging_a_quoted_string_with_a_cell_is_reported() -> None:
