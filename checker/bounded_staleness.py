@@ -89,11 +89,7 @@ from weaklink.harness.contracts.checker import (
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
-from weaklink.harness.history.values import (
-    to_json_data,
-    value_key,
-    values_equal,
-)
+from weaklink.harness.history.values import to_json_data, value_key, values_equal
 
 OperationSeq = Sequence[Operation]
 # The index of a version, and an operation that wrote or read it.

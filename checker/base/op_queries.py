@@ -11,9 +11,7 @@ from typing import Any, TypeVar
 
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)

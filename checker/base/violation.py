@@ -29,10 +29,7 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH
-from weaklink.harness.history.values import (
-    to_json_data,
-    values_equal,
-)
+from weaklink.harness.history.values import to_json_data, values_equal
 
 MAX_PLOTTED_VIOLATIONS = 5  # For checkers that can find many.
 MAX_WINDOW_OPS = 400  # The operations nearest to the offending one are kept.

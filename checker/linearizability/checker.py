@@ -48,10 +48,7 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formats.import_assumptions import detect_echoed_increments
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE
-from weaklink.harness.history.values import (
-    to_json_data,
-    value_key,
-)
+from weaklink.harness.history.values import to_json_data, value_key
 
 # Takes the numbers of decided keys and of all keys.
 KeyProgressCallback = Callable[[int, int], None]

@@ -25,9 +25,7 @@ from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.contracts.checker import ViolationAlarm
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INVOKE, OK, Op
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 MIN_COMPLETIONS_PER_CHECK = 8  # Per key.
 GROWTH_DIVISOR = 64  # A key is rechecked after growing by 1/GROWTH_DIVISOR.

@@ -11,12 +11,7 @@ from typing import Any
 
 from weaklink.checker.models.base import OBSERVER, UNKNOWN, UPDATE, Model, OpClass
 from weaklink.harness.history import formatting
-from weaklink.harness.history.values import (
-    freeze,
-    thaw,
-    value_key,
-    values_equal,
-)
+from weaklink.harness.history.values import freeze, thaw, value_key, values_equal
 
 
 class CollectionModel(Model):

@@ -7,9 +7,7 @@ from typing import Any
 
 from weaklink.checker.models.base import OBSERVER, UNKNOWN, UPDATE, Model, format_elements
 from weaklink.harness.base.value_types import is_number
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 
 class CounterModel(Model):

@@ -11,12 +11,7 @@ from weaklink.checker.models.collections import AppendListModel
 from weaklink.checker.models.counter import CounterModel, is_same_number
 from weaklink.checker.models.register import CasRegisterModel, interpret_failed_cas, is_pair
 from weaklink.harness.history import formatting
-from weaklink.harness.history.values import (
-    FrozenMap,
-    freeze,
-    value_key,
-    values_equal,
-)
+from weaklink.harness.history.values import FrozenMap, freeze, value_key, values_equal
 
 
 class KvAppendModel(Model):

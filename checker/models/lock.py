@@ -10,10 +10,7 @@ from typing import Any
 
 from weaklink.checker.models.base import UNKNOWN, UPDATE, Model
 from weaklink.harness.history import formatting
-from weaklink.harness.history.values import (
-    FrozenMap,
-    value_key,
-)
+from weaklink.harness.history.values import FrozenMap, value_key
 
 
 class _LockModel(Model):

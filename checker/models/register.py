@@ -7,10 +7,7 @@ from typing import Any
 
 from weaklink.checker.models.base import BLIND, OBSERVER, UNKNOWN, UPDATE, Model, OpClass
 from weaklink.harness.history import formatting
-from weaklink.harness.history.values import (
-    freeze,
-    values_equal,
-)
+from weaklink.harness.history.values import freeze, values_equal
 
 
 class RegisterModel(Model):

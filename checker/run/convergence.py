@@ -16,9 +16,7 @@ from weaklink.harness.contracts.state_machine import group_replicas
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId, NodeState
-from weaklink.harness.history.values import (
-    values_equal,
-)
+from weaklink.harness.history.values import values_equal
 
 ABSENT = object()
 

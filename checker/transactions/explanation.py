@@ -27,9 +27,7 @@ from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL, Rea
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 MAX_STEPS_SHOWN = 6  # steps of a cycle that are described and plotted
 MAX_ELEMENTS_SHOWN = 6  # Longer lists are abbreviated.

@@ -29,10 +29,7 @@ from weaklink.checker.workloads.per_key_base import (
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.values import (
-    format_key_name,
-    value_key,
-)
+from weaklink.harness.history.values import format_key_name, value_key
 
 UNKNOWN_ACCOUNT, NULL_BALANCE, WRONG_TOTAL, NEGATIVE_BALANCE = (
     "unexpected-key",

@@ -42,10 +42,7 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
-from weaklink.harness.history.values import (
-    value_key,
-    values_equal,
-)
+from weaklink.harness.history.values import value_key, values_equal
 
 # Long fork: two readers see two writes in opposite orders.
 

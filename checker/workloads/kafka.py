@@ -36,10 +36,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.values import (
-    format_key_name,
-    value_key,
-)
+from weaklink.harness.history.values import format_key_name, value_key
 
 TXN_OPS = ("send", "poll", "txn")
 ASSIGN_OPS = ("assign", "subscribe")

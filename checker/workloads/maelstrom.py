@@ -20,9 +20,7 @@ from weaklink.checker.workloads.sets import SetFullChecker
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.values import (
-    values_equal,
-)
+from weaklink.harness.history.values import values_equal
 
 MALFORMED = "malformed"  # The error code of a response that violates the protocol.
 

@@ -23,9 +23,7 @@ from weaklink.checker.workloads.per_key_base import (
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 EMPTY_QUEUE_ERRORS = (None, "empty", "exhausted")  # Errors that mean that the queue was empty.
 _NO_ENQUEUES = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(

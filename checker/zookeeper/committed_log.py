@@ -27,9 +27,7 @@ from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import INVOKE, Op, error_code
-from weaklink.harness.history.values import (
-    values_equal,
-)
+from weaklink.harness.history.values import values_equal
 
 ZXID_INDEX_MASK = 0xFFFFFFFF  # The bits of a zxid that hold the entry's log index.
 COMPARED_FIELDS = ("term", "position", "session", "seq", "type", "value", "time", "error")

@@ -24,9 +24,7 @@ from weaklink.checker.zookeeper.tree_model import (
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.op import failed_index
-from weaklink.harness.history.values import (
-    values_equal,
-)
+from weaklink.harness.history.values import values_equal
 
 # Kinds of difference: a malformed reply, a znode's data, anything that depends on its children, and
 # the number of a sequential znode.

@@ -36,9 +36,7 @@ from weaklink.checker.zookeeper.tree_model import (
     list_sub_ops,
 )
 from weaklink.harness.history import formatting
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 REGISTER_OPS = frozenset({"read", "write", "cas", "sync"})
 READ_ONLY_OPS = READ_OPS | {"sync"}

@@ -33,9 +33,7 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import error_code
-from weaklink.harness.history.values import (
-    values_equal,
-)
+from weaklink.harness.history.values import values_equal
 
 ENTRY_TYPES_BY_OP = {
     "write": ("create", "setData"),

@@ -50,9 +50,7 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 ENTERED_EARLY = ConsistencyRule(
     FindingCode.BARRIER_ENTERED_EARLY,

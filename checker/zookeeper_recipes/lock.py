@@ -69,10 +69,7 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO
-from weaklink.harness.history.values import (
-    value_key,
-    values_equal,
-)
+from weaklink.harness.history.values import value_key, values_equal
 
 TOKEN_REUSED = ConsistencyRule(
     FindingCode.TOKEN_REUSED, "token reused", "a fencing token was given out twice"

@@ -48,9 +48,7 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 DUPLICATE_DELIVERY = ConsistencyRule(
     FindingCode.DUPLICATE_DELIVERY, "taken twice", "the queue delivered an item twice"

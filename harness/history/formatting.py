@@ -16,10 +16,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
-from weaklink.harness.history.values import (
-    FrozenMap,
-    to_json_data,
-)
+from weaklink.harness.history.values import FrozenMap, to_json_data
 
 READ_OPS = ("read", "get")
 REMOVAL_OPS = ("dequeue", "pop", "extract-min")  # These remove the value that they return.

@@ -19,10 +19,7 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO, OK
-from weaklink.harness.history.values import (
-    to_json_data,
-    value_key,
-)
+from weaklink.harness.history.values import to_json_data, value_key
 from weaklink.harness.report.plots.dependency_graph import EDGE_STYLES, VALUE_LABELED_KINDS
 from weaklink.harness.report.plots.swimlanes import get_return_time, index_calls
 

@@ -51,11 +51,7 @@ from weaklink.harness.history.integer_encoding import (
     merge_equal_objects,
 )
 from weaklink.harness.history.op import INFO, INVOKE, OP_TYPES, Op
-from weaklink.harness.history.values import (
-    freeze,
-    value_key,
-    values_equal,
-)
+from weaklink.harness.history.values import freeze, value_key, values_equal
 
 TYPE_INVOKE, TYPE_INFO = OP_TYPES.index(INVOKE), OP_TYPES.index(INFO)
 

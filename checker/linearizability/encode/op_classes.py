@@ -20,10 +20,7 @@ from weaklink.harness.history.integer_encoding import (
     decode_value,
     object_code,
 )
-from weaklink.harness.history.values import (
-    freeze,
-    value_key,
-)
+from weaklink.harness.history.values import freeze, value_key
 
 # The columns of a class's row: its f, two codes for its argument, two for its result (ABSENT if
 # unknown), its process (ABSENT unless the model takes it), and its key.

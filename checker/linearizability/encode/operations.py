@@ -12,9 +12,7 @@ from msgspec import Struct
 from weaklink.checker.linearizability.encode.arrays import IntColumn, as_list
 from weaklink.checker.linearizability.encode.op_classes import OpClassTable
 from weaklink.checker.models.base import OpClass
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 FOREVER = 1 << 62  # The return rank of an operation that may still take effect.
 

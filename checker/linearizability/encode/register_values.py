@@ -20,9 +20,7 @@ from weaklink.checker.linearizability.encode.operations import (
 )
 from weaklink.checker.models.base import Model
 from weaklink.checker.models.register import is_pair
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 INITIAL_VALUE_ID = 0
 REGISTER_OP_NAMES = ("write", "cas", "refused")

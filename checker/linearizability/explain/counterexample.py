@@ -20,9 +20,7 @@ from weaklink.checker.models.base import OBSERVER, READ_OPS, Model
 from weaklink.harness.contracts.checker import OTHER_VALUE, DependencyEdge, FoldedChain
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import WRITE_OPS
-from weaklink.harness.history.values import (
-    values_equal,
-)
+from weaklink.harness.history.values import values_equal
 
 MAX_LISTED_OPS = 20  # Per explanation.
 SHORT_HISTORY_OPS = 300  # Up to this length, a counterexample may start at the beginning.

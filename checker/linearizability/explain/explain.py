@@ -59,9 +59,7 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.values import (
-    values_equal,
-)
+from weaklink.harness.history.values import values_equal
 
 MAX_WINDOW_OPS = 500  # The operations nearest to the failing one are kept.
 # The work limit for testing whether a violation depends on a later response.

@@ -27,9 +27,7 @@ from weaklink.checker.linearizability.explain.counterexample import (
 )
 from weaklink.checker.linearizability.explain.irrelevant_ops import drop_irrelevant_ops
 from weaklink.checker.linearizability.explain.messages import generic
-from weaklink.checker.linearizability.explain.minimize import (
-    minimize_counterexample,
-)
+from weaklink.checker.linearizability.explain.minimize import minimize_counterexample
 from weaklink.checker.linearizability.explain.relaxed_search import RelaxedSearch
 from weaklink.checker.linearizability.explain.required_responses import ResponseMinimizer
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
@@ -38,9 +36,7 @@ from weaklink.checker.linearizability.search.state_table import StateTable
 from weaklink.checker.models.base import OBSERVER, Model, ModelWrapper
 from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.history.history import History
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 PROBE_OP = "look whether it is this"
 MAX_PROBED_STATES = 40  # More than a message can list.

@@ -11,9 +11,7 @@ from typing import Any
 
 from weaklink.checker.linearizability.encode.operations import Operation, classify_ops
 from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 MAX_STEPS = (
     1_000_000  # Of the model. The work can be the number of states times that of operations.

@@ -37,9 +37,7 @@ from weaklink.harness.contracts.checker import (
     PartialLinearization,
 )
 from weaklink.harness.history.history import History
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 MAX_LINEARIZATIONS = 5  # Reported per anomaly.
 MAX_EARLIER_DEAD_ENDS = 50  # Dead ends retained from earlier returns.

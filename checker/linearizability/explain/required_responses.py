@@ -40,14 +40,7 @@ from weaklink.checker.linearizability.explain.irrelevant_ops import (
     get_resulting_state,
 )
 from weaklink.checker.linearizability.explain.messages.phrases import describe_op
-from weaklink.checker.models.base import (
-    OBSERVER,
-    UNKNOWN,
-    Model,
-    OpClass,
-    as_model,
-    is_bundled,
-)
+from weaklink.checker.models.base import OBSERVER, UNKNOWN, Model, OpClass, as_model, is_bundled
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.lock import FencedLockModel, LeasedLockModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel, VersionedRegisterModel
@@ -56,9 +49,7 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formats.import_assumptions import iter_single_key_ops
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
-from weaklink.harness.history.values import (
-    values_equal,
-)
+from weaklink.harness.history.values import values_equal
 
 MAX_RECHECK_WORK = 40_000  # Operations and configurations, for all rechecks together.
 MIN_BISECTION_RECHECKS = 20  # Bisection cannot succeed if the work limit allows fewer.

@@ -34,9 +34,7 @@ from weaklink.checker.linearizability.search.state_table import StateTable
 from weaklink.checker.models.base import BLIND, UNKNOWN, Model
 from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 EXHAUSTIVE_SEARCH_SLICES = 200  # The work limit for exploring all linearizations.
 MAX_STATES_AT_CUT = 64

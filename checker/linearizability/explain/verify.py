@@ -12,9 +12,7 @@ from typing import Any
 
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.models.base import Model
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 MAX_CONFIGURATIONS = 20_000  # Counterexamples are small, but a chain can make one long.
 MAX_OPS = 400

@@ -38,9 +38,7 @@ from weaklink.checker.linearizability.monitors.bad_prefix import (
 from weaklink.checker.models.base import UNKNOWN, Model
 from weaklink.checker.models.collections import AppendListModel
 from weaklink.checker.models.counter import CounterModel
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 PHANTOM = "phantom"  # ops: the operation that saw a value that no operation can have produced
 DIVERGENT_READS = "divergent lists"  # two reads

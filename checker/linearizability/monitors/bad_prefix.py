@@ -9,9 +9,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 UNDECIDED = -1  # A monitor cannot decide the key, so a search is needed.
 WHOLE_HISTORY = FOREVER - 1  # a rank after all events

@@ -33,9 +33,7 @@ from msgspec import Struct
 
 from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
 from weaklink.checker.models.base import UNKNOWN
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 DRAIN_RANK = FOREVER - 2  # after all events
 NO_OP = Operation("", None, None, FOREVER, FOREVER, -1)  # placeholder for a missing operation

@@ -27,9 +27,7 @@ from weaklink.checker.linearizability.monitors.bad_prefix import (
 )
 from weaklink.checker.models.base import Model
 from weaklink.checker.models.collections import SetModel, element_keys
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 PHANTOM = "never added"  # ops: the observer, and the add if it was called too late
 DUPLICATE = "duplicate element"  # ops: the read

@@ -17,9 +17,7 @@ from weaklink.checker.linearizability.monitors.bad_prefix import (
 )
 from weaklink.checker.models.base import Model
 from weaklink.checker.models.counter import UniqueIdsModel
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 DUPLICATE_ID = "duplicate id"  # ops: two operations that returned the same ID, in return order
 

@@ -51,10 +51,7 @@ from weaklink.checker.models.register import (
     is_consistent_result,
     is_pair,
 )
-from weaklink.harness.history.values import (
-    value_key,
-    values_equal,
-)
+from weaklink.harness.history.values import value_key, values_equal
 
 # Kinds of contradiction, in addition to those in append_only.py. Their `value` is a version.
 INVALID_RESPONSE = "invalid response"

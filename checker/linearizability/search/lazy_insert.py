@@ -53,9 +53,7 @@ from weaklink.checker.models.collections import (
     StackModel,
     priority_key,
 )
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 PUT_OPERATIONS = {
     FifoQueueModel: "enqueue",

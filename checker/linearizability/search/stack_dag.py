@@ -20,9 +20,7 @@ from weaklink.checker.linearizability.search.common import (
     SearchProgress,
 )
 from weaklink.checker.models.base import UNKNOWN
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 NO_STACKS, EMPTY_STACK = 0, 1  # IDs of the empty set, and of the set of only the empty stack
 

@@ -10,9 +10,7 @@ from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple
 
 from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model, OpClass
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 ILLEGAL = -1
 MAX_TABLE_ENTRIES = 50_000  # limit for a fully expanded table, which compiled searches need

@@ -26,9 +26,7 @@ from weaklink.harness.history.formats.edn_values import (
     unescape,
 )
 from weaklink.harness.history.op import Op
-from weaklink.harness.history.values import (
-    thaw,
-)
+from weaklink.harness.history.values import thaw
 
 _TOKEN = re.compile(
     r"""[\s,]*(?:;[^\n]*(?:\n|\Z)[\s,]*)*      # blanks and comments

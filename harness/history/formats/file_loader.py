@@ -37,18 +37,9 @@ from weaklink.harness.base.json_errors import describe_lone_surrogate
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formats.edn import loads
 from weaklink.harness.history.formats.edn_history import EntryBatch, iter_entry_batches
-from weaklink.harness.history.formats.edn_values import (
-    EdnKeyword,
-    NotationTable,
-    strip_notation,
-)
+from weaklink.harness.history.formats.edn_values import EdnKeyword, NotationTable, strip_notation
 from weaklink.harness.history.formats.otel_spans import SPANS_FILE_START, read_spans
-from weaklink.harness.history.formats.tabular import (
-    TableEvents,
-    is_csv,
-    is_read_only_txn,
-    read_csv,
-)
+from weaklink.harness.history.formats.tabular import TableEvents, is_csv, is_read_only_txn, read_csv
 from weaklink.harness.history.formats.text_encoding import to_utf8
 from weaklink.harness.history.history import (
     History,
@@ -72,9 +63,7 @@ from weaklink.harness.history.op import (
     Op,
     OpFields,
 )
-from weaklink.harness.history.values import (
-    values_equal,
-)
+from weaklink.harness.history.values import values_equal
 
 EventRow = tuple[int, dict[str, Any]]  # (line number, fields)
 

@@ -48,10 +48,7 @@ from weaklink.harness.history.formats.table_cells import (
 )
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, JSON_DECODE_ERRORS, OK, OpFields
-from weaklink.harness.history.values import (
-    format_key_name,
-    values_equal,
-)
+from weaklink.harness.history.values import format_key_name, values_equal
 
 _TYPE_SYNONYMS = {
     word: type_

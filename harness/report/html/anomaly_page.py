@@ -23,10 +23,7 @@ from weaklink.harness.history.formatting import (
     sanitize_line,
 )
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.values import (
-    value_key,
-    values_equal,
-)
+from weaklink.harness.history.values import value_key, values_equal
 from weaklink.harness.report.html.run_page import (
     TEMPLATES_DIR,
     RenderedAnomaly,

@@ -18,9 +18,7 @@ from weaklink.checker.linearizability.encode.encode import attach_key
 from weaklink.checker.models.base import UNKNOWN, Model
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
-from weaklink.harness.history.values import (
-    freeze,
-)
+from weaklink.harness.history.values import freeze
 
 OPS_WITHOUT_ARGUMENT = frozenset(
     ("read", "get", "dequeue", "pop", "extract-min", "generate", "delete", "take", "peek")

@@ -6,9 +6,7 @@ from typing import Any
 
 from tests.support.oracles import linearizability
 from weaklink.harness.history.op import FAIL, OK, Op
-from weaklink.harness.history.values import (
-    freeze,
-)
+from weaklink.harness.history.values import freeze
 
 
 class CollectionHistoryGenerator(linearizability.SmallHistoryGenerator):

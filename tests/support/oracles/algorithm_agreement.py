@@ -44,9 +44,7 @@ from weaklink.checker.models.collections import StackModel
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE
-from weaklink.harness.history.values import (
-    value_key,
-)
+from weaklink.harness.history.values import value_key
 
 MAX_TABLE_SIZE = 50, 500  # States and entries. Larger tables skip the compiled search.
 

@@ -13,9 +13,7 @@ from weaklink.checker.models.base import UNKNOWN
 from weaklink.checker.models.kv import KvModel
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
-from weaklink.harness.history.values import (
-    freeze,
-)
+from weaklink.harness.history.values import freeze
 
 MAX_TIME = 9  # The latest time of any event.
 

@@ -15,10 +15,7 @@ from weaklink import UNKNOWN
 from weaklink.checker.linearizability.encode.operations import Operation, find_sequential_ties
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
-from weaklink.harness.history.values import (
-    freeze,
-    value_key,
-)
+from weaklink.harness.history.values import freeze, value_key
 
 GENERATED_MODELS = (
     "register",

@@ -33,10 +33,7 @@ from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
-from weaklink.harness.history.values import (
-    value_key,
-    values_equal,
-)
+from weaklink.harness.history.values import value_key, values_equal
 
 SEARCH_VIOLATION_KIND = "no linearization"
 NO_ORDER_SUFFIX = ", which no order of the operations allows"

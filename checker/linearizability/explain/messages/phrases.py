@@ -14,10 +14,7 @@ from weaklink.checker.models.base import READ_OPS, Model
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.values import (
-    freeze,
-    values_equal,
-)
+from weaklink.harness.history.values import freeze, values_equal
 
 
 class HeadlineContext(Struct, frozen=True):

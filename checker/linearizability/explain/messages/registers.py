@@ -32,9 +32,7 @@ from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
-from weaklink.harness.history.values import (
-    values_equal,
-)
+from weaklink.harness.history.values import values_equal
 
 REGISTER_OPS = frozenset({*READ_OPS, *formatting.WRITE_OPS, "refused"})
 MODEL_NAMES = ("register", "cas-register", "kv", "kv-append")

@@ -44,11 +44,7 @@ from weaklink.harness.history.history import (
 )
 from weaklink.harness.history.integer_encoding import object_code
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, Op
-from weaklink.harness.history.values import (
-    freeze,
-    value_key,
-    values_equal,
-)
+from weaklink.harness.history.values import freeze, value_key, values_equal
 
 VALUES: tuple[Any, ...] = (0, 1, 1.0, True, None, "a", [1], [True], [[1], {"b": 1}], {"b": [2]})
 

@@ -8,13 +8,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from weaklink.harness.base.errors import HistoryError
-from weaklink.harness.history.formats.edn import (
-    EdnReader,
-    dump_edn,
-    encode_edn,
-    format_edn,
-    loads,
-)
+from weaklink.harness.history.formats.edn import EdnReader, dump_edn, encode_edn, format_edn, loads
 from weaklink.harness.history.formats.edn_values import EdnKeyword
 from weaklink.harness.history.op import Op
 

@@ -27,9 +27,7 @@ from weaklink.checker.linearizability.search.state_table import (
 from weaklink.checker.models.base import UNKNOWN, OpClass
 from weaklink.checker.models.lock import MutexModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
-from weaklink.harness.history.values import (
-    values_equal,
-)
+from weaklink.harness.history.values import values_equal
 
 VALUES: tuple[Any, ...] = (None, 0, 1, True, "a", (1,), 2)
 
