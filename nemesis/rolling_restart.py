@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Mapping, Sequence
+from copy import copy
 from functools import partial
 from random import Random
 from typing import Annotated, Any
@@ -20,6 +21,7 @@ from weaklink.harness.contracts.nemesis import (
     ClusterView,
     Nemesis,
     Reconfigure,
+    ResumeNode,
     RunAdminOp,
     StartNode,
     TerminateNode,
@@ -33,6 +35,7 @@ from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 from weaklink.nemesis.process import ProcessNemesis
 
 DEFAULT_DOWNTIME = 100 * MS  # Per node, unless the plan gives a `duration`.
+RETRY_DELAY = 100 * MS  # Added to `node_interval`, which may be 0, after a skipped attempt.
 NEXT_NODE = "next"  # As the target of a stop op: roll back only the next node.
 
 
@@ -47,12 +50,14 @@ class RolloutGenerator(Struct, frozen=True):
         current: What is left of the steps for the current node.
         next_node: The steps for each further node.
         has_remaining: Whether the fault's latest report listed remaining nodes.
+        was_skipped: Whether that report was of a skipped operation.
     """
 
     package: str
     current: gen.Generator
     next_node: gen.Generator
     has_remaining: bool = False
+    was_skipped: bool = False
 
     wants_events = True
 
@@ -63,20 +68,25 @@ class RolloutGenerator(Struct, frozen=True):
             return step[0], replace(self, current=step[1])
         if not self.has_remaining:
             return None
-        return replace(self, current=self.next_node, has_remaining=False).op(ctx)
+        steps = self.next_node
+        if self.was_skipped:
+            steps = gen.sequence((gen.sleep(RETRY_DELAY), steps))
+        return replace(self, current=steps, has_remaining=False).op(ctx)
 
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
         """Note whether nodes remain, if `event` is a report of this fault."""
         if event.process != NEMESIS or not fault_report.is_report_of(event, self.package):
             return self
-        return replace(self, has_remaining="remaining" in event.value)
+        was_skipped = event.value["state"] == "skipped"
+        return replace(self, has_remaining="remaining" in event.value, was_skipped=was_skipped)
 
 
 class RollingNemesis:
     """Applies a fault to its targets one at a time, in random order.
 
     Each start op affects the next node, `node_interval` after the previous one. The rollout stops
-    if a node fails to come back.
+    if a node fails to come back. In a rollout to several nodes, those that are paused or down go
+    last, and skipped attempts are repeated.
 
     Without `rollback`, each node is healed before the next is affected, and the duration applies to
     each node. With it, all nodes are affected first, and after the duration they are rolled back
@@ -103,6 +113,7 @@ class RollingNemesis:
             rollback,
         )
         self._remaining: tuple[NodeId, ...] = ()  # The nodes that the rollout has not reached.
+        self._retry_node: NodeId | None = None  # Remains if the pending start op is skipped.
 
     def fault_cycle(self, start_op: Op, duration: Nanos, stop_op: Op) -> Iterable[Any]:
         """Return the schedule that applies the fault to all its targets, one node at a time.
@@ -124,34 +135,48 @@ class RollingNemesis:
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
         """Return the wrapped nemesis's actions for `op`, limiting a start op to the next node."""
         if op.f == self._start_f:
-            if not self._remaining:
-                nodes, _ = target.select_nodes(op, view, rng, view.is_running)
+            is_first = not self._remaining
+            if is_first:
+                nodes = _select_rollout_nodes(op, view, rng)
                 self._remaining = tuple(rng.sample(nodes, len(nodes)))
             if self._remaining:
-                node, *remaining = self._remaining
+                node, *remaining = sorted(self._remaining, key=lambda it: not view.is_running(it))
                 self._remaining = tuple(remaining)
+                self._retry_node = node if remaining or not is_first else None
                 op = replace(op, value={**op.value, "targets": node})
         return self._inner.plan_actions(op, view, rng)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Return the completion of `op` that the wrapped nemesis builds.
 
-        If a node failed to start, or the final administrative operation failed, the fault is not
-        applied to the remaining nodes. Otherwise the report lists them, for `RolloutGenerator`.
+        If a node could not be reconfigured or started, or the final administrative operation
+        failed, the rollout stops. Otherwise the report lists the nodes that remain.
         """
         failed = [a for a, r in zip(actions, results, strict=True) if not r.applied]
         admin_op_failed = (
             bool(failed) and failed[-1] is actions[-1] and isinstance(failed[-1], RunAdminOp)
         )
-        if admin_op_failed or any(isinstance(action, StartNode) for action in failed):
-            self._remaining = ()
         completion = self._inner.complete_op(op, actions, results)
+        retry_node, self._retry_node = self._retry_node, None
+        if admin_op_failed or any(isinstance(it, StartNode | Reconfigure) for it in failed):
+            self._remaining = ()
+        elif retry_node and completion.value["state"] == "skipped":
+            self._remaining += (retry_node,)
         remaining = self._remaining
         if self._rollback is not None and op.f != self._start_f:
             remaining = self._rollback.rollback_nodes
         if not remaining:
             return completion
         return replace(completion, value={**completion.value, "remaining": list(remaining)})
+
+
+def _select_rollout_nodes(op: Op, view: ClusterView, rng: Random) -> tuple[NodeId, ...]:
+    """Choose running nodes if there are enough, and otherwise also those that may come back."""
+    running, _ = target.select_nodes(op, view, rng, view.is_running)
+    returning = {*view.nodes, *view.managers} - view.corrupted
+    healed = replace(view, up=view.up | returning, paused=frozenset())
+    wanted, _ = target.select_nodes(op, healed, copy(rng), healed.is_running)
+    return wanted if len(wanted) > max(len(running), 1) else running
 
 
 def make_restart_nemesis(grace_period: Nanos, start_f: str = "restart") -> ProcessNemesis:
@@ -177,7 +202,9 @@ class UpgradeNemesis:
     A node has `grace_period` to exit on SIGTERM before it is killed.
     """
 
-    required_actions: frozenset[type] = frozenset({Reconfigure, TerminateNode, StartNode})
+    required_actions: frozenset[type] = frozenset(
+        {Reconfigure, ResumeNode, TerminateNode, StartNode}
+    )
     required_operations: frozenset[str] = frozenset()
 
     def __init__(
@@ -201,14 +228,16 @@ class UpgradeNemesis:
         """Return the actions that upgrade nodes or roll them back.
 
         An "upgrade" operation restarts its target nodes with the new options. Any other operation
-        restarts upgraded nodes with their original options.
+        restarts upgraded nodes with their original options. Paused nodes are skipped, except by the
+        rollback at the end of the run.
         """
         if op.f == "upgrade":
             nodes, no_target_reason = target.select_nodes(op, view, rng)
-            self._skip_reason = "" if nodes else no_target_reason
-            return self._restart(nodes, self._new_options)
-        is_single_node = op.value.get("targets") == NEXT_NODE
-        return self._restart(self.rollback_nodes[:1] if is_single_node else self.rollback_nodes, {})
+            self._skip_reason = f"{' '.join(nodes)} is paused" if nodes else no_target_reason
+            return self._restart([n for n in nodes if n not in view.paused], self._new_options)
+        if op.value.get("targets") == NEXT_NODE:
+            return self._restart([n for n in self.rollback_nodes if n not in view.paused][:1], {})
+        return self._restart(self.rollback_nodes, {})
 
     def _restart(self, nodes: Sequence[NodeId], options: Mapping[str, Any]) -> ActionGenerator:
         """Yield the actions that restart each of `nodes` with the option overrides `options`.
@@ -222,9 +251,7 @@ class UpgradeNemesis:
             old_options = self._new_options if node in self._upgraded else {}
             if not (yield from self._reconfigure(node, options)):
                 continue
-            if not (yield TerminateNode(node, self._grace_period)).applied or (
-                yield from self._start(node)
-            ):
+            if not (yield from self._stop(node)) or (yield from self._start(node)):
                 continue
             self._is_permanent = not options
             yield from self._reconfigure(node, old_options)
@@ -244,6 +271,13 @@ class UpgradeNemesis:
             self._upgraded = (*others, node) if options else others
         return is_changed
 
+    def _stop(self, node: NodeId) -> Generator[Action, ActionResult, bool]:
+        """Yield the actions that stop `node`, even if it is paused; return whether it was up."""
+        terminate = TerminateNode(node, self._grace_period)
+        if (yield terminate).applied:
+            return True
+        return (yield ResumeNode(node)).applied and (yield terminate).applied
+
     def _start(self, node: NodeId) -> Generator[Action, ActionResult, bool]:
         """Yield the action that starts `node` and waits until it is ready; return whether it is."""
         is_up = (yield StartNode(node, wait_until_ready=True)).applied
@@ -262,7 +296,12 @@ class UpgradeNemesis:
         )
         if op.f != "upgrade":
             nodes = tuple(node for node in changed if node not in self._upgraded)
-            return fault_report.complete_stop(op, "upgrade", results, targets=nodes)
+            reason = fault_report.NOTHING_TO_HEAL
+            if self.rollback_nodes:
+                reason = f"{self.rollback_nodes[0]} is paused"
+            return fault_report.complete_stop(
+                op, "upgrade", results, targets=nodes, skip_reason=reason
+            )
         nodes = tuple(node for node in changed if node in self._upgraded)
         if not nodes:
             results = [result for result in results if not result.applied]

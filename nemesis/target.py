@@ -21,6 +21,7 @@ from weaklink.harness.contracts.nemesis import (
     ROLE_TARGETS,
     TRIGGER_NODE,
     ClusterView,
+    resolve_count,
 )
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
@@ -335,7 +336,7 @@ def resolve_nodes(
         unavailable = {n for n in view.nodes if not view.is_running(n) or n in disturbed}
         if len(unavailable) >= (len(view.nodes) - 1) // 2:
             pool = tuple(node for node in pool if node in unavailable)
-    count = min(_resolve_count(target, len(view.nodes)), len(pool))
+    count = min(resolve_count(target, len(view.nodes)), len(pool))
     settled = tuple(node for node in pool if node not in view.in_transition)
     return tuple(sorted(rng.sample(settled if len(settled) >= count else pool, count)))
 
@@ -403,15 +404,3 @@ def _find_role_holders(role: str, view: ClusterView) -> Sequence[NodeId]:
     holders = view.nodes_with_role(role)
     in_this_service = [node for node in holders if node in view.nodes] if view.services else []
     return in_this_service or holders or (view.managers if role == "manager" else ())
-
-
-def _resolve_count(keyword: str, n: int) -> int:
-    """Return how many of `n` nodes a count such as "majority" selects; at least one."""
-    return {
-        "one": 1,
-        QUORUM_SAFE: 1,
-        "minority": max(1, (n - 1) // 2),
-        "majority": n // 2 + 1,
-        "minority-third": max(1, (n - 1) // 3),
-        "all": n,
-    }[keyword]

@@ -5,10 +5,13 @@ A run proves nothing about a fault that never happened.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Sequence
 
 from weaklink.harness.analysis.fault_intervals import (
+    NODE_STATUS_BY_FAULT,
+    FaultInterval,
     NemesisEvent,
     find_fault_intervals,
     nemesis_events,
@@ -16,7 +19,7 @@ from weaklink.harness.analysis.fault_intervals import (
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.nemesis import find_fault_kind
+from weaklink.harness.contracts.nemesis import COUNT_TARGETS, find_fault_kind, resolve_count
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
 
@@ -46,17 +49,27 @@ REQUIRED_EVIDENCE: dict[str, tuple[str, ...]] = {
     "corrupt-file": ("damaged no file: check its `files`, and that `{data}` has data", "damaged"),
 }
 
+# The start operations that stop or pause nodes, so that other faults cannot hit them.
+_STOPPING_OPS = frozenset(
+    {*NODE_STATUS_BY_FAULT, "restart", "replace", "upgrade", "start-step", "start-fault"}
+) - {"start-partition"}
+# The kinds that must reach every target. Others act on links, or choose among their targets.
+_PER_NODE_KINDS = frozenset({"kill", "pause", "restart", "upgrade", "replace", "clock", "disk"})
+_OVERLAP_REMEDY = "Change the faults' `at`, `duration` or `targets`, so that they do not overlap."
+
 
 class FaultsAppliedChecker:
     """Checks that every nemesis package was applied at least once and had an effect.
 
     Otherwise the verdict is unknown. This includes a package that was only healed, because the run
-    ended before its first start.
+    ended before its first start; one that other faults kept from some of its targets in every
+    injection; and a rolling fault that never reached its last node.
 
     Args:
         expected_kinds: The kinds of fault that the nemesis must have tried to start.
         required: If false, only collect the metrics; the verdict is always valid.
         requires_overlap: Whether an operation must have been in progress during some fault.
+        nodes: The nodes that a target such as `all` refers to, unless it names a service.
     """
 
     name = "faults-applied"
@@ -67,9 +80,10 @@ class FaultsAppliedChecker:
         *,
         required: bool = True,
         requires_overlap: bool = False,
+        nodes: Sequence[str] = (),
     ) -> None:
         self._expected_kinds, self._required = tuple(expected_kinds), required
-        self._requires_overlap = requires_overlap
+        self._requires_overlap, self._nodes = requires_overlap, nodes
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check that each configured fault was applied at least once and had an effect.
@@ -82,21 +96,24 @@ class FaultsAppliedChecker:
         problems = [
             _not_scheduled_finding(kind) for kind in self._expected_kinds if kind not in kinds
         ]
-        data = {}
+        data, faults = {}, find_fault_intervals(history)
         for (kind, package), fault_events in packages:
             data[f"{kind} {package}" if package else kind] = metrics = _count_effects(fault_events)
-            problems += filter(None, [_check_package(kind, fault_events, Counter(metrics))])
+            others = [it for it in faults if (it.kind, it.package) != (kind, package)]
+            problem = _check_package(kind, fault_events, Counter(metrics), others)
+            if problem is None and kind in _PER_NODE_KINDS:
+                problem = _check_targets(kind, fault_events, others, self._nodes)
+            problems += filter(None, [problem])
         if self._required and self._requires_overlap and not problems:
-            problems += filter(None, [_check_overlap(history)])
+            problems += filter(None, [_check_overlap(history, faults)])
         if problems and self._required:
             cause = _describe_problems(problems)
             return CheckResult(Verdict.UNKNOWN, cause, data, findings=tuple(problems))
         return CheckResult(Verdict.VALID, None, data)
 
 
-def _check_overlap(history: History) -> Finding | None:
+def _check_overlap(history: History, faults: Sequence[FaultInterval]) -> Finding | None:
     """Return a finding if there were faults, but no operation was in progress during any."""
-    faults = find_fault_intervals(history)
     if not faults or any(
         counts.attempted_during_faults for counts in count_operations(history, faults).values()
     ):
@@ -174,12 +191,16 @@ def _describe_problems(problems: Sequence[Finding]) -> str:
 
 
 def _check_package(
-    kind: str, fault_events: Sequence[NemesisEvent], counts: Counter[str]
+    kind: str,
+    fault_events: Sequence[NemesisEvent],
+    counts: Counter[str],
+    others: Sequence[FaultInterval],
 ) -> Finding | None:
     """Return a finding if a fault was never applied or had no effect, or else None.
 
     `fault_events` are the nemesis events of one configured fault, of the given `kind`. `counts`
-    says how often the fault was applied, and totals its effects, such as dropped messages.
+    says how often the fault was applied, and totals its effects, such as dropped messages. `others`
+    are the intervals of the other faults.
     """
     starts = list(filter(_is_start, fault_events))
     if not starts:
@@ -189,8 +210,14 @@ def _check_package(
             ", ".join(filter(None, dict.fromkeys(map(_failure_reason, starts))))
             or "no reason given"
         )
-        message = f"{kind} was attempted {_format_times(len(starts))} but never applied ({reasons})"
-        return FindingCode.FAULT_NOT_APPLIED.finding(message, fault=kind, requested=len(starts))
+        problem = f"was attempted {_format_times(len(starts))} but never applied ({reasons})"
+        obstacles = [
+            fault
+            for start in starts
+            for fault in _find_obstacles(start, others)
+            if _may_explain_skip(fault, start)
+        ]
+        return _not_applied_finding(kind, starts, problem, obstacles)
     if counts["to be wiped"] and not counts["wiped"]:
         message = f"{kind} was configured to wipe disks, but wiped none"
         return FindingCode.FAULT_WITHOUT_EFFECT.finding(message, fault=kind)
@@ -204,6 +231,95 @@ def _check_package(
             message = f"{fault} was applied {_format_times(applied)} but {no_effect_text}"
             return FindingCode.FAULT_WITHOUT_EFFECT.finding(message, fault=fault, applied=applied)
     return None
+
+
+def _check_targets(
+    kind: str,
+    fault_events: Sequence[NemesisEvent],
+    others: Sequence[FaultInterval],
+    nodes: Sequence[str],
+) -> Finding | None:
+    """Return a finding if a fault's injections together reached only some of its targets."""
+    starts = [it for it in fault_events if _is_start(it) and not _lacks_report(it)]
+    reached = {node for start in starts for node in start.nodes}
+    faulted = reached.union(*(fault.nodes for fault in others))
+    missed_by_target = {
+        it.target: _find_missed_nodes(it.target, reached, nodes, faulted)
+        for it in starts
+        if it.nodes
+    }
+    if not all(missed_by_target.values()):
+        missed_by_target = {}  # One of several alternatives suffices: the others may not be drawn.
+    for start in (it for it in starts if it.target in missed_by_target):
+        missed = missed_by_target[start.target]
+        obstacles = [it for it in _find_obstacles(start, others) if missed.intersection(it.nodes)]
+        if obstacles:
+            problem = f"was never applied to {' '.join(sorted(missed))}"
+            return _not_applied_finding(kind, starts, problem, obstacles)
+    # `node-crashes` reports a node that ends a rollout by failing to start.
+    has_crashed = kind == "restart" and not fault_events[-1].remaining
+    missed = set(starts[-1].remaining) - reached
+    if missed and not has_crashed and all(start.remaining for start in starts):
+        return FindingCode.FAULT_NOT_APPLIED.finding(
+            f"{kind} was never applied to {' '.join(sorted(missed))}: the rollout did not finish",
+            remedy="Increase --time-limit, or schedule the fault earlier and apart from others.",
+            fault=kind,
+        )
+    return None
+
+
+def _find_missed_nodes(
+    target: str, reached: set[str], nodes: Sequence[str], faulted: set[str]
+) -> set[str]:
+    """Return the candidates that were not reached, for each part of `target` that needs more.
+
+    The nodes of a service are taken from `faulted`, the nodes that any fault has hit. If other
+    faults left too few of them for `target`, it has them all.
+
+    >>> _find_missed_nodes("db.all", {"db1"}, ["api1"], {"api1", "db1", "db2"})
+    {'db2'}
+    >>> reached, nodes = {"n1", "n2"}, ["n1", "n2", "n3"]
+    >>> [_find_missed_nodes(it, reached, nodes, reached) for it in ("all", "majority", "n1 n3")]
+    [{'n3'}, set(), {'n3'}]
+    """
+    missed = set()
+    for name in target.split():
+        service, _, keyword = name.rpartition(".")
+        if keyword in COUNT_TARGETS and keyword != "primaries":
+            pattern = re.compile(rf"{re.escape(service)}-?\d+")
+            candidates = set(filter(pattern.fullmatch, faulted) if service else nodes)
+            if len(candidates & reached) < resolve_count(keyword, len(candidates)):
+                missed |= candidates
+        elif name != target and name[-1].isdigit():  # A node in a group.
+            missed.add(name)
+    return missed - reached
+
+
+def _find_obstacles(start: NemesisEvent, others: Sequence[FaultInterval]) -> list[FaultInterval]:
+    """Return the faults that could keep the operation `start` from hitting their nodes."""
+    return [
+        fault
+        for fault in others
+        if fault.f in _STOPPING_OPS or fault.f == start.f or fault.kind == start.kind == "clock"
+        if fault.start <= (start.completed_at or start.invoked_at) and start.invoked_at <= fault.end
+    ]
+
+
+def _may_explain_skip(fault: FaultInterval, start: NemesisEvent) -> bool:
+    """Return whether to mention `fault` in the advice on a skipped operation."""
+    named = {*re.findall(r"[\w-]+\d\b", start.reason)}
+    return not named.isdisjoint(fault.nodes) if named else start.kind in _PER_NODE_KINDS
+
+
+def _not_applied_finding(
+    kind: str, starts: Sequence[NemesisEvent], problem: str, obstacles: Sequence[FaultInterval]
+) -> Finding:
+    message = f"{starts[0].f if kind in ('clock', 'disk') else kind} {problem}"
+    if obstacles:
+        message += f": it overlapped with `{obstacles[0].name}` on {' '.join(obstacles[0].nodes)}"
+    return FindingCode.FAULT_NOT_APPLIED.finding(
+        message, remedy=_OVERLAP_REMEDY if obstacles else "", fault=kind, requested=len(starts)
+    )
 
 
 def _failure_reason(start: NemesisEvent) -> str:

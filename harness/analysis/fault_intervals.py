@@ -38,6 +38,7 @@ class NemesisEvent(Struct, frozen=True):
         step_reached_at: When the driver reached the step of a `step` fault, and disrupted it.
         delay: How long the operation waited.
         delayed_by: The package that it last waited for, "" for its own, or `KILL_POINT`.
+        remaining: The nodes that a rolling fault has yet to reach.
     """
 
     f: str
@@ -55,6 +56,7 @@ class NemesisEvent(Struct, frozen=True):
     step_reached_at: Nanos | None = None
     delay: Nanos = 0
     delayed_by: str = ""
+    remaining: tuple[str, ...] = ()
 
     @property
     def lateness(self) -> str:
@@ -133,7 +135,7 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
     description = str(report.get("description") or "") or " ".join(nodes)
     if value is not None and value is not report:  # A history from another tool.
         description = str(value)
-    evidence = report.get("evidence")
+    evidence, remaining = report.get("evidence"), report.get("remaining")
     request = invocation.value if isinstance(invocation.value, dict) else {}
     is_step = invocation.f == "start-step"
     delays = (
@@ -155,6 +157,7 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
         step_reached_at=request.get("trigger_time") if is_step else None,
         delay=sum(delay for delay in delays if isinstance(delay, int)),
         delayed_by=str(report.get("delayed_by") or ""),
+        remaining=tuple(map(str, remaining)) if isinstance(remaining, list | tuple) else (),
     )
 
 

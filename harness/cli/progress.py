@@ -59,7 +59,8 @@ class RunProgress:
         elif report.get("state") != "skipped":
             targets = " ".join(str(node) for node in report.get("targets", ()))
             description = report.get("description") or targets
-            self._active_faults[key] = f"{kind.name} {description}".strip()
+            name = op.f if len(kind.start_ops) > 1 else kind.name
+            self._active_faults[key] = f"{name} {description}".strip()
 
     @property
     def faults_text(self) -> str:

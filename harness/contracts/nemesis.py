@@ -560,6 +560,18 @@ class Nemesis(Protocol):
         ...
 
 
+def resolve_count(keyword: str, n: int) -> int:
+    """Return how many of `n` nodes a count such as "majority" selects; at least one."""
+    return {
+        "one": 1,
+        QUORUM_SAFE: 1,
+        "minority": max(1, (n - 1) // 2),
+        "majority": n // 2 + 1,
+        "minority-third": max(1, (n - 1) // 3),
+        "all": n,
+    }[keyword]
+
+
 def command_ended_state(tag: str) -> str:
     """Return the name of the state event that signals the exit of the fault command `tag`."""
     return f"{tag} ended"

@@ -25,6 +25,7 @@ from weaklink.harness.contracts.nemesis import (
     Action,
     ActionPlan,
     ActionResult,
+    Backup,
     ClusterView,
     DropLinks,
     HealLinks,
@@ -200,6 +201,10 @@ class NemesisExecutor:
             if waiter and previous.result and previous.action == action:
                 reason = f"not retried, because {find_package_name(waiter.op)} is waiting"
                 return replace(previous.result, reason=reason)
+        if isinstance(action, Backup) and any(
+            it.node == action.node for it in self._awaited_starts
+        ):
+            return ActionResult(False, f"{action.node} is still starting")
         planned = (it.action for it in operation.steps)
         reason = self._guard.skip_reason(action, planned, self._get_view())
         return ActionResult(False, reason) if reason else None
@@ -232,6 +237,7 @@ class NemesisExecutor:
             action
             for action, result in zip(actions, results, strict=True)
             if isinstance(action, StartNode) and result.is_starting
+            if PauseNode(action.node) not in actions  # Only a later operation can resume it.
         ]
         if starts:
             self._awaited_starts += starts

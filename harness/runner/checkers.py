@@ -85,7 +85,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
     }
     kinds = [fault_kind(fault.name) for fault in plan.nemesis]
     checkers["faults-applied"] = FaultsAppliedChecker(
-        kinds, required=plan.thresholds.all_faults_applied, requires_overlap=True
+        kinds, required=plan.thresholds.all_faults_applied, requires_overlap=True, nodes=nodes
     )
     # After silent wipes, a majority may have lost its data. A correct system then stops serving.
     may_stop = any(fault.options.get("silent_wipe") for fault in plan.nemesis)

@@ -77,14 +77,16 @@ def _service_name(node: str) -> str:
 
 
 def summarize_errors(errors: Sequence[ErrorInfo]) -> str:
-    """Describe several errors in one string, without repeating an error or a log line."""
+    """Describe several errors in one string, without repeating an error, a log line or a hint."""
     counts = Counter(error.message for error in errors)
     parts: dict[str, str] = {}
+    hints: list[str] = []
     shown_lines: set[str] = set()
     for error in errors:
         if error.message in parts:
             continue
         fields = error.fields.copy()
+        hints += fields.pop("hint", "").splitlines()
         if "log_tail" in fields:
             lines = fields.pop("log_tail").split("\n")
             new_lines = [line for line in lines if not line or line not in shown_lines]
@@ -94,4 +96,4 @@ def summarize_errors(errors: Sequence[ErrorInfo]) -> str:
         count = counts[error.message]
         message = f"{error.message}; {count} times in all" if count > 1 else error.message
         parts[error.message] = str(ErrorInfo(error.code, message, fields))
-    return "; ".join(parts.values())
+    return "\n".join(("; ".join(parts.values()), *dict.fromkeys(hints)))

@@ -37,6 +37,7 @@ from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     DISK_CORRUPTED,
     DISK_FULL,
+    DISK_SLOW,
     Action,
     ActionResult,
     AwaitCommand,
@@ -136,7 +137,7 @@ class ExternalCluster(LiveCluster):
         )
         # During the first start, nodes of later stages are down, but no node waits for them.
         self._probe = ReadinessProbe(
-            system, self.network, lambda member: bool(self.origin) and self._lacks_peers(member)
+            system, self.network, lambda member: bool(self.origin) and self._is_held_back(member)
         )
         self._restarter = AutoRestarter(self._supervisor, self.start)
         self._crash_loops = CrashLoopDetector(config.recovery_time / SECOND)
@@ -144,6 +145,7 @@ class ExternalCluster(LiveCluster):
         self._request_fault_tags: set[str] = set()  # A subset of `link_fault_tags`.
         self._step_reached = asyncio.Event()  # Set while a step fault waits for the nemesis.
         self._bypass_monitor: BypassMonitor | None = None
+        self._monitored_starts: list[ClusterMember] = []
         self._damaged_exits: dict[NodeId, RunNote] = {}  # The first of each node.
 
     async def open(self) -> None:
@@ -256,14 +258,14 @@ class ExternalCluster(LiveCluster):
         """Restart a node, and wait until it accepts connections.
 
         With `wait_until_ready`, also wait until it serves requests. Returns with `is_starting` once
-        other nodes are down or partitioned, because the node may itself wait for them. If a fault
+        another fault may hold the node back, so that the start does not delay its heal. If a fault
         has reconfigured the node, the result includes its new version.
         """
         member = self._nodes[node]
         self._crash_loops.record_start(node, time.monotonic())
         try:
             await self._supervisor.spawn(member, self._launcher)
-            is_starting = self._lacks_peers(member) or not await self._wait_until_up(member)
+            is_starting = self._is_held_back(member) or not await self._wait_until_up(member)
             if is_starting:
                 self._supervisor.run_in_background(self._monitor_start(member, member.incarnation))
         except InfrastructureError:
@@ -271,7 +273,7 @@ class ExternalCluster(LiveCluster):
             raise
         if wait_until_ready and not is_starting:
             is_starting = not await self._probe.wait_for_restart(
-                member, until_serving=True, should_stop=partial(self._lacks_peers, member)
+                member, until_serving=True, should_stop=partial(self._is_held_back, member)
             )
         version = await self._launcher.operator.fetch_version(member, "is")
         return ActionResult(True, "", version, is_starting=is_starting)
@@ -333,6 +335,7 @@ class ExternalCluster(LiveCluster):
         `incarnation` is the node's start count at that restart. Nothing is recorded if the node has
         since been killed or started again.
         """
+        self._monitored_starts.append(member)
         try:
             await self._probe.wait_until_up(member)
         except InfrastructureError as error:
@@ -340,12 +343,19 @@ class ExternalCluster(LiveCluster):
                 await self._abandon_start(member)
                 if not self.has_disabling_disk_fault(member.name):
                     await self.record_node_failure(member.name, error)
+        finally:
+            self._monitored_starts.remove(member)
 
     async def _abandon_start(self, member: ClusterMember) -> None:
         """Kill a node that failed to start, and note whether a full disk was the cause."""
         if member.process is not None:
             await self._supervisor.reap(member)
         member.out_of_space = await self._launcher.ran_out_of_space(member, 0)
+
+    def _is_held_back(self, member: ClusterMember) -> bool:
+        """Return whether a starting node is paused, has a slow disk, or may lack its peers."""
+        has_slow_disk = (member.name, DISK_SLOW) in self.node_faults.active
+        return member.paused or has_slow_disk or self._lacks_peers(member)
 
     def _lacks_peers(self, member: ClusterMember) -> bool:
         """Return whether a node may be unable to reach its peers."""
@@ -394,7 +404,11 @@ class ExternalCluster(LiveCluster):
             if member.process is None and restarts:
                 self._restarter.schedule(member)
             return
-        if member.process is None and restarts is False:
+        if (
+            member.process is None
+            and restarts is False
+            and error.code != ErrorCode.NODE_START_TIMEOUT
+        ):
             hints = filter(None, (error.info.fields.get("hint"), RESTART_HINT))
             error = error.with_context(hint="\n".join(hints))
         if member.process is None and restarts:
@@ -478,7 +492,12 @@ class ExternalCluster(LiveCluster):
             self._crash_loops.record_fault(time.monotonic())
 
     async def wait_until_stable(self) -> None:
-        """Wait until nodes that exited recently either stay up or are in a crash loop."""
+        """Wait until nodes that started or exited recently either stay up or have failed."""
+        while any(  # noqa: ASYNC110 (the startup timeout ends the wait)
+            not (self._is_held_back(member) or self.has_disabling_disk_fault(member.name))
+            for member in self._monitored_starts
+        ):
+            await asyncio.sleep(CRASH_LOOP_POLL_INTERVAL_S)
         deadline = time.monotonic() + self._crash_loops.aftermath_s + CRASH_LOOP_TIMEOUT_S
         while self._crash_loops.is_undecided(time.monotonic()):
             if time.monotonic() > deadline:

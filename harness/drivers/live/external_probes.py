@@ -39,7 +39,7 @@ class ReadinessProbe:
     The time in which a node is blocked does not count toward its startup timeout.
 
     Args:
-        is_blocked: Returns whether a node may be waiting for peers that are down or partitioned.
+        is_blocked: Returns whether a fault, or a peer that is down, may hold a node back.
     """
 
     def __init__(
@@ -55,7 +55,7 @@ class ReadinessProbe:
     async def wait_until_up(self, member: ClusterMember, *, stop_if_blocked: bool = False) -> bool:
         """Wait until a node accepts connections and return True, or raise InfrastructureError.
 
-        With `stop_if_blocked`, return False as soon as the node's peers are down or partitioned.
+        With `stop_if_blocked`, return False as soon as the node is blocked.
         """
         return await self._wait_until(
             member, _accepts_connections, "up", stop_if_blocked=stop_if_blocked
@@ -91,7 +91,8 @@ class ReadinessProbe:
     ) -> bool:
         """Wait until a restarted node accepts connections or, with `until_serving`, serves.
 
-        The wait also ends, without an error, if the process exits or after the startup timeout.
+        The wait also ends, without an error, if the process exits or after the startup timeout,
+        which begins again when a paused node resumes.
 
         Returns:
             False if `should_stop` ended the wait.
@@ -109,6 +110,10 @@ class ReadinessProbe:
         while process is not None and member.process is process and time.monotonic() < deadline:
             if should_stop():
                 return False
+            if member.paused:
+                await asyncio.sleep(READY_INTERVAL_S)
+                deadline = time.monotonic() + settings.startup_timeout_s
+                continue
             check = is_serving() if until_serving else _accepts_connections(address)
             if not await _failure_reason(check):
                 break
@@ -125,8 +130,8 @@ class ReadinessProbe:
     ) -> bool:
         """Poll a starting node until `check` passes, and then let clients connect to it.
 
-        The startup timeout does not run while the node's peers are down or partitioned. `state`
-        ("up" or "ready") names the condition in error messages. See `wait_until_up` for the result.
+        The startup timeout does not run while the node is blocked. `state` ("up" or "ready")
+        names the condition in error messages. See `wait_until_up` for the result.
 
         Raises:
             InfrastructureError: If the node exits or the timeout expires.
@@ -148,7 +153,7 @@ class ReadinessProbe:
             if not reason:
                 self._network.open_relays(member.name, for_clients=True)
                 return True
-            if time.monotonic() > deadline:
+            if time.monotonic() > deadline and not self._is_blocked(member):
                 if "client" in address.ports:
                     reason = await self._network.describe_wrong_port(member) or reason
                 raise await self._startup_error(

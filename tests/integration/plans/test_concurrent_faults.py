@@ -210,3 +210,76 @@ def test_postponed_kill_has_a_delay(fault: str, tmp_path: Path) -> None:
     assert "kill point" in {kill.delayed_by for kill in kills}
     for kill in kills:
         assert kill.completed_at == pytest.approx(kill.invoked_at + kill.delay, abs=2 * MS)
+
+
+@pytest.mark.parametrize(
+    ("fault", "problem"),
+    [
+        ("kill, targets: all", "kill was never applied to n3: it overlapped with `pause` on n3"),
+        ("kill, targets: all, every: 2s", None),
+        ("kill, targets: majority", None),
+        ("bump-clock, targets: [n1, n3]", "bump-clock was never applied to n3: it overlapped"),
+        (
+            "bump-clock, targets: n3",
+            "bump-clock was attempted once but never applied (n3 is paused): it overlapped",
+        ),
+        ("restart, targets: all, node_interval: 100ms", None),
+        ("restart, targets: [n1, n2], node_interval: 9s", "the rollout did not finish"),
+    ],
+)
+def test_fault_must_reach_its_targets(fault: str, problem: str | None, tmp_path: Path) -> None:
+    plan = make_plan(
+        "pause, targets: n3, at: 500ms, duration: 2s",
+        f"{fault}, at: 1s, duration: 100ms",
+        thresholds={},
+    )
+    options = RunOptions(results_dir=tmp_path, retention=Retention.HISTORIES)
+    findings = run_plan(plan, options).results["faults-applied"].findings
+    assert len(findings) == bool(problem)
+    assert all(str(problem) in it.message and "doctor" not in it.remedy for it in findings)
+
+
+def make_slow_restart_plan(recovery: str, *faults: str) -> Plan:
+    """Return a plan that kills n1, which runs the statement `recovery` when it starts again."""
+    source = f"""
+import os, sys, time
+marker = open(os.path.join(next(filter(os.path.isdir, sys.argv)), "started"), "ab", 0)
+if marker.tell():
+    {recovery}
+marker.write(b"x")
+"""
+    faults = ("kill, targets: n1, at: 500ms, duration: 100ms", *faults)
+    return make_quorum_store_plan(
+        system={"files": {"store.py": source + STORE_SOURCE}, "startup_timeout": "3s"},
+        nemesis=[yaml.safe_load(f"{{fault: {fault}}}") for fault in faults],
+        time_limit="8s",
+    )
+
+
+def test_pause_does_not_count_toward_the_startup_timeout(tmp_path: Path) -> None:
+    plan = make_slow_restart_plan(
+        "time.sleep(2)",
+        "pause, targets: n3, at: 1200ms, duration: 200ms",
+        "pause, targets: n1, at: 2s, duration: 4s",
+    )
+    _, start, _, resume = [it for it in run_passing(plan, tmp_path) if it.nodes == ("n1",)]
+    assert is_during(resume, start)
+
+
+def test_slow_disk_does_not_count_toward_the_startup_timeout(tmp_path: Path) -> None:
+    plan = make_slow_restart_plan(
+        "for _ in range(20): marker.write(b'x'); os.fsync(marker)",
+        "slow-disk, targets: n1, delay: 300ms, at: 100ms, duration: 5s",
+    )
+    run_passing(plan, tmp_path)
+
+
+@pytest.mark.parametrize("node", ["n1", "n3"])
+def test_start_that_hangs_fails_after_the_last_pause(node: str, tmp_path: Path) -> None:
+    plan = make_slow_restart_plan(
+        "time.sleep(999)",
+        "pause, targets: n3, at: 1200ms, duration: 200ms",
+        f"pause, targets: {node}, at: 2s, duration: 60s",
+    )
+    result = run_plan(plan, RunOptions(results_dir=tmp_path, retention=Retention.HISTORIES))
+    assert [it.code for it in result.results["node-crashes"].findings] == ["node-start-timeout"]

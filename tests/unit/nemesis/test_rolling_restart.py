@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+import pytest
+
 from tests.support.fakes.nemesis_cluster import (
     FakeFaultCluster,
     make_fault_package,
@@ -107,3 +109,33 @@ def test_failed_rollback_leaves_all_nodes_upgraded():
     assert cluster.is_healed and cluster.node_options == dict.fromkeys(cluster.nodes, NEW_VERSION)
     assert [op.f for op, _ in reports] == ["upgrade"] * 3 + ["roll-back"] * 2
     assert (reports[3][1].targets, reports[3][1].reason) == ((), "it does not start")
+
+
+def list_terminated_nodes(cluster: FakeFaultCluster) -> list[str]:
+    return [action.node for action in cluster.actions if isinstance(action, TerminateNode)]
+
+
+@pytest.mark.parametrize("fault", ["restart", "upgrade", "replace"])
+@pytest.mark.parametrize("other", ["pause", "kill"])
+@pytest.mark.parametrize("targets", ["all", ["n1", "n2", "n3"]])
+def test_rollout_reaches_a_node_that_another_fault_holds(fault, other, targets):
+    cluster = FakeFaultCluster(5)
+    faults = [
+        make_fault_package(other, targets="n3", at="1s", duration="9s"),
+        make_fault_package(fault, targets=targets, at="2s", node_interval="0s"),
+    ]
+    reports = run_fault_packages(cluster, faults)
+    reached = [node for op, report in reports if op.f == fault for node in report.targets]
+    assert sorted(reached) == ([*cluster.nodes] if targets == "all" else targets)
+    assert ("n3" in list_terminated_nodes(cluster)) == ((fault, other) != ("upgrade", "kill"))
+
+
+@pytest.mark.parametrize("pause", ["5s", "5m"])
+def test_paused_node_is_restarted_for_its_rollback(pause):
+    cluster = FakeFaultCluster(3)
+    faults = [
+        make_fault_package("upgrade", targets="n1", at="1s", duration="2s"),
+        make_fault_package("pause", targets="n1", at="2s", duration=pause),
+    ]
+    run_fault_packages(cluster, faults)
+    assert cluster.is_healed and list_terminated_nodes(cluster) == ["n1", "n1"]
