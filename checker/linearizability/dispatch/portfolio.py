@@ -17,7 +17,7 @@ from weaklink.checker.linearizability.encode.operations import (
     OperationTable,
     as_op_table,
 )
-from weaklink.checker.linearizability.monitors import registry
+from weaklink.checker.linearizability.monitors import registry, sets
 from weaklink.checker.linearizability.monitors.bad_prefix import UNDECIDED
 from weaklink.checker.linearizability.search.common import (
     EventScan,
@@ -35,10 +35,11 @@ from weaklink.checker.linearizability.search.lazy_insert import (
 from weaklink.checker.linearizability.search.stack_dag import stack_dag_search
 from weaklink.checker.linearizability.search.state_table import MAX_TABLE_ENTRIES
 from weaklink.checker.models.base import Model, as_model
-from weaklink.checker.models.collections import StackModel
+from weaklink.checker.models.collections import SetModel, StackModel
 from weaklink.harness.base.kernels import are_kernels_compiled
 
 NATIVE_ALGORITHM = "frontier-native"  # The name of the compiled search in results.
+PROJECTION_ALGORITHM = "set projections"
 
 # The compiled search needs NumPy. Importing that takes longer than the Python searches need for
 # most keys that end within this many events of the history's start, so they get a few turns first.
@@ -87,8 +88,27 @@ def decide_key(
         end_rank = yield from registry.MONITORS[name].find_first_violation(model, ops)
         if end_rank != UNDECIDED:
             return make_key_verdict(ops, end_rank, name)
+    if type(model) is SetModel:
+        return (yield from _search_set(model, ops, meter, progress))
     search = _search_collection if type(model) in PUT_OPERATIONS else _search_generic
     return (yield from search(model, ops, meter, progress))
+
+
+def _search_set(
+    model: Model, ops: OperationTable, meter: MemoryMeter, progress: SearchProgress
+) -> KeyDecision:
+    """Search for a linearization of a set, in turns with a check of each element on its own."""
+    projections = sets.find_element_violation(ops)
+    with closing(_search_generic(model, ops, meter, progress)) as search:
+        while not (verdict := _run_slice(search)):
+            yield
+            try:
+                next(projections)
+            except StopIteration as stop:
+                if stop.value is None:
+                    return (yield from search)
+                return make_key_verdict(ops, stop.value, PROJECTION_ALGORITHM)
+    return verdict
 
 
 def _search_collection(

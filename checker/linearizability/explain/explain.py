@@ -9,7 +9,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.base.violation import location_fields
-from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict, decide_bounded
+from weaklink.checker.linearizability.dispatch.portfolio import (
+    PROJECTION_ALGORITHM,
+    KeyVerdict,
+    decide_bounded,
+)
 from weaklink.checker.linearizability.encode.operations import (
     FOREVER,
     Operation,
@@ -19,6 +23,7 @@ from weaklink.checker.linearizability.encode.operations import (
 )
 from weaklink.checker.linearizability.explain import verify
 from weaklink.checker.linearizability.explain.counterexample import (
+    SHORT_HISTORY_OPS,
     Counterexample,
     ViolationExplanation,
     fold_cas_chains,
@@ -45,7 +50,9 @@ from weaklink.checker.linearizability.explain.required_responses import (
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.monitors import registry
 from weaklink.checker.linearizability.monitors.register import RegisterConflict, standalone_ops
+from weaklink.checker.linearizability.monitors.sets import explain_element_violation
 from weaklink.checker.models.base import UNKNOWN, Model, as_model, step_ignoring_result
+from weaklink.checker.models.collections import SetModel
 from weaklink.harness.analysis.fault_intervals import (
     find_fault_and_epoch_intervals,
     format_fault_context,
@@ -100,6 +107,8 @@ def explain_key(
     original_model, model = model, as_model(model.specialize([op.f for op in ops]))
     ops, end_rank = as_op_table(ops), verdict.end_rank
     explanation, counterexample = _explain_with_monitor(history, model, ops, end_rank)
+    if explanation is None and type(model) is SetModel:
+        explanation = _explain_with_projection(history, model, ops, verdict)
     if explanation is None:
         end_rank = _find_detection_rank(model, ops, end_rank, budget)
     last_op = ops.op_returning_at(end_rank)
@@ -180,6 +189,25 @@ def _explain_with_monitor(
         and verify.is_nonlinearizable(model, take_prefix(isolated_ops, end_rank)) is not False
     )
     return replace(explanation, verified=verified or explanation.verified), counterexample
+
+
+def _explain_with_projection(
+    history: History, model: Model, ops: OperationTable, verdict: KeyVerdict
+) -> ViolationExplanation | None:
+    """Explain a set's violation by the operations on one element, or else return None."""
+    last_op = ops.op_returning_at(verdict.end_rank)
+    if verdict.algorithm == PROJECTION_ALGORITHM:
+        candidates = list(ops)
+    elif len(ops) > SHORT_HISTORY_OPS:  # With a single read, this takes linear time.
+        candidates = [op for op in ops if op.f != "read" or op.op_id == last_op.op_id]
+    else:
+        return None
+    if not (violation := explain_element_violation(candidates, verdict.end_rank)):
+        return None
+    reads = {op.op_id: op for op in candidates if op.f == "read"}
+    original = replace(violation, ops=tuple(reads.get(op.op_id, op) for op in violation.ops))
+    verified = verify.is_nonlinearizable(model, violation.ops)
+    return replace(sets.explain_violation(history, original, last_op), verified=verified)
 
 
 def _find_detection_rank(

@@ -2,7 +2,8 @@
 
 If elements are removed, each element is checked separately (`check_element`). This is exact as long
 as no read of the whole set links them. If no element is removed, reads of the whole set are checked
-too (`GrowOnlySetLevels`). A history with both removes and whole-set reads needs a search.
+too (`GrowOnlySetLevels`). A history with both removes and whole-set reads needs a search,
+but a violation that concerns a single element is found without one (`find_element_violation`).
 """
 
 from __future__ import annotations
@@ -34,8 +35,10 @@ DUPLICATE = "duplicate element"  # ops: the read
 DIVERGENT_READS = "divergent reads"  # ops: both reads
 # The first operation must follow the last, but returned before the last was called.
 OUT_OF_ORDER = "out of order"
-# ops: operations on one element, in a set with removes
+# ops: operations on one element, in a set with removes; value: the element
 WRONG_MEMBERSHIP = "wrong membership"
+
+PROJECTED_OPS_PER_SLICE = 2_000
 
 OpsByElement = dict[Any, list[Operation]]
 _CALL, _RET = attrgetter("call"), attrgetter("ret")
@@ -118,7 +121,7 @@ def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contr
     for element_ops in _group_by_element(ops).values():
         if kind := check_element(element_ops, end):
             minimal = _minimize([as_of_rank(op, end) for op in element_ops if op.call <= end], kind)
-            return Contradiction(kind, tuple(minimal))
+            return Contradiction(kind, tuple(minimal), minimal[0].value)
     return None
 
 
@@ -284,6 +287,56 @@ class GrowOnlySetLevels:
 
 
 # Sets with removes, checked one element at a time.
+
+
+def find_element_violation(ops: Sequence[Operation]) -> PrefixSearch:
+    """Find the first response that is impossible for a single element, in any history of a set.
+
+    A linearization of the set is also one of each projection, so the prefix that ends with this
+    response is not linearizable. The converse is false: a result of None proves nothing.
+    """
+    first, work = FOREVER, 0
+    for projection in _iter_projections(ops):
+        if _is_violated(projection, first - 1):
+            ends = return_ranks(projection)
+            first = ends[bisect_left(ends, True, key=partial(_is_violated, projection))]
+        if (work := work + len(projection)) > PROJECTED_OPS_PER_SLICE:
+            work = 0
+            yield
+    return None if first == FOREVER else first
+
+
+def _is_violated(element_ops: Sequence[Operation], end: int) -> bool:
+    return check_element(element_ops, end) is not None
+
+
+def explain_element_violation(ops: Sequence[Operation], end: int) -> Contradiction | None:
+    """Return a contradiction in one element's projection up to rank `end`, or None."""
+    for projection in _iter_projections(ops):
+        if kind := check_element(projection, end):
+            invoked = [as_of_rank(op, end) for op in projection if op.call <= end or op.f == "add"]
+            return Contradiction(kind, tuple(_minimize(invoked, kind)), projection[0].value)
+    return None
+
+
+def _iter_projections(ops: Sequence[Operation]) -> Iterator[list[Operation]]:
+    """Yield the operations on each element that is added at most once, with reads as lookups."""
+    groups = _group_by_element(ops)
+    reads = [
+        (op, dict(zip(element_keys(op.result), op.result or (), strict=True)))
+        for op in ops
+        if op.f == "read" and op.is_certain
+    ]
+    elements = {key: group[0].value for key, group in groups.items()}
+    for _, seen in reads:
+        elements.update(seen)
+    for key, element in elements.items():
+        group = groups.get(key, [])
+        if has_unique_values(group, "add"):
+            yield group + [
+                Operation("contains", element, key in seen, op.call, op.ret, op.op_id)
+                for op, seen in reads
+            ]
 
 
 def check_element(ops: Sequence[Operation], end: int) -> str | None:

@@ -193,11 +193,17 @@ def _describe_lost(history: History, violation: Contradiction, last_op: Operatio
     """
     removes = [op for op in violation.ops if op.f == "remove"]
     phrase = describe_op(history, last_op)
-    value_text = formatting.format_value(violation.ops[0].value)
+    value_text = formatting.format_value(violation.value)
     if last_op.f == "contains" and last_op.result is False and not removes:
         return (
             f"{phrase.full_text}, though {value_text} had been added and no client had tried to "
             "remove it"
+        )
+    if last_op.f == "read":
+        is_present = value_key(violation.value) in element_keys(last_op.result)
+        return (
+            f"{phrase.full_text}, {'with' if is_present else 'without'} {value_text}, which no "
+            "order of the operations on that element allows"
         )
     ops_text = f"{len(violation.ops)} operations on {value_text}"
     return f"{phrase.full_text}, which no order of the {ops_text} allows"

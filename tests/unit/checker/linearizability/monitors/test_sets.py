@@ -6,6 +6,7 @@ import random
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, ok_op
 from tests.support.generators import sets as random_sets
@@ -16,6 +17,7 @@ from tests.unit.checker.linearizability.monitors.test_collections import find_fi
 from weaklink import check
 from weaklink.checker.linearizability.encode.operations import Operation, take_prefix
 from weaklink.checker.linearizability.monitors import registry, sets
+from weaklink.checker.linearizability.search.common import run_to_completion
 from weaklink.harness.contracts.checker import Verdict
 
 GROW_ONLY_OPS = ("add", "add", "read", "contains")
@@ -144,3 +146,29 @@ def test_resurrected_element_is_explained() -> None:
         "contains 5 by process 1 returned false at 5 ms, though 5 had been added and no client "
         "had tried to remove it"
     )
+
+
+def test_violation_in_a_projection_is_confirmed_by_brute_force(seeds: Seeds) -> None:
+    model, found_count = random_sets.MODEL, 0
+    for seed in seeds(500):
+        ops = random_small_ops(random.Random(seed), (*GROW_ONLY_OPS, "remove", "read"))
+        if seed % 3 == 0:  # Repeat elements.
+            ops = [replace(op, value=op.value % 3) if op.f == "add" else op for op in ops]
+        if (end := run_to_completion(sets.find_element_violation(ops))) is not None:
+            found_count += 1
+            assert not are_ops_linearizable(model, take_prefix(ops, end)), ops
+            violation = sets.explain_element_violation(ops, end)
+            assert violation and not are_ops_linearizable(model, list(violation.ops)), ops
+    assert found_count > 0.2 * seeds.case_count
+
+
+@pytest.mark.parametrize(
+    ("seen", "size", "message"),
+    [([], 2, "without 0,"), ([0, 999], 1, "never added"), ([0, 500], 2, "add 500")],
+)
+def test_bad_read_is_found_among_many_timeouts(seen: list[int], size: int, message: str) -> None:
+    rows = [ok_op(0, 1, 0, "add", 0), read(900, 901, 0, seen), ok_op(902, 903, 0, "add", 500)]
+    rows += [[(i, i, "invoke", "remove" if i % 2 else "add", i // 2)] for i in range(2, 100)]
+    (anomaly,) = check(build_history(*rows), "set").anomalies
+    assert anomaly.verified and len(anomaly.counterexample) == size
+    assert message in anomaly.description
