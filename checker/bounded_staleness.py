@@ -157,7 +157,7 @@ class BoundedStalenessChecker(StagedChecker):
             encoded = encode_history(history, KvModel(), "key")
             backdated = encode_history(history, KvModel(), "key", read_slack)
         except MalformedHistoryError as error:
-            yield CheckResult.unknown(error.finding())
+            yield CheckResult.unknown(error.finding(history))
             return
         per_key = zip(encoded.keys, encoded.ops_by_key, backdated.ops_by_key, strict=True)
         checks = [_KeyStalenessCheck(history, self._bounds, *entry) for entry in per_key]

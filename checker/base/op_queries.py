@@ -33,7 +33,7 @@ class MalformedHistoryError(Exception):
 
     def finding(self, history: History | None = None) -> Finding:
         """Convert the error to a finding. Pass the history to include the line number."""
-        if history is None:
+        if history is None or self.position < 0:
             return FindingCode.MALFORMED_HISTORY.finding(str(self))
         line = history.line_number(self.position)
         return FindingCode.MALFORMED_HISTORY.finding(f"line {line}: {self}", line=line)

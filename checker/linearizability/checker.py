@@ -167,7 +167,7 @@ class LinearizabilityChecker(StagedChecker):
             if self.require_unique_values:
                 ensure_unique_values(encoded)
         except MalformedHistoryError as error:
-            yield CheckResult.unknown(error.finding())
+            yield CheckResult.unknown(error.finding(history))
             return
         keys, ops_by_key = encoded.keys, encoded.ops_by_key
         decider = _KeyDecider(model, ops_by_key, self.memory_limit, self.jobs, self.on_progress)

@@ -319,7 +319,7 @@ def _validate_operations(
         ):
             key_text = "without a key" if op.key is UNSET else f"with key {op.key!r}"
             raise MalformedHistoryError(
-                f"operation {op_id}: invoked {key_text}, but completed with key {completion.key!r}"
+                f"invoked {key_text}, but completed with key {completion.key!r}", op_id
             )
     count = len({value_key(ops[op_id].key) for op_id in op_ids}) if is_single_key else 1
     if count > 1:
@@ -338,13 +338,10 @@ def _resolve_op_name(model: Model, op_id: int, op: Op) -> str:
     f = model.aliases.get(op.f, op.f)
     if model.operations is not None and f not in model.operations:
         raise MalformedHistoryError(
-            f"operation {op_id}: the model has no operation {op.f!r}; it supports "
-            f"{_format_known_ops(model)}"
+            f"the model has no operation {op.f!r}; it supports {_format_known_ops(model)}", op_id
         )
     if f == "cas" and not (type(op.value) in (list, tuple) and len(op.value) == 2):
-        raise MalformedHistoryError(
-            f"operation {op.index}: a cas takes [old, new], not {op.value!r}"
-        )
+        raise MalformedHistoryError(f"a cas takes [old, new], not {op.value!r}", op_id)
     return f
 
 
@@ -371,7 +368,7 @@ def _validate_classes(model: Model, ops_by_key: Sequence[OperationTable]) -> Non
         if problem:
             class_id, reason = problem
             raise MalformedHistoryError(
-                f"operation {key_ops[key_ops.as_lists()[2].index(class_id)].op_id}: {reason}"
+                reason, key_ops[key_ops.as_lists()[2].index(class_id)].op_id
             )
 
 

@@ -60,7 +60,7 @@ def test_response_that_is_not_an_id_is_unknown(response: Any) -> None:
     rows = [ok_with_result(2 * i, 2 * i + 1, i, "generate", None, response) for i in range(2)]
     result = check(build_history(*rows), UniqueIdsModel())
     assert result.verdict == Verdict.UNKNOWN
-    assert result.message == f"operation 0: generate must return an ID, not {response!r}"
+    assert result.message == f"line 1: generate must return an ID, not {response!r}"
 
 
 @pytest.mark.parametrize("model", [CounterModel, KvModel])
@@ -69,12 +69,12 @@ def test_non_numeric_increment_is_unknown(model: Any, amount: Any) -> None:
     rows = ok_with_result(0, 1, 0, "increment", amount, None), ok_op(2, 3, 0, "read", 3)
     result = check(build_history(*rows), model())
     assert result.verdict == Verdict.UNKNOWN
-    assert result.message == f"operation 0: an increment must be a number, not {amount!r}"
+    assert result.message == f"line 1: an increment must be a number, not {amount!r}"
 
 
 def test_nan_counter_read_is_unknown() -> None:
     result = check(build_history(ok_op(0, 1, 0, "read", math.nan)), CounterModel())
-    assert result.message == "operation 0: read must return a number, not nan"
+    assert result.message == "line 1: read must return a number, not nan"
 
 
 @pytest.mark.parametrize("model", [CounterModel, KvModel])

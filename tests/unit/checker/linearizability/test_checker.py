@@ -358,13 +358,13 @@ def test_unsupported_operation_is_unknown() -> None:
     result = check(build_history(ok_op(0, 1, 0, "cas", [1, 2])), RegisterModel)
     assert result.verdict == Verdict.UNKNOWN
     known = "read (or get), write (or put)"
-    assert result.message == f"operation 0: the model has no operation 'cas'; it supports {known}"
+    assert result.message == f"line 1: the model has no operation 'cas'; it supports {known}"
     assert check_verdict(build_history(ok_op(0, 1, 0, "cas", 3))) == Verdict.UNKNOWN
 
 
 def test_response_that_does_not_match_invocation_is_malformed() -> None:
     written = build_history([(0, 0, "invoke", "write", 1), (1, 0, "ok", "write", 2)])
-    cause = "operation 0: write was invoked with 1, but completed with 2"
+    cause = "line 1: write was invoked with 1, but completed with 2"
     assert check(written, CasRegisterModel).message == cause
     silent = build_history([(0, 0, "invoke", "write", 1), (1, 0, "ok", "write", None)])
     assert check_verdict(silent) == Verdict.VALID
@@ -383,7 +383,7 @@ def test_response_with_different_key_is_malformed(count: int) -> None:
     rows = [ok_op(10 * i, 10 * i + 1, 0, "write", i, key=i % 3) for i in range(count)]
     crossed = [(1e6, 9, "invoke", "read", None, {"key": 1}), (1e6, 9, "ok", "read", 1, {"key": 2})]
     result = check(build_history(*rows, crossed), CasRegisterModel)
-    assert result.message == f"operation {2 * count}: invoked with key 1, but completed with key 2"
+    assert result.message == f"line {2 * count + 1}: invoked with key 1, but completed with key 2"
 
 
 def test_too_deeply_nested_value_is_malformed() -> None:

@@ -98,7 +98,7 @@ def test_optional_members_of_example_model_are_used(account_module_dir: Path) ->
     malformed = check(build_history(ok_op(0, 1, 0, "deposit", "x")), "account:StrictAccount")
     assert (malformed.verdict, malformed.message) == (
         Verdict.UNKNOWN,
-        "operation 0: a deposit takes an amount, not 'x'",
+        "line 1: a deposit takes an amount, not 'x'",
     )
 
 

@@ -110,4 +110,4 @@ def test_add_failed_as_present_implies_membership() -> None:
 def test_malformed_operation_is_unknown_with_cause(model: str, row: list[Any]) -> None:
     result = check(build_history(row), model)
     assert result.verdict == Verdict.UNKNOWN
-    assert result.message is not None and result.message.startswith("operation 0: ")
+    assert result.message is not None and result.message.startswith("line 1: ")

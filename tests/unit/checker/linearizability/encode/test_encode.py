@@ -336,24 +336,18 @@ def long_history(*extra_ops: Op) -> History:
 
 
 def test_malformed_long_history_is_rejected_with_message() -> None:
-    with pytest.raises(
-        MalformedHistoryError, match="operation 5000: the model has no operation 'cas'"
-    ):
+    with pytest.raises(MalformedHistoryError, match="the model has no operation 'cas'"):
         encode_history(
             long_history(Op(5000, 5000, 1, INVOKE, "cas", [1, 2])), RegisterModel(), "key"
         )
-    with pytest.raises(
-        MalformedHistoryError, match=r"operation 7: a cas takes \[old, new\], not 3"
-    ):
+    with pytest.raises(MalformedHistoryError, match=r"a cas takes \[old, new\], not 3"):
         encode_history(long_history(Op(7, 5000, 1, INVOKE, "cas", 3)), CasRegisterModel(), "key")
-    with pytest.raises(
-        MalformedHistoryError, match="operation 5000: write was invoked with 5, but completed"
-    ):
+    with pytest.raises(MalformedHistoryError, match="write was invoked with 5, but completed"):
         wrong = Op(5000, 5000, 1, INVOKE, "write", 5), Op(5001, 5001, 1, OK, "write", 6)
         encode_history(long_history(*wrong), RegisterModel(), "key")
     with pytest.raises(
         MalformedHistoryError,
-        match="operation 0: invoked without a key, but completed with key 'x'",
+        match="invoked without a key, but completed with key 'x'",
     ):
         keyless = [replace(op, key=UNSET) if op.type == INVOKE else op for op in long_history().ops]
         encode_history(History(keyless), RegisterModel(), "key")
