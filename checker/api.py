@@ -8,6 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.checker.base.ambiguous_null import find_ambiguous_null
 from weaklink.checker.base.budget import (
     DEFAULT_MEMORY_LIMIT,
     DEFAULT_TIME_LIMIT,
@@ -93,7 +94,9 @@ def check(
     budget = default_budget(
         time_limit_ns, memory_limit_bytes, lazy_baseline=len(history) < SHORT_HISTORY_OPS
     )
-    return with_limit_hint(checker.check(history, budget), "raise time_limit", "raise memory_limit")
+    result = checker.check(history, budget)
+    result = find_ambiguous_null(checker, history, result, budget) or result
+    return with_limit_hint(result, "raise time_limit", "raise memory_limit")
 
 
 def _coerce_history(history: Any) -> History:

@@ -427,7 +427,7 @@ class CausalChecker(IndependentChecker):
                     call, last, FindingCode.CAUSAL_WRONG_LINK, "wrong link", error
                 )
             if op.f == "write":
-                value = op.value
+                value = call.invoke.value if op.value is None else op.value
             elif not values_equal(0 if op.value is None else op.value, value):
                 if value_key(op.value) not in pending:
                     error = (

@@ -125,6 +125,7 @@ class History:
         columns: The events as arrays, if the columnar reader loaded them.
         encoded: The events encoded as integers, if the reader produced that form.
         assumptions: The assumptions made about information that an imported file lacks.
+        possible_nulls: Words in a table that were read as text, but may be its spelling of null.
         value_format: How the file represents values: "json", "cells" for a table, or "text" for a
             table read with `--columns values=text`.
         details: Workload-specific fields of imported events, by event index.
@@ -137,6 +138,7 @@ class History:
     columns: HistoryColumns | None = None
     encoded: EncodedEvents | None = None
     assumptions: tuple[str, ...] = ()
+    possible_nulls: tuple[str, ...] = ()
     value_format = "json"
     details: Mapping[int, Mapping[str, Any]] = MappingProxyType({})
 

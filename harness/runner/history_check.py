@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.base.ambiguous_null import find_ambiguous_null
 from weaklink.checker.base.budget import (
     LimitExceeded,
     default_budget,
@@ -319,6 +320,9 @@ class HistoryCheck:
             self.checker_name = checker.name
             stages = iter_check_stages(checker, history, self._budget)
             result = next(stages)
+            if ambiguous := find_ambiguous_null(checker, history, result, self._budget):
+                yield ambiguous
+                return
         except Exception as error:
             description = _describe_model_error(error, self._options.model)
             if description is None or isinstance(error, MemoryError):

@@ -38,7 +38,7 @@ class ColumnMapping:
         text: Comma-separated `NAME=TEXT` pairs, or the path of a file with one pair per line.
 
     Attributes:
-        settings: The column for each field, and the options `unit` and `values`.
+        settings: The column for each field, and the options `unit`, `values` and `null`.
         pattern_groups: The glob patterns of `f.NAME`, `type.NAME`, `only.COLUMN` and `skip.COLUMN`,
             by prefix and then by name.
 
@@ -66,7 +66,7 @@ class ColumnMapping:
                 )
                 self.pattern_groups[group].setdefault(member, []).append(value)
                 continue
-            _require_known(name, (*DEFAULT_COLUMN_NAMES, *_OPTION_CHOICES), location)
+            _require_known(name, (*DEFAULT_COLUMN_NAMES, *_OPTION_CHOICES, "null"), location)
             _require_known(value, _OPTION_CHOICES.get(name, (value,)), f"{location}: {name}")
             if self.settings.setdefault(name, value) != value:
                 raise UserError(f"{location}: {name} is given twice")

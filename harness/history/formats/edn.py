@@ -18,9 +18,11 @@ from msgspec import UNSET
 from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.formats.edn_values import (
     LITERALS,
+    TAG_KEY,
     apply_tag,
     build_map,
     build_set,
+    mixes_notations,
     parse_atom,
     parse_char,
     unescape,
@@ -169,6 +171,10 @@ class EdnReader:
         try:
             return build_map(items) if opener == "{" else build_set(items)
         except ValueError as error:
+            is_complete = opener != "{" or len(items) % 2 == 0
+            if is_complete and mixes_notations(items[::2] if opener == "{" else items):
+                # This is valid EDN. `NotationTable` rejects it in a value that is compared.
+                return {TAG_KEY: ["collection", [opener, *items]]}
             message = f"{error}: {self._excerpt(open_offset)}"
             raise self._syntax_error(open_offset, message) from None
 
@@ -188,7 +194,7 @@ class EdnReader:
         """Convert a word. A tag applies to the next form, and metadata (`^`) is discarded."""
         start = self._token_start
         try:
-            if atom[0] not in "#^" or atom in LITERALS:
+            if atom[0] not in "#^" or atom in LITERALS or atom.startswith("#'"):  # A var.
                 return parse_atom(atom)
             if atom == "^":
                 self._read_form(self._next_nested_token(start))

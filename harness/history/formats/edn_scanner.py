@@ -184,7 +184,7 @@ class EdnScanner:
     @cython.cfunc
     def _skip_tag(self, keep: bool) -> bool:
         """Advance past a tag such as `#inst`, and return whether there was one."""
-        if self._bytes[self.offset] != ord("#") or self._bytes[self.offset + 1] in b"{#_":
+        if self._bytes[self.offset] != ord("#") or self._bytes[self.offset + 1] in b"{#_'":
             return False
         if keep and self._bytes[self.offset + 1] == ord(":"):  # A namespace for the keys of a map.
             raise ValueError
@@ -341,7 +341,7 @@ def _parse_token(text: str) -> Any:
         return int(text)
     if not text.isprintable():  # It may contain whitespace.
         raise ValueError
-    if text[0] == "#" and text not in LITERALS:  # A discarded form, or a tag that starts with "##".
+    if text[0] == "#" and text not in LITERALS:  # A discarded form, a var, or a tag with "##".
         raise ValueError
     return parse_atom(text)
 

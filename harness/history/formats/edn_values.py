@@ -125,6 +125,15 @@ class NotationTable:
                     self._add(item, self.others)
 
 
+def mixes_notations(forms: list[Any]) -> bool:
+    """Return whether the forms have atoms that differ only in notation, such as `:a` and `"a"`."""
+    try:
+        NotationTable().add_entry({"value": dict(enumerate(forms))})
+    except ValueError:
+        return True
+    return False
+
+
 def strip_notation(form: Any) -> Any:
     """Convert the atoms in a parsed form to plain strings and floats."""
     if isinstance(form, (str, float)):

@@ -39,7 +39,13 @@ from weaklink.harness.history.formats.edn import loads
 from weaklink.harness.history.formats.edn_history import EntryBatch, iter_entry_batches
 from weaklink.harness.history.formats.edn_values import EdnKeyword, NotationTable, strip_notation
 from weaklink.harness.history.formats.otel_spans import SPANS_FILE_START, read_spans
-from weaklink.harness.history.formats.tabular import TableEvents, is_csv, is_read_only_txn, read_csv
+from weaklink.harness.history.formats.tabular import (
+    TableEvents,
+    blank_leading_comments,
+    is_csv,
+    is_read_only_txn,
+    read_csv,
+)
 from weaklink.harness.history.formats.text_encoding import to_utf8
 from weaklink.harness.history.history import (
     History,
@@ -146,7 +152,7 @@ def load_file(
     if path.is_char_device():  # Some devices never reach the end of input.
         raise UserError(f"{path}: is a device, not a history", code=ErrorCode.INVALID_HISTORY)
     try:
-        data = to_utf8(path.read_bytes())
+        data = blank_leading_comments(to_utf8(path.read_bytes()))
     except OSError as error:
         raise UserError(
             f"{path}: {error.strerror or error}", code=ErrorCode.INVALID_HISTORY
@@ -202,6 +208,7 @@ def _load_table(
         rows = list(zip(events.lines, map(_to_row, events), strict=True))
         history = _history_from_rows(rows, source, split_key)
     history.assumptions = events.list_assumptions()
+    history.possible_nulls = events.find_possible_nulls()
     values = mapping.settings.get("values", "")
     history.value_format = values if values in ("text", "json") else "cells"
     return history

@@ -15,6 +15,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import Context, Decimal
 from functools import lru_cache
+from itertools import chain
 from typing import Any
 from warnings import catch_warnings, simplefilter
 
@@ -23,9 +24,10 @@ import msgspec
 from weaklink.harness.history.formats.cell_kernels import convert_strings, parse_common_times
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
 
-_NULL_SPELLINGS = r",null,NULL,\N,nil,(nil),<nil>,None,undefined,nan,NaN,NaT,<NA>"
+_NULL_SPELLINGS = r"null,NULL,\N,nil,(nil),<nil>,None,undefined,nan,NaN,NaT,<NA>"
+NULL_WORDS = frozenset(_NULL_SPELLINGS.split(","))
 _BOOLEANS = {"True": True, "TRUE": True, "False": False, "FALSE": False}
-_LITERALS = dict.fromkeys(_NULL_SPELLINGS.split(",")) | _BOOLEANS
+_LITERALS = dict.fromkeys(["", *NULL_WORDS]) | _BOOLEANS
 _BOOLEAN_SPELLINGS = {"true": True, "t": True, "false": False, "f": False}
 NUMERIC_TIME = re.compile(r"-?\d{1,30}(?:\.\d*)?(?:[eE][-+]?\d\d?)?")
 _JSON_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?")
@@ -37,8 +39,11 @@ _NUMERAL_IN_TEXT = re.compile(r"(?<![\w.-])-?[0-9]++(?:\.[0-9]*+)?(?:[eE][-+]?[0
 _DIGITS_TO_ZERO = str.maketrans("123456789", "000000000")
 # A search for a pattern that starts with one fixed character is several times faster.
 _NUMERAL_MARKS = [("-", "-0"), *((mark, rf"[{mark}](?<=[0-9].)") for mark in ".eE")]
-# A Python list or dict of integers, None and simple strings, which two replacements turn into JSON.
-_SIMPLE_PYTHON_LITERAL = re.compile(r"(?:[-0-9,: \[\]{}]++|None|'[-a-z0-9_ ]*+')*+")
+# A Python list or dict that becomes JSON if its quotes and its three constants are replaced.
+_SIMPLE_PYTHON_LITERAL = re.compile(
+    r"(?:[-0-9.,: \[\]{}]*+(?:'[^'\\NTF]*+(?:(?!None|True|False)[NTF][^'\\NTF]*+)*+'"
+    r"|None|True|False|\Z))*+"
+)
 _POSTGRESQL_ARRAY = re.compile(r"\{[\w,.-]+\}")
 _INTEGER_ARRAY = re.compile(r"\{[0-9,]+\}")
 _JSON_COLLECTION_START = re.compile(r"""\[|\{\s*["'][^"']*["']\s*:""")
@@ -91,11 +96,15 @@ class TableDialect(msgspec.Struct):
         bare_texts: Texts that occur as whole cells. A quoted string with such a text has the value
             of that cell, because a set that is given the cell `1` may return `["1"]`.
         has_json_maps: Whether `{}` is an empty map instead of an empty PostgreSQL array.
+        quotes_strings: Whether the recorder quotes strings, so that cells have types.
+        plain_texts: Cells that are strings although they look like another value, such as `None`.
         unquoted_example: Set by the parser to a string that became another type, if any did.
     """
 
     bare_texts: Collection[str] = ()
     has_json_maps: bool = False
+    quotes_strings: bool = False
+    plain_texts: Collection[str] = ()
     unquoted_example: str = ""
 
 
@@ -104,19 +113,19 @@ def infer_dialect(columns: list[list[str]], arguments: Iterable[str]) -> TableDi
     texts = (text for column in columns for text in _iter_joined(column))
     if not any('"' in text or "'" in text or "{}" in text for text in texts):
         return TableDialect()
-    cells, arguments = set().union(*columns), set(arguments)
+    arguments = list(arguments)
     has_json_maps = (
-        "{}" in cells
-        and any(map(_JSON_COLLECTION_START.match, cells))
-        and not any(map(_POSTGRESQL_ARRAY.fullmatch, cells))
+        any("{}" in column for column in columns)
+        and any(map(_JSON_COLLECTION_START.match, chain(*columns)))
+        and not any(map(_POSTGRESQL_ARRAY.fullmatch, chain(*columns)))
     )
     if any(cell[-1] == '"' for cell in arguments if cell[:1] == '"'):
-        return TableDialect((), has_json_maps)  # The recorder quotes strings, so cells have types.
+        return TableDialect((), has_json_maps, quotes_strings=True)
     if any(map(_JSON_COLLECTION_START.match, arguments)):
         # The values have types, but a store may still return a whole document as a string.
         return TableDialect({cell for cell in arguments if cell[:1] in ("[", "{")}, has_json_maps)
-    missing = {word for word in _NULL_SPELLINGS.split(",") if not word or word not in arguments}
-    return TableDialect(cells - missing, has_json_maps)
+    missing = {"", *NULL_WORDS.difference(arguments)}
+    return TableDialect(set().union(*columns) - missing, has_json_maps)
 
 
 class CellParser:
@@ -140,6 +149,9 @@ class CellParser:
     ) -> None:
         self._dialect, self._parse_number = dialect, parse_number
         self._decode = msgspec.json.Decoder(float_hook=parse_number).decode
+        self._decode_python = msgspec.json.Decoder(
+            float_hook=lambda text: self._convert_literal(float(text))
+        ).decode
         self._unquote_quickly = lru_cache(_CACHE_SIZE)(self._unquote)
         self.parse_quickly = lru_cache(_CACHE_SIZE)(self._parse_with_shortcuts)
 
@@ -147,6 +159,8 @@ class CellParser:
         """Parse the text of a cell, or the attribute of a span. Raises RecursionError."""
         if not isinstance(cell, str):
             return self._convert_literal(cell)
+        if cell in self._dialect.plain_texts:
+            return cell
         if _JSON_NUMBER.fullmatch(cell):
             is_id = re.fullmatch(r"\d+[eE]\d+", cell)  # "12e3" may be a hex ID.
             return cell if is_id else self._parse_number(cell)
@@ -175,27 +189,33 @@ class CellParser:
             return value
         raise TypeError(f"a cell cannot contain {type(value).__name__}")
 
+    def _parse_word(self, word: str) -> Any:
+        return word if word in self._dialect.plain_texts else _WORDS.get(word, word)
+
     def _unquote(self, text: str) -> Any:
-        value = _WORDS.get(text, text) if _is_word(text) else self.parse(text)
+        value = self._parse_word(text) if _is_word(text) else self.parse(text)
         if not isinstance(value, str):
             self._dialect.unquoted_example = text
         return value
 
     def _parse_with_shortcuts(self, cell: str) -> Any:
-        first, text = cell[:1], cell
+        first, text, decode = cell[:1], cell, self._decode
         if first not in ("[", "{", '"') or cell == "{}":
             if "." in cell and _JSON_NUMBER.fullmatch(cell):
                 return self._parse_number(cell)
-            return _WORDS.get(cell, cell) if _is_word(cell) else self.parse(cell)
+            return self._parse_word(cell) if _is_word(cell) else self.parse(cell)
         if '"' not in cell:
-            if _INTEGER_ARRAY.fullmatch(cell):
+            if "'" in cell or (first == "[" and "e" in cell):  # Each constant ends with an "e".
+                if _SIMPLE_PYTHON_LITERAL.fullmatch(cell):
+                    text = cell.replace("'", '"').replace("None", "null")
+                    text = text.replace("True", "true").replace("False", "false")
+                    decode = self._decode_python
+            elif _INTEGER_ARRAY.fullmatch(cell):
                 text = f"[{cell[1:-1]}]"
             elif _POSTGRESQL_ARRAY.fullmatch(cell):
                 return [self.parse_quickly(item) for item in cell[1:-1].split(",") if item]
-            elif ("'" in cell or "None" in cell) and _SIMPLE_PYTHON_LITERAL.fullmatch(cell):
-                text = cell.replace("'", '"').replace("None", "null")
         try:
-            value = self._decode(text)
+            value = decode(text)
             return convert_strings(value, self._dialect.bare_texts, self._unquote_quickly)
         except JSON_DECODE_ERRORS:
             return self.parse(cell)

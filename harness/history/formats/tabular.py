@@ -30,6 +30,7 @@ from weaklink.harness.history.formats.column_mapping import (
 )
 from weaklink.harness.history.formats.span_nesting import SpanOperation, merge_nested_spans
 from weaklink.harness.history.formats.table_cells import (
+    NULL_WORDS,
     NUMERIC_TIME,
     CellParser,
     Numeral,
@@ -62,6 +63,9 @@ _TYPE_SYNONYMS = {
 }
 _READ_OPS = frozenset({"read", "get", "dequeue", "pop", "extract-min", "generate"})
 _VALUELESS_OPS = _READ_OPS | {"acquire", "release", "delete"}
+_STORING_OPS = frozenset(
+    {"write", "put", "cas", "add", "append", "enqueue", "push", "insert", "broadcast", "echo"}
+)
 _ARITHMETIC_OPS = frozenset({"increment", "transfer", "insert"})
 _TIME_ZONE = re.compile(r":\d\d(?:[.,]\d+)? ?[-+ZU]")
 _UNIT_SUFFIX = re.compile(r"_(s|ms|us|ns)$")
@@ -72,6 +76,9 @@ _EPOCH_TIMESTAMP_THRESHOLD = 10**17
 _DECIMAL_COMMA = re.compile(r"-?\d+,\d+")
 _PROCESS_NUMBER = re.compile(r"0|[1-9][0-9]{0,17}")
 _VALUE_FIELDS = "value", "output", "old"
+_BARE_WORD = re.compile(r"""[^\d"\[{]\D{0,20}""")
+_MAX_POSSIBLE_NULLS = 3  # Each costs another check of an invalid history.
+_LEADING_COMMENTS = re.compile(rb"(?:#[^\n{]*\n)+")
 
 
 class HistoryTable(Struct, frozen=True):
@@ -113,6 +120,14 @@ class HistoryTable(Struct, frozen=True):
 
 def _take(column: Sequence[Any], rows: Iterable[int]) -> list[Any]:
     return list(column) if rows == range(len(column)) else [column[row] for row in rows]
+
+
+def blank_leading_comments(data: bytes) -> bytes:
+    """Replace the comments before a CSV header, such as PowerShell's `#TYPE`, with empty lines."""
+    comments = _LEADING_COMMENTS.match(data)
+    if comments and is_csv(data[comments.end() :][:65536].decode(errors="replace")):
+        return b"\n" * comments[0].count(b"\n") + data[comments.end() :]
+    return data
 
 
 def is_csv(text: str) -> bool:
@@ -213,15 +228,22 @@ class TableEvents:
         self._has_span_columns = any(name.startswith("span.") for name in table.columns)
         self.field_columns: dict[str, str] = {}
         self._find_columns()
+        if null := mapping.settings.get("null"):
+            self._clear_cells(null)
+        self._has_null_read = False  # Set by iterating.
         self._text_numerals: dict[str, set[str]] = {}  # By key. See `_find_text_numerals`.
         self._note_columns()
         self._has_keys = not all(map(is_empty, chain(*self._present_columns("key"))))
         self._select_rows()
         self._fs: list[str] = self._map_rows(self._read_f, "f")
+        self._schedule_events()
+        is_inferred = mapping.settings.get("values") not in ("text", "json")
+        spaced_texts = self._restore_whitespace() if is_inferred else set()
         self._dialect = self._infer_dialect(self._fs)
+        if is_inferred:
+            self._dialect.plain_texts = spaced_texts | self._find_non_null_words()
         if "values" not in mapping.settings:
             self._find_text_numerals()
-        self._schedule_events()
         self._require_value_columns()
         if indeterminate := self._schedule.types.count(INFO):
             self.notes.append(
@@ -437,6 +459,70 @@ class TableEvents:
         arguments = compress(self._text_column("value"), sends_one_value)
         return infer_dialect(list(map(self._text_column, fields)), arguments)
 
+    def _clear_cells(self, text: str) -> None:
+        """Empty the cells that equal `text`, except in the columns of names."""
+        names = {self.field_columns.get(field) for field in ("f", "key", "process")}
+        for columns in (self.table.columns, self.table.unstripped):
+            for name in columns.keys() - names:
+                columns[name] = ["" if cell == text else cell for cell in columns[name]]
+
+    def _find_event_cells(self, cells: list[Any], type_: str, fs: Collection[str]) -> set[Any]:
+        """Return a column's distinct cells for the events of one type of the operations `fs`."""
+        rows = compress(self._schedule.rows, map(type_.__eq__, self._schedule.types))
+        return {str(cells[row]) for row in rows if self._fs[row] in fs}
+
+    def _restore_whitespace(self) -> set[str]:
+        """Restore the whitespace that is part of a value or a key, and return those cells."""
+        raw, names = self.table.unstripped, self.field_columns
+        fields = {field for field, name in names.items() if name in raw}
+        spaced = {field: {c for c in raw[names[field]] if c != c.strip()} for field in fields}
+        if not fields or any(map(spaced.get, ("f", "start", "end", "time"))):  # This is padding.
+            return set()
+        values = raw[names["value"]] if "value" in fields else self._column("value")
+        written = self._find_event_cells(values, INVOKE, set(self._fs) - _VALUELESS_OPS)
+        spellings = Counter(map(str.strip, written | {""}))
+        parse, restored = CellParser(TableDialect()).parse_quickly, set()
+        for field in fields & {*_VALUE_FIELDS, "key"}:
+            kept = {
+                cell
+                for cell in spaced[field]
+                if (text := cell.strip())[:1] not in ("[", "{", "(", '"')
+                and (parse(text) == text or (cell in written and spellings[text] > 1))
+            }
+            pairs = zip(raw[names[field]], self._column(field), strict=True)
+            self.table.columns[names[field]] = [a if a in kept else b for a, b in pairs]
+            restored |= kept
+        return restored
+
+    def _find_non_null_words(self) -> frozenset[str]:
+        """Return the NULL_WORDS that are text in this table."""
+        if "null" in self.mapping.settings:
+            return NULL_WORDS - {self.mapping.settings["null"]}
+        cells = self._text_column("value")
+        if self._dialect.quotes_strings or NULL_WORDS.isdisjoint(cells):
+            return frozenset()
+        words = NULL_WORDS & self._find_event_cells(cells, INVOKE, _STORING_OPS)
+        if words and ("output" in self.field_columns or "start" not in self.field_columns):
+            words -= self._find_event_cells(cells, INVOKE, _READ_OPS)  # A read has no argument.
+        self.notes += [
+            f"{word} was written: treating it as text (change this with --columns null={word})"
+            for word in sorted(words)
+        ]
+        return words
+
+    def find_possible_nulls(self) -> tuple[str, ...]:
+        """Return the words that were read as text, but may mean null. Call it after iterating."""
+        settings = self.mapping.settings
+        if self._has_null_read or "null" in settings or settings.get("values") in ("text", "json"):
+            return ()
+        counts = Counter(self._text_column("output" if "output" in self.field_columns else "value"))
+        parse = CellParser(TableDialect()).parse
+        words = {word for word in filter(_BARE_WORD.fullmatch, counts) if parse(word) == word}
+        if words:
+            words -= self._find_event_cells(self._column("value"), INVOKE, _STORING_OPS)
+        words |= NULL_WORDS.intersection(self._dialect.plain_texts)
+        return tuple(sorted(words, key=lambda word: (-counts[word], word))[:_MAX_POSSIBLE_NULLS])
+
     def _find_text_numerals(self) -> None:
         """Find the numerals that are labels instead of quantities, such as versions 1.1 and 1.10.
 
@@ -553,13 +639,25 @@ class TableEvents:
             )
         if (
             not self.unused_columns
-            or "output" in self.field_columns
+            or "output" in self.field_columns | self.mapping.settings
             or _READ_OPS.isdisjoint(self._fs)
         ):
             return
         reads = (value for _, _, _, type_, f, value, *_ in self if type_ == OK and f in _READ_OPS)
         if next(reads, UNSET) is None and all(value is None for value in reads):
-            raise self._table_error(f"no read has a value. Specify the column with {_OUTPUT_HINT}")
+            if names := list(filter(self._may_hold_results, self.unused_columns)):
+                raise self._table_error(
+                    f"no read has a value. If the results are in {' or '.join(names)}, use "
+                    f"{_OUTPUT_HINT}. If every read returned null, use --columns output= instead"
+                )
+
+    def _may_hold_results(self, name: str) -> bool:
+        """Return whether a column has data for reads, and at most a placeholder for invocations."""
+        cells, before = self.table.columns[name], set()
+        if "start" not in self.field_columns:
+            before = self._find_event_cells(cells, INVOKE, set(self._fs))
+        after = self._find_event_cells(cells, OK, {*_READ_OPS, ""}) - before
+        return len(before - NULL_WORDS - {""}) <= 1 and not all(map(is_null, after))
 
     # Building invocations and completions.
 
@@ -628,14 +726,22 @@ class TableEvents:
                     "--columns start=NAME,end=NAME. Available columns: "
                     f"{', '.join(self.column_names)}",
                 )
-            (call, value, result), error = pending.pop(process), errors[row]
+            (call, sent, result), error = pending.pop(process), errors[row]
+            value = sent
             if call != row:
                 f, value = f or fs[call], read_value(row) if type_ == OK else None
                 key, node = keys[call] if key is UNSET else key, node or nodes[call]
-            if type_ == OK and has_output:
-                type_, result = self._resolve_result(row, f, result, value, read_output(row))
-            elif type_ == OK:
-                result = result if value is None or f == "cas" else value
+            if type_ == OK and result is None and f in _READ_OPS:
+                result = read_output(row) if has_output else value
+                if has_output and value is not None:
+                    result = self._resolve_read_result(row, value, result)
+                self._has_null_read |= result is None
+            elif type_ == OK and (has_output or call != row):
+                output = read_output(row) if has_output else value
+                if call != row and output in (None, "OK", "ok") and value not in (None, sent):
+                    output = value
+                if has_output or not (has_old and f == "cas" and output == sent):
+                    type_, result = _interpret_output(f, result, output)
             elif self._has_span_columns and error is UNSET:
                 error = self._find_span_failure(row) or UNSET
             yield None, time, process, type_, f, result, error, key, node
@@ -655,25 +761,13 @@ class TableEvents:
             return self._row_error(row, f"{self.field_columns['f']} is empty")
         return self._row_error(row, f"this row has no {self.field_columns['key']}, but others do")
 
-    def _resolve_result(
-        self, row: int, f: str, argument: Any, value: Any, output: Any
-    ) -> tuple[str, Any]:
-        """Return the type and value of the completion for an ok row with the given cells."""
-        if f in _READ_OPS and argument is None:
-            return OK, self._resolve_read_result(row, value, output)
-        if output is None or output in ("OK", "ok"):
-            return OK, argument if value is None or f == "cas" else value
-        if f == "cas" and isinstance(swapped := parse_boolean(output), bool):
-            return OK if swapped else FAIL, argument
-        return OK, parse_boolean(output) if f == "contains" else output
-
     def _resolve_read_result(self, row: int, value: Any, output: Any) -> Any:
         """Choose the result of a read from its `value` and `output` cells.
 
         Raises:
             HistoryError: If they conflict and the user has not specified the output column.
         """
-        if value is None or self.mapping.settings.get("output"):
+        if self.mapping.settings.get("output"):
             return output
         if output is not None and not values_equal(output, value):
             both = f"{self.field_columns['value']} or {self.field_columns['output']}"
@@ -799,7 +893,9 @@ class TableEvents:
             except RecursionError:
                 raise self._row_error(row, "nested too deeply") from None
 
-        return read if self.table.is_spans else partial(read_common_cell, cells, read)
+        if self.table.is_spans or "null" in self._dialect.plain_texts:
+            return read
+        return partial(read_common_cell, cells, read)
 
     def _create_cell_parser(self, labels: Collection[str]) -> Callable[[Any], Any]:
         """Return a parser that keeps the numerals in `labels` as text."""
@@ -917,6 +1013,15 @@ class TableEvents:
                     "ISO 8601 time",
                 )
         return times
+
+
+def _interpret_output(f: str, argument: Any, output: Any) -> tuple[str, Any]:
+    """Return the type and value of the completion for an ok row that is not a read."""
+    if output in ("OK", "ok") and output != argument:  # An acknowledgment is not a result.
+        return OK, argument if f == "txn" else None
+    if f == "cas" and isinstance(swapped := parse_boolean(output), bool):
+        return (OK, None) if swapped else (FAIL, argument)
+    return OK, parse_boolean(output) if f == "contains" else output
 
 
 def _stored_parts(f: str, argument: Any) -> list[Any]:

@@ -305,3 +305,25 @@ def test_indeterminate_extraction_may_remove_either_similar_value(last: str) -> 
 def test_bank_read_that_lists_an_account_twice_does_not_pass() -> None:
     history = load_script([("read", None, [[A, 7], [B, 7]])], "jsonl", "1", "1")
     assert find_verdict("bank:7", history) == "unknown"
+
+
+@pytest.mark.parametrize("model", SCRIPTS)
+def test_null_output_in_a_table_gives_the_same_verdict_as_in_json(model: str) -> None:
+    for original in SCRIPTS[model]:
+        for i, (f, argument, _, *key) in enumerate(original):
+            script = [*original[:i], (f, argument, None, *key), *original[i + 1 :]]
+            history = load_script(script, "jsonl", "5", "5")
+            operations = write_history(script, "csv", "5", "5")
+            events = "process;type;f;key;value\n" + "".join(
+                f"0;{op.type};{op.f};{op.key or ''};{json.dumps(op.value)}\n" for op in history
+            )
+            for text in (operations, operations.replace(",null", ","), events):
+                table = load_text(text, "csv", is_columnar=False)
+                assert find_verdict(model, table) == find_verdict(model, history), text
+
+
+@pytest.mark.parametrize("form", ["#'a/b", '{:a 1 "a" 2}', '#{[:a] ["a"]}'])
+def test_any_edn_is_accepted_outside_of_compared_values(form: str) -> None:
+    text = f"""{{:value {form} :process :nemesis :type :info :f :start}}
+               {{:process 0 :type :invoke :error {form} :f :read}}"""
+    assert isinstance(load_text(text, "edn", is_columnar=True), History)

@@ -86,7 +86,7 @@ def test_csv_with_one_row_per_operation(delimiter: str, encoding: str) -> None:
 def test_csv_with_one_row_per_event() -> None:
     text = "time,process,event,f,key,value\n1,0,call,write,k,5\n3,0,ok,,,\n"
     history = load_text(text + "2,1,call,read,k,\n4,1,ok,read,k,5\n")
-    assert summarize_calls(history) == [("write", 5, "ok", 5), ("read", None, "ok", 5)]
+    assert summarize_calls(history) == [("write", 5, "ok", None), ("read", None, "ok", 5)]
     assert [(op.time, op.key) for op in history] == [(1, "k"), (2, "k"), (3, "k"), (4, "k")]
 
 
@@ -126,7 +126,7 @@ def test_column_mapping_is_the_same_inline_and_from_a_file() -> None:
     history = load_text(text, mapping)
     assert list(history) == list(load_text(text, "names"))
     assert summarize_calls(history) == [
-        ("write", 5, "ok", 5),
+        ("write", 5, "ok", None),
         ("cas", [5, 6], "fail", [5, 6]),
         ("write", 7, "info", 7),
         ("read", None, "ok", 5),
@@ -423,3 +423,59 @@ def test_transaction_key_does_not_make_a_value_a_label() -> None:
     table = 'op;value;start;end\ntxn;[["w", 1, 1.0]];1;2\ntxn;[["r", 1, 1]];3;4'
     history = load_text(table)
     assert [call.result[0][2] for call in history.calls] == [1, 1]
+
+
+@pytest.mark.parametrize(
+    ("rows", "model", "columns", "exit_code"),
+    [
+        ("echo,a,OK", "echo", "", 1),
+        ("generate,,a|generate,,a", "unique-ids", "", 1),
+        ("write,1,|read,,", "causal", "", 1),
+        ("echo,OK,OK", "echo", "", 0),
+        ("increment,1,|increment,1,OK|increment,1,3", "counter", "", 0),
+        ('cas,"[0,7]",true|read,,"[7,1]"', "versioned-register", "", 0),
+        ("read,,NA|write,1,", "register", "", 2),
+        ("read,,-|write,1,", "register", "", 2),
+        ("read,NA,NA|write,1,NA", "register", "null=NA", 0),
+        ("read,,NA|write,1,", "register", "null=", 1),
+        ("read,,null|write,1,", "register", "null=NA", 1),
+        ("read,,NA|write,1,", "register:NA", "", 0),
+        ("write,1,|read,,NA", "register", "", 1),
+        ("read,,|read,,NA", "register", "", 1),
+        ("read,,a|write,a,", "register", "", 1),
+        ("write,None,|read,,", "register", "", 1),
+        ("write,null,|read,,NULL", "register", "", 1),
+        ("write,None,|read,,", "register", "null=None", 0),
+        ("write,None,|read,,None", "register", "", 0),
+        ("read,,None|write,None,", "register", "", 2),
+        ("read,None,None|write,None,None", "register", "", 0),
+        ("write,a,|write,a ,|read,,a", "register", "", 1),
+        ("write,a,|write,a ,|read,,a ", "register", "", 0),
+        ("write,1,|write, 1,|read,,1", "register", "", 1),
+        ("write, ,|read,,", "register", "", 1),
+        ("write, 1,|read,,1", "register", "", 0),
+        ("write,a  ,|read ,,a", "register", "", 0),
+    ],
+)
+def test_outputs_nulls_and_whitespace(rows: str, model: str, columns: str, exit_code: int) -> None:
+    lines = (f"{row},{2 * i},{2 * i + 1}\n" for i, row in enumerate(rows.split("|")))
+    Path("h").write_text("op,input,output,start,end\n" + "".join(lines))
+    assert main(["check", "h", "--model", model, "--columns", columns]) == exit_code
+
+
+def test_ambiguous_null_is_reported_with_its_line_and_the_option() -> None:
+    result = check(load_text("op,value,start,end\nread,NA,1,2\nwrite,1,3,4"), "register")
+    assert "'NA' on line 2 means null" in str(result.message)
+    assert "--columns null=NA" in result.findings[0].remedy
+
+
+def test_unused_column_does_not_hide_a_lost_write() -> None:
+    events = "id,process,type,f,value\n0,0,call,write,1\n1,0,ok,,\n2,0,call,read,\n3,0,ok,read,"
+    operations = "id,op,value,start,end\n0,write,1,1,2\n1,read,,3,4"
+    for history in (load_text(events), load_text(operations, "output=")):
+        assert check(history, "register").verdict == "invalid"
+
+
+def test_malformed_operation_after_a_comment_is_reported_with_its_line() -> None:
+    history = load_text("#TYPE System.Foo\nop,input,output,start,end\ncontains,7,1,3,4")
+    assert str(check(history, "set").message).startswith("line 3: contains must return")
