@@ -13,9 +13,8 @@ from weaklink.checker.linearizability.encode.operations import Operation, classi
 from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model
 from weaklink.harness.history.values import value_key
 
-MAX_STEPS = (
-    1_000_000  # Of the model. The work can be the number of states times that of operations.
-)
+# Pruning can take one step of the model for each pair of a state and an operation.
+MAX_STEPS = 1_000_000
 
 
 def drop_irrelevant_ops(
