@@ -61,14 +61,14 @@ from weaklink.checker.base.violation import (
     zxid_edge,
 )
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.analysis.fault_intervals import FaultInterval, find_fault_intervals
 from weaklink.harness.base.durations import Nanos, format_duration, parse_duration
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import INFO
+from weaklink.harness.history.op import INFO, Op
 from weaklink.harness.history.values import value_key, values_equal
 
 TOKEN_REUSED = ConsistencyRule(
@@ -544,6 +544,7 @@ class LockProgressChecker:
         grace_period: The time allowed for recovery after a fault or a session expiry.
         allow_orphans: Also exempt sessions that their client abandoned because it could not tell
             whether its create succeeded. A client of a simple lock must not delete that znode.
+            Otherwise they are exempt only while that client is not waiting for the same lock.
     """
 
     name = "progress"
@@ -620,6 +621,7 @@ class LockProgressChecker:
                 self._grace_period,
                 allow_orphans=self._allow_orphans,
             )
+            exempt += self._find_unseen_orphan_spans(history, calls, waits)
             for tenure in by_key_name.get(value_key(key), ()):
                 exempt.append(
                     (
@@ -634,6 +636,39 @@ class LockProgressChecker:
             )
             waiters = [c for c, (a, b) in zip(calls, waits, strict=True) if a < end and b > start]
             yield key, (start, end), min(waiters or calls, key=lambda call: call.invoke.time)
+
+    def _find_unseen_orphan_spans(
+        self, history: History, acquires: Sequence[Call], waits: Sequence[Interval]
+    ) -> Iterator[Interval]:
+        """Yield the periods in which a lock may have an orphan that its creator cannot have seen.
+
+        The create of an abandoned session may take effect at any time until that session expires.
+        Its client sees the znode only by queuing behind it. `waits` has each acquire's interval.
+        """
+        faults = find_fault_intervals(history)
+        owners = {op.session: op.process for op in history.ops if op.is_client and op.session}
+        by_process = group_by(zip(acquires, waits, strict=True), lambda it: it[0].invoke.process)
+        for op in filter(_abandons_session, history.ops):
+            expiry = _find_expiry(op.time, faults, self._session_timeout, self._grace_period)
+            for process, own in by_process.items():
+                queued = [wait for _, wait in own]
+                may_own = owners.get(op.session, process) == process
+                if may_own and any(start <= op.time <= end for start, end in queued):
+                    yield from subtract_intervals([(op.time, expiry + self._grace_period)], queued)
+
+
+def _abandons_session(op: Op) -> bool:
+    return op.f == "session" and op.value == "closed"
+
+
+def _find_expiry(
+    last_contact: Nanos, faults: Sequence[FaultInterval], timeout: Nanos, grace_period: Nanos
+) -> Nanos:
+    expiry = last_contact + timeout
+    for fault in faults:
+        if last_contact <= fault.end and fault.start <= expiry:
+            expiry = max(expiry, fault.end + grace_period + timeout)
+    return expiry
 
 
 def find_exempt_spans(
@@ -657,13 +692,10 @@ def find_exempt_spans(
     spans = [(fault.start, fault.end + grace_period) for fault in faults]
     name = value_key(key)
     for op in history.ops:
-        abandoned = allow_orphans and op.f == "session" and op.value == "closed"
+        abandoned = allow_orphans and _abandons_session(op)
         crashed = op.is_client and op.type == INFO and value_key(op.key) == name
         if not abandoned and not crashed:
             continue
-        expiry = op.time + session_timeout
-        for fault in faults:
-            if op.time <= fault.end and fault.start <= expiry:
-                expiry = max(expiry, fault.end + grace_period + session_timeout)
+        expiry = _find_expiry(op.time, faults, session_timeout, grace_period)
         spans.append((op.time - session_timeout, expiry + grace_period))
     return merge_intervals(spans)

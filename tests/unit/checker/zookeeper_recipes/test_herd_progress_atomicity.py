@@ -138,6 +138,16 @@ def test_abandoned_session_allows_stall_only_with_orphans_option():
     assert run_checker(LockProgressChecker("4s"), session_closed, waiter).verdict == "invalid"
 
 
+def test_orphan_allows_stall_only_while_its_creator_is_not_queued():
+    abandoned = [
+        (5, "watch", "info", "session", "closed"),
+        *make_op(4, 9, 0, "acquire", outcome="fail"),
+    ]
+    for process, verdict in ((1, "valid"), (0, "invalid")):
+        waiter = make_op(10, 7 * SECOND_MS, process, "acquire", outcome="fail")
+        assert run_checker(LockProgressChecker("4s"), abandoned, waiter).verdict == verdict
+
+
 # Atomicity
 
 
