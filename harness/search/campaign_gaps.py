@@ -110,10 +110,12 @@ class CampaignEvidence:
         is_bundled = run.driver is DriverKind.SIM and not is_import_path(base.system.name)
         subject = base.system.name if is_bundled else base.name
         if faults := run.results.get("faults-applied"):
+            has_load = any(it.attempted_during_faults for it in run.evidence.operations.values())
             for package, counts in faults.data.items():
                 kind = package.partition(" ")[0]
-                self._attempted[subject, kind] += counts["scheduled"]
-                self._applied[subject, kind] += counts["installed"]
+                # A run that ended before the fault was due is an attempt too.
+                self._attempted[subject, kind] += max(1, counts["scheduled"])
+                self._applied[subject, kind] += counts["installed"] if has_load else 0
             for fault in base.nemesis if base.thresholds.all_faults_applied else ():
                 self._required_kinds.setdefault((subject, fault_kind(fault.name)), base)
             if run.exit_code != EXIT_FAILED:  # A failure may end a run before its first fault.
@@ -129,12 +131,16 @@ class CampaignEvidence:
         for subject, base in self._needs_faults.items():
             if subject not in faulted:
                 yield from _make_gap(
-                    base, GapCode.FAULTS_NOT_TESTED, f"no run of {subject} applied a fault"
+                    base,
+                    GapCode.FAULTS_NOT_TESTED,
+                    f"no run of {subject} applied a fault under load",
                 )
         for (subject, kind), base in self._required_kinds.items():
             attempts = self._attempted[subject, kind]
             if subject in faulted and attempts >= MIN_ATTEMPTS and not self._applied[subject, kind]:
-                message = f"none of {attempts:,} `{kind}` faults of {subject} was applied"
+                message = (
+                    f"none of {attempts:,} `{kind}` faults of {subject} was applied under load"
+                )
                 yield from _make_gap(base, GapCode.FAULTS_NOT_TESTED, message)
         for (subject, f), (base, counts) in self._outcomes.items():
             if not counts[OK] and counts.total() >= MIN_ATTEMPTS and not _is_optional(base, f):

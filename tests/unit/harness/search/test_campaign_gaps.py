@@ -5,11 +5,13 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.search.campaign_gaps import BasePlanVerdicts, CampaignEvidence
+from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import RunResult, compare_with_expected
 
 PASS = ""
@@ -23,9 +25,10 @@ def make_run(code: str) -> RunResult:
     )
 
 
-def make_run_with_data(check: str, data: dict[str, object]) -> RunResult:
+def make_run_with_data(check: str, data: dict[str, object], load: int = 1) -> RunResult:
     outcome = compare_with_expected(check, CheckResult(Verdict.VALID, None, data), {})
-    return replace(make_run(PASS), results={check: outcome})
+    evidence = RunEvidence(operations={"read": OperationCounts(attempted_during_faults=load)})
+    return replace(make_run(PASS), results={check: outcome}, evidence=evidence)
 
 
 @pytest.mark.parametrize(
@@ -79,15 +82,17 @@ def test_custom_operation_must_succeed_unless_it_is_optional(
     assert [gap.code for gap in evidence.find_gaps()] == ["operation-not-tested"] * is_gap
 
 
-@pytest.mark.parametrize(("applied", "is_gap"), [([0, 0], True), ([0, 1, 0], False)])
-def test_some_run_must_apply_a_fault(applied: list[int], is_gap: bool) -> None:
+@pytest.mark.parametrize(
+    ("applied", "load", "is_gap"), [([0, 0], 1, True), ([0, 1, 0], 1, False), ([1], 0, True)]
+)
+def test_some_run_must_apply_a_fault(applied: list[int], load: int, is_gap: bool) -> None:
     base = load_plan({"system": "toy", "workload": "register"})
     evidence = CampaignEvidence()
     for count in applied:
         evidence.add(
             base,
             make_run_with_data(
-                "faults-applied", {"kill": {"scheduled": count, "installed": count}}
+                "faults-applied", {"kill": {"scheduled": count, "installed": count}}, load
             ),
         )
     assert [gap.code for gap in evidence.find_gaps()] == ["faults-not-tested"] * is_gap
