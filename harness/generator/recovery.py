@@ -141,6 +141,7 @@ class ServiceCoverage(Struct, frozen=True):
         invoking_threads: The threads that invoked an operation.
         ok_threads: The threads that had an operation served.
         ok_count: The number of served operations.
+        invoked_fs: The types of operations that were invoked.
     """
 
     fs: frozenset[str] = frozenset()
@@ -148,6 +149,15 @@ class ServiceCoverage(Struct, frozen=True):
     invoking_threads: frozenset[int] = frozenset()
     ok_threads: frozenset[int] = frozenset()
     ok_count: int = 0
+    invoked_fs: frozenset[str] = frozenset()
+
+    def covers_types(self, other: ServiceCoverage) -> bool:
+        """Return whether the types of operations served in `other` were served in this period.
+
+        A type that the workload has not invoked again within `RECENT_OPS` is not awaited.
+        """
+        missing = other.fs - self.fs
+        return not missing or (self.ok_count >= RECENT_OPS and missing.isdisjoint(self.invoked_fs))
 
     def covers(self, other: ServiceCoverage) -> bool:
         """Return whether clients were served at least as well in this period as in `other`.
@@ -181,6 +191,7 @@ class UntilRecovered(Struct, frozen=True):
     timeout: Nanos
     is_served: Callable[[Op], bool]
     observer: RecoveryObserver | None = None
+    types_only: bool = False
     failure_rate: FailureRate = FailureRate()
     baseline: ServiceCoverage = ServiceCoverage()
     after_faults: ServiceCoverage = ServiceCoverage()
@@ -213,6 +224,8 @@ class UntilRecovered(Struct, frozen=True):
     def _has_recovered(self, now: Nanos) -> bool:
         if self.observer is not None and self.observer.needs_requests(now):
             return False
+        if self.types_only:
+            return self.after_faults.covers_types(self.baseline)
         return self.after_faults.covers(self.baseline) and self.failure_rate.is_back_to_baseline()
 
     def update(self, ctx: Context, event: Op) -> Generator:
@@ -225,10 +238,13 @@ class UntilRecovered(Struct, frozen=True):
         if event.process == NEMESIS:
             return replace(updated, is_before_faults=False)
         if event.type == INVOKE and self.deadline >= 0:
-            invoking = self.after_faults.invoking_threads | {ctx.thread_bit(event.process)}
-            return replace(
-                updated, after_faults=replace(self.after_faults, invoking_threads=invoking)
+            coverage = replace(
+                self.after_faults,
+                invoking_threads=self.after_faults.invoking_threads
+                | {ctx.thread_bit(event.process)},
+                invoked_fs=self.after_faults.invoked_fs | {event.f},
             )
+            return replace(updated, after_faults=coverage)
         if event.type == INVOKE or not event.is_client:
             return updated
         is_served = self.is_served(event)
@@ -258,6 +274,7 @@ def until_recovered(
     is_served: Callable[[Op], bool] = _is_ok,
     startup_timeout: Nanos = 0,
     observer: RecoveryObserver | None = None,
+    types_only: bool = False,
 ) -> Generator:
     """Run client `ops` concurrently with `faults`, and then until the system has recovered.
 
@@ -272,6 +289,7 @@ def until_recovered(
         startup_timeout: How long the faults wait at most for the first served request. If that
             request takes more than a second, their schedule counts from its completion.
         observer: Can keep the clients running for longer, up to `timeout`.
+        types_only: Whether one served operation of each type is enough.
 
     Returns:
         A generator of both kinds of operations.
@@ -279,4 +297,6 @@ def until_recovered(
     schedule = nemesis(to_generator(faults))
     if startup_timeout:
         schedule = AfterFirstResponse(schedule, startup_timeout, is_served)
-    return UntilRecovered(clients(to_generator(ops)), schedule, timeout, is_served, observer)
+    return UntilRecovered(
+        clients(to_generator(ops)), schedule, timeout, is_served, observer, types_only
+    )

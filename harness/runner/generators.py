@@ -30,8 +30,8 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
 
     Clients and faults run until the time limit. Then all faults are healed, and the final reads
     follow after the recovery time. If the `online` checker finds a violation, the run ends without
-    final reads. If nodes are processes, or if the workload has no final reads that could show a
-    recovery, clients continue until the system has recovered.
+    final reads. After the faults, clients continue until the system has recovered, unless the plan
+    lists the operations of simulated state machines.
 
     With `max_events`, reaching that limit counts as reaching the time limit, and the final reads
     are abandoned if the system serves none of them.
@@ -55,7 +55,7 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         return stoppable(until_event_limit(stage) if max_events else stage)
 
     runs_processes = select_driver(plan.driver, built.system).capabilities.runs_processes
-    if plan.nemesis and (runs_processes or (final_reads is None and plan.ops is None)):
+    if plan.nemesis and (runs_processes or plan.ops is None):
         limited = gen.time_limit(plan.time_limit, faults.generator)
         full_length = gen.concat(limited, gen.until(plan.time_limit))  # The faults may end early.
         nemesis = gen.concat(main_phase(full_length), faults.final_generator)
@@ -71,6 +71,8 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
             is_served=is_served,
             startup_timeout=SERVICE_TIMEOUT if awaits_startup else 0,
             observer=tracker if plan.has_custom_operations else None,
+            # Simulated runs must stay short, and their final reads examine the nodes and keys.
+            types_only=not runs_processes and final_reads is not None,
         )
         healing = []
     else:

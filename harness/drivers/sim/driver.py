@@ -62,8 +62,8 @@ from weaklink.harness.injection.quorum_guard import QuorumGuard
 _STATUS_INTERVAL = 8_192  # Events between two calls of `on_status`.
 _LIVELOCK_EVENTS = 100_000  # More events than this at a single instant count as a livelock.
 _FAULT_DURATION = 1 * MS  # From the invocation of a nemesis operation to its completion.
-_DUMP_RETRIES = 3
-_DUMP_RETRY_DELAY = 50 * MS
+_DUMP_RETRIES = 12
+_DUMP_RETRY_DELAY = 13 * MS  # A round delay could meet a periodic write every time.
 # The modules whose frames lie between the driver and a node's state machine in a traceback.
 _DRIVER_MODULES = ("weaklink.harness.drivers.sim.", "weaklink.harness.injection.")
 
