@@ -39,7 +39,7 @@ def test_invariant_violation_ends_the_run_and_reports_its_time() -> None:
     assert set(ending.node_states) == {"n1", "n2", "n3"}
 
 
-@pytest.mark.parametrize(("converges_after", "expected_dumps"), [(0, 1), (2, 3), (9, 4)])
+@pytest.mark.parametrize(("converges_after", "expected_dumps"), [(0, 1), (2, 3), (99, 13)])
 def test_diverged_nodes_are_dumped_again_a_bounded_number_of_times(
     converges_after: int, expected_dumps: int
 ) -> None:
@@ -64,7 +64,7 @@ def test_diverged_nodes_are_dumped_again_a_bounded_number_of_times(
     ending = simulate(scenario, system=system).driver_result
     assert set(dump_counts.values()) == {expected_dumps}
     assert len({dump.digest for dump in ending.node_states.values()}) == (
-        1 if converges_after < 9 else 3
+        1 if converges_after < 99 else 3
     )
 
 
