@@ -243,7 +243,8 @@ def test_program_rejecting_generated_settings_is_not_a_failure(
 
     monkeypatch.setattr(campaign, "_execute_task", fake_execute)
     Path("picky.yaml").write_text(PLAN_WITH_BATCH_FLAG)
-    assert main(["fuzz", "picky.yaml", "--max-time", "5s", "--seed", "0", "--jobs", "1"]) == code
+    arguments = ["fuzz", "picky.yaml", "--max-time", "5s", "--seed", "0", "--jobs", "1"]
+    assert main([*arguments, "--accept-gap", "faults-not-tested"]) == code  # The fake has none.
     assert capsys.readouterr().out.count(message) == 1
 
 

@@ -126,6 +126,7 @@ def test_campaign_without_time_for_a_plan_does_not_pass(
 ) -> None:
     Path("other.yaml").write_text(PLAN)
     arguments = [command, "plan.yaml", "other.yaml", "--max-time=1ns", "--seed=0", *ACCEPT]
+    arguments += ["--accept-gap", "faults-not-tested"]  # The only run ends before its fault.
     assert main([*arguments, "--junit-xml", "junit.xml"]) == 2
     main(["github"])
     for name in ("junit.xml", "summary.md", "results/index.html"):
