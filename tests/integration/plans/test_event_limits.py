@@ -94,5 +94,6 @@ def test_dead_cluster_fails_without_retrying_every_final_read(
         time_limit="3s",
         driver_options={"max_events": 10**6},
     )
-    assert result.exit_code == EXIT_FAILED and history.end_time < 60 * SECOND
+    # The workload and the final reads each wait 30 s for the system.
+    assert result.exit_code == EXIT_FAILED and history.end_time < 90 * SECOND
     assert result.results["availability"].has_code(FindingCode.SERVICE_STOPPED)
