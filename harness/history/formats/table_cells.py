@@ -119,9 +119,10 @@ def infer_dialect(columns: list[list[str]], arguments: Iterable[str]) -> TableDi
         and any(map(_JSON_COLLECTION_START.match, chain(*columns)))
         and not any(map(_POSTGRESQL_ARRAY.fullmatch, chain(*columns)))
     )
-    if any(cell[-1] == '"' for cell in arguments if cell[:1] == '"'):
+    parse = CellParser(TableDialect()).parse_quickly  # It returns plain text unchanged.
+    if any(parse(cell) != cell for cell in arguments if cell[:1] == '"'):
         return TableDialect((), has_json_maps, quotes_strings=True)
-    if any(map(_JSON_COLLECTION_START.match, arguments)):
+    if any(parse(cell) != cell for cell in filter(_JSON_COLLECTION_START.match, arguments)):
         # The values have types, but a store may still return a whole document as a string.
         return TableDialect({cell for cell in arguments if cell[:1] in ("[", "{")}, has_json_maps)
     missing = {"", *NULL_WORDS.difference(arguments)}

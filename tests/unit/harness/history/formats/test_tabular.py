@@ -452,6 +452,8 @@ def test_transaction_key_does_not_make_a_value_a_label() -> None:
         ("write,a,|write,a ,|read,,a", "register", "", 1),
         ("write,a,|write,a ,|read,,a ", "register", "", 0),
         ("write,1,|write, 1,|read,,1", "register", "", 1),
+        ('write,7,|cas,"[""7"",""b""]",|write,[draft] hi,', "cas-register", "", 0),
+        ('write,7,|cas,"[""7"",""b""]",|write,"""a"" or ""b""",', "cas-register", "", 0),
         ("write, ,|read,,", "register", "", 1),
         ("write, 1,|read,,1", "register", "", 0),
         ("write,a  ,|read ,,a", "register", "", 0),
