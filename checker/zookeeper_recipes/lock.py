@@ -652,7 +652,7 @@ class LockProgressChecker:
             expiry = _find_expiry(op.time, faults, self._session_timeout, self._grace_period)
             for process, own in by_process.items():
                 queued = [wait for _, wait in own]
-                may_own = owners.get(op.session, process) == process
+                may_own = owners.get(op.session or "", process) == process
                 if may_own and any(start <= op.time <= end for start, end in queued):
                     yield from subtract_intervals([(op.time, expiry + self._grace_period)], queued)
 

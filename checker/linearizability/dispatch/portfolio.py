@@ -97,7 +97,7 @@ def decide_key(
 def _search_set(
     model: Model, ops: OperationTable, meter: MemoryMeter, progress: SearchProgress
 ) -> KeyDecision:
-    """Search for a linearization of a set, in turns with a check of each element on its own."""
+    """Search for a linearization of a set, alternating with a check of each element."""
     projections = sets.find_element_violation(ops)
     with closing(_search_generic(model, ops, meter, progress)) as search:
         while not (verdict := _run_slice(search)):
