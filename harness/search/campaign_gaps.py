@@ -18,7 +18,7 @@ from weaklink.harness.runner.checkers import list_declared_operations
 from weaklink.harness.runner.validation import fault_kind
 from weaklink.harness.store.run_result import RunResult
 
-MIN_ATTEMPTS = 10  # Faults alone may well prevent fewer attempts from succeeding.
+MIN_ATTEMPTS = 10  # With fewer attempts, all may fail by chance.
 # Random faults can leave a correct system with too little evidence, or too hard a history.
 _EXPECTED_OF_RANDOM_PLANS = frozenset(
     {
@@ -90,7 +90,7 @@ class BasePlanVerdicts:
 
 
 class CampaignEvidence:
-    """Finds the evidence that every run that `fuzz` generated lacks.
+    """Finds the operations and faults that no run of a `fuzz` campaign tested.
 
     Generated plans have no `thresholds`, because their faults may block all progress. The campaign
     as a whole must still have seen each operation work, and have applied a fault. All plans of a
@@ -109,24 +109,27 @@ class CampaignEvidence:
         """Count the faults and outcomes of a run that was generated from `base`."""
         is_bundled = run.driver is DriverKind.SIM and not is_import_path(base.system.name)
         subject = base.system.name if is_bundled else base.name
-        if faults := run.results.get("faults-applied"):
-            has_load = any(it.attempted_during_faults for it in run.evidence.operations.values())
-            for package, counts in faults.data.items():
-                kind = package.partition(" ")[0]
-                # A run that ended before the fault was due is an attempt too.
-                self._attempted[subject, kind] += max(1, counts["scheduled"])
-                self._applied[subject, kind] += counts["installed"] if has_load else 0
-            for fault in base.nemesis if base.thresholds.all_faults_applied else ():
-                self._required_kinds.setdefault((subject, fault_kind(fault.name)), base)
-            if run.exit_code != EXIT_FAILED:  # A failure may end a run before its first fault.
-                self._needs_faults.setdefault(subject, base)
+        if "faults-applied" in run.results:
+            self._count_faults(subject, base, run)
         if base.thresholds.min_ok_ops == 0 or "stats" not in run.results:
             return
         for f, counts in run.results["stats"].data.get("by_f", {}).items():
             self._outcomes.setdefault((subject, f), (base, Counter()))[1].update(counts)
 
+    def _count_faults(self, subject: str, base: Plan, run: RunResult) -> None:
+        has_load = any(it.attempted_during_faults for it in run.evidence.operations.values())
+        for package, counts in run.results["faults-applied"].data.items():
+            kind = package.partition(" ")[0]
+            # A run that ended before the fault was due is an attempt too.
+            self._attempted[subject, kind] += max(1, counts["scheduled"])
+            self._applied[subject, kind] += counts["installed"] if has_load else 0
+        for fault in base.nemesis if base.thresholds.all_faults_applied else ():
+            self._required_kinds.setdefault((subject, fault_kind(fault.name)), base)
+        if run.exit_code != EXIT_FAILED:  # A failure may end a run before its first fault.
+            self._needs_faults.setdefault(subject, base)
+
     def find_gaps(self) -> Iterator[Gap]:
-        """Yield gaps for the faults that were never applied, and the operations never ok."""
+        """Yield gaps for faults that were never applied, and operations that never succeeded."""
         faulted = {subject for (subject, _), count in self._applied.items() if count}
         for subject, base in self._needs_faults.items():
             if subject not in faulted:
