@@ -18,6 +18,7 @@ from weaklink.harness.history.op import WATCH, Op, observation
 
 STEP_F = "step"
 STEP_TRIGGER_PREFIX = "step "
+DELIVERY_PREFIX = "deliver "  # Starts the label of a message that a server pushes to its client.
 DISK = "disk"  # The receiver of a sync or rename.
 
 

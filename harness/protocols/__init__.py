@@ -1,0 +1,1 @@
+"""Decoders of wire protocols, which turn the bytes of a connection into labeled requests."""

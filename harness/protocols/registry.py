@@ -1,0 +1,7 @@
+"""The protocols that the interceptor decodes."""
+
+from __future__ import annotations
+
+from weaklink.harness.protocols.decoder import Decoder
+
+DECODERS: tuple[type[Decoder], ...] = ()
