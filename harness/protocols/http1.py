@@ -26,7 +26,6 @@ from weaklink.harness.protocols.decoder import (
 )
 from weaklink.harness.protocols.http_semantics import (
     IDEMPOTENCY_HEADERS,
-    INJECTED_BODY,
     STATUS_ERRORS,
     Headers,
     describe_request,
@@ -35,6 +34,7 @@ from weaklink.harness.protocols.http_semantics import (
 
 _CHUNKED, _UNTIL_EOF = -1, -2  # In place of the length of a body.
 _MALFORMED = "an HTTP message is malformed"
+_INJECTED_BODY = b'{"error": "injected by Weaklink"}\n'
 _EXTENSION_METHODS = "PROPFIND", "PROPPATCH", "MKCOL", "COPY", "MOVE", "REPORT", "PURGE", "QUERY"
 _METHOD_PREFIXES = [f"{method} ".encode() for method in (*HTTPMethod, *_EXTENSION_METHODS)]
 _REQUEST_LINE = re.compile(rb"[\r\n]*+([A-Z_-]++) ([^\0- ]++) HTTP/1\.[01]\r?\n")
@@ -183,7 +183,7 @@ class Http1Decoder(Decoder):
             client.drop(length)
             yield 0
         rejection.unsent += _format_head(status, is_for_client=self.observer.is_from_clients)
-        rejection.unsent += b"" if method == "HEAD" else INJECTED_BODY
+        rejection.unsent += b"" if method == "HEAD" else _INJECTED_BODY
         rejection.is_complete = True
         self._send_rejection(rejection)
         while True:
@@ -269,6 +269,11 @@ def _pass_chunks(buffer: bytearray, offset: int, consume: Callable[[int], None])
 
 def _format_head(status: int, *, is_for_client: bool) -> bytes:
     reason = next((known.phrase for known in HTTPStatus if known == status), "Error")
-    headers = make_injected_headers(status, is_for_client=is_for_client) | {"connection": "close"}
+    headers = {
+        "content-type": "application/json",
+        "content-length": len(_INJECTED_BODY),
+        "connection": "close",
+        **make_injected_headers(status, is_for_client=is_for_client),
+    }
     fields = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
     return f"HTTP/1.1 {status} {reason}\r\n{fields}\r\n".encode()

@@ -18,7 +18,6 @@ from weaklink.harness.protocols.labels import MAX_LABEL_LENGTH, mask_identifiers
 Headers = Mapping[bytes, bytes]  # The names are in lower case.
 
 STATUS_ERRORS = {"503": ErrorScope.PERIOD, "429": ErrorScope.PERIOD}
-INJECTED_BODY = b'{"error": "injected by Weaklink"}\n'
 IDEMPOTENCY_HEADERS = frozenset((b"idempotency-key", b"x-idempotency-key", b"idempotence-key"))
 _READ_METHODS = frozenset(("GET", "HEAD", "OPTIONS"))
 _IDEMPOTENT_METHODS = _READ_METHODS | {"PUT", "DELETE"}
@@ -56,10 +55,8 @@ def describe_request(method: str, target: str, headers: Headers, json_body: byte
 
 
 def make_injected_headers(status: int, *, is_for_client: bool) -> dict[str, str]:
-    """Return the headers of an injected response whose body is INJECTED_BODY."""
-    headers = {"content-type": "application/json", "content-length": str(len(INJECTED_BODY))}
-    if status == HTTPStatus.TOO_MANY_REQUESTS:
-        headers["retry-after"] = "1"
+    """Return the headers of an injected response, other than those about its body."""
+    headers = {"retry-after": "1"} if status == HTTPStatus.TOO_MANY_REQUESTS else {}
     if is_for_client:
         headers[INJECTED_RESPONSE_HEADER] = "true"
     return headers

@@ -2,12 +2,31 @@
 
 from __future__ import annotations
 
+import functools
 import re
 
 MAX_LABEL_LENGTH = 100
-_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
-_TEMPORARY_NAME = re.compile(r"(?<=tmp)[a-z0-9_]{8}(?![^\W_])")  # From Python's `tempfile`.
-_IDENTIFIER = re.compile(r"(?<![^\W_])(?!v\d\b)[^\W_]*\d[^\W_]*")
+# The forms of values, in the order in which they are masked. Each comes with text that all its
+# matches contain, because looking for that is much faster than the pattern.
+_VALUE_FORMS = (
+    ("@", re.compile(r"(?<=//)[^/\s]+(?=@)")),  # The user and password in a URL.
+    ("@", re.compile(r"(?<![\w.+%'-])[\w.+%'-]++@[\w-]+(\.[\w-]+)+")),  # An email address.
+    ("%", re.compile(r"(?<![^/:=\s])[^/:=\s]*?%[0-9A-Fa-f]{2}[^/:\s]*")),  # Percent-encoded text.
+    ("eyJ", re.compile(r"(?<![^\W_])eyJ[\w.+=-]{8,}")),  # JSON in Base64, such as a JWT.
+    (
+        "=",
+        re.compile(r"((?<=:)[A-Za-z0-9+/]{6,}+|(?<![\w+-])[\w+-]{6,}+)==?(?![^/:\s])"),
+    ),  # Base64.
+    ("-", re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)),  # A UUID.
+    ("tmp", re.compile(r"(?<=tmp)[a-z0-9_]{8}(?![^\W_])")),  # From Python's `tempfile`.
+)
+_MIN_TOKEN_LENGTH = 20
+_LONG_NAME = re.compile(rf"[A-Za-z0-9_+-]{{{_MIN_TOKEN_LENGTH},}}")
+_AFFIX = r"(?:[a-z]{2,}|[A-Z][a-z]{3,}|[A-Z]{4,})(?:[A-Z][a-z]{3,})*"
+_AFFIXED_NAME = re.compile(rf"((?:{_AFFIX}[_-])*+)(.*?)((?:[_-](?=.{{3}}){_AFFIX}){{0,5}})")
+_WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+")
+_MIXED_CASE = re.compile(r"[a-z]\d*[A-Z]")
+_WORD_WITH_DIGIT = re.compile(r"(?<![^\W_])(?!v\d\b)[^\W_\d]*+\d[^\W_]*")
 
 
 def mask_identifiers(text: str) -> str:
@@ -16,8 +35,32 @@ def mask_identifiers(text: str) -> str:
     >>> mask_identifiers("/v1/orders/17/items/ch_3a9"), mask_identifiers("{queue}:a1")
     ('/v1/orders/*/items/ch_*', '(queue):*')
     """
-    masked = text[: 10 * MAX_LABEL_LENGTH]
-    for pattern in (_UUID, _TEMPORARY_NAME, _IDENTIFIER):
-        masked = pattern.sub("*", masked)
-    masked = masked.replace("{", "(").replace("}", ")")  # A plan expands braces.
-    return "".join(char if char.isprintable() else "?" for char in masked[:MAX_LABEL_LENGTH])
+    return _mask_prefix(text[: 10 * MAX_LABEL_LENGTH])
+
+
+@functools.lru_cache(maxsize=1024)
+def _mask_prefix(text: str) -> str:
+    for marker, pattern in _VALUE_FORMS:
+        if marker in text:
+            text = pattern.sub("*", text)
+    if not text.islower():
+        text = _LONG_NAME.sub(_mask_random_token, text)
+    text = _WORD_WITH_DIGIT.sub("*", text)[:MAX_LABEL_LENGTH]
+    text = text.replace("{", "(").replace("}", ")")  # A plan expands braces.
+    if text.isprintable():
+        return text
+    return "".join(char if char.isprintable() else "?" for char in text)
+
+
+def _mask_random_token(name: re.Match[str]) -> str:
+    """Mask Base64 without padding, but keep the words around it, as in "session_*_lock".
+
+    Its case changes about every two characters. The words of a name in camel case are longer.
+    """
+    parts = _AFFIXED_NAME.fullmatch(name[0])
+    assert parts is not None
+    prefix, token, suffix = parts.groups()
+    words = _WORD.findall(token)
+    has_short_words = sum(map(len, words)) < 3 * len(words)
+    is_random = len(token) >= _MIN_TOKEN_LENGTH and has_short_words and _MIXED_CASE.search(token)
+    return f"{prefix}*{suffix}" if is_random else name[0]
