@@ -1,0 +1,321 @@
+"""Decode RESP2 and RESP3, the protocols of Redis and Valkey.
+
+To inject an error, the decoder sends the server a substitute with the same consequences, and
+replaces the reply. The server thus keeps the replies in order, and aborts an open transaction.
+See https://redis.io/docs/latest/develop/reference/protocol-spec/.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Callable, Generator, Mapping
+from typing import ClassVar
+
+from msgspec import Struct
+
+from weaklink.harness.contracts.steps import DELIVERY_PREFIX, StepKind
+from weaklink.harness.protocols.decoder import (
+    MAX_PREFIX_BYTES,
+    MAX_TABLE_SIZE,
+    Decoder,
+    ErrorScope,
+    Reader,
+    Request,
+    RequestObserver,
+    Stream,
+    UndecodableError,
+)
+from weaklink.harness.protocols.redis_commands import (
+    LOADING,
+    READ_ONLY,
+    SAME_ON_REPLICA,
+    SCRIPTS,
+    SUBSCRIPTIONS,
+    WRITES,
+    RedisCommand,
+    describe_command,
+    mask_word,
+)
+
+_MAX_TRANSACTION_LABELS = 3
+_MALFORMED = "a Redis message is malformed"
+_FIRST_COMMAND = re.compile(rb"\*\d{1,9}\r\n\$")
+_FIRST_COMMAND_START = re.compile(rb"\*\d{0,9}\r?\n?")
+_ERROR_CODE = re.compile(rb"-([A-Z]{1,20})\b")
+_TYPES, _STRINGS, _LISTS, _MAPS = b"$*+-:_,#(=!~>%|", b"$=!", b"*~>", b"%|"
+_ARRAY, _PUSH, _ATTRIBUTES, _ERROR = b"*>|-"
+_NIL = (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
+_EMPTY = (*_NIL, b"*0\r\n", b"~0\r\n", b"%0\r\n", b"-NOSCRIPT")
+_UNKNOWN_COMMAND, _DISCARD = b"*1\r\n$8\r\nWEAKLINK\r\n", b"*1\r\n$7\r\nDISCARD\r\n"
+_MESSAGES = {
+    READ_ONLY: b"READONLY You can't write against a read only replica.",
+    LOADING: b"LOADING Redis is loading the dataset in memory",
+}
+_SCRIPT_MESSAGES = {  # What EVAL_RO says, and what EVAL says on a replica.
+    b"ERR Write commands are not allowed from read-only scripts.": _MESSAGES[READ_ONLY],
+    b"ERR Can not execute a script with write flag using *_ro command.": (
+        b"READONLY Can not run script with write flag on readonly replica"
+    ),
+}
+
+
+class _ArrayHead(Struct):
+    """The first elements of an array, their end in the buffer, and the number of further ones."""
+
+    words: list[bytes]
+    end: int
+    remaining: int
+
+
+class _PendingCommand(Struct):
+    """A command that awaits its reply.
+
+    Attributes:
+        request: None if the reply is not reported.
+        arguments: Their number. The server confirms each argument of SUBSCRIBE separately.
+        replacement: What the client receives instead of the reply. b"" closes the connection.
+    """
+
+    name: bytes
+    request: Request | None
+    arguments: int
+    replacement: bytes | None = None
+
+
+class _Transaction:
+    """The summary of the commands since MULTI, which names the most important ones."""
+
+    def __init__(self) -> None:
+        self._labels: dict[StepKind, list[str]] = {}
+        self._errors = set[str]()
+
+    def add(self, name: bytes, command: RedisCommand) -> None:
+        labels = self._labels.setdefault(command.kind, [])
+        if len(labels) < _MAX_TRANSACTION_LABELS and command.label not in labels:
+            labels.append(command.label)
+        # A replica does not refuse EXEC because of a script, which may never write.
+        self._errors.update((LOADING,) if name in SCRIPTS else command.errors)
+
+    def describe(self) -> Request:
+        kind = next(kind for kind in StepKind if kind in self._labels)
+        return Request(", ".join(self._labels[kind]), kind, sorted(self._errors))
+
+
+class RedisDecoder(Decoder):
+    """Decodes Redis. Each command is a request, except that a transaction is one, at its EXEC."""
+
+    name = "redis"
+    errors: ClassVar[Mapping[str, ErrorScope]] = {
+        READ_ONLY: ErrorScope.CONNECTION,
+        LOADING: ErrorScope.PERIOD,
+    }
+    is_datastore = True
+
+    def __init__(self, client: Stream, server: Stream, observer: RequestObserver) -> None:
+        super().__init__(client, server, observer)
+        self._pending = deque[_PendingCommand]()
+        self._transaction: _Transaction | None = None
+        self._subscriptions: dict[bytes, int] = {}  # By the command's prefix: none, P or S.
+        self._arrays_are_pushed = self._is_read_only = False
+
+    @staticmethod
+    def detect(from_client: bytes, from_server: bytes) -> bool | None:
+        if _FIRST_COMMAND_START.fullmatch(from_client):
+            return None
+        return bool(_FIRST_COMMAND.match(from_client))
+
+    def read_client(self) -> Reader:
+        client = self.client
+        while True:
+            yield 1
+            if client.buffer[0] != _ARRAY:
+                raise UndecodableError("a Redis command is inline or malformed")
+            head = yield from _read_array_head(client.buffer)
+            is_forwarded = not head.words or self._start_command(head)
+            consume = client.forward if is_forwarded else client.drop
+            yield from _pass_values(client.buffer, head.end, head.remaining, consume)
+
+    def _start_command(self, head: _ArrayHead) -> bool:
+        """Report a command, and return whether to forward it."""
+        name = head.words[0].upper()
+        self._check_decodable(name, head.words)
+        request = self._make_request(name, describe_command(name, head.words))
+        error = self.observer.on_request(request) if request else ""
+        arguments = len(head.words) + head.remaining - 1
+        self._pending.append(
+            pending := _PendingCommand(name, None if error else request, arguments)
+        )
+        self._is_read_only |= error == READ_ONLY
+        if not error and (not self._is_read_only or name in SAME_ON_REPLICA):
+            return True
+        if name in SCRIPTS and error != LOADING:
+            self._forbid_script_writes(name, head)
+            return True
+        if error or name in WRITES:
+            prefix = b"EXECABORT Transaction discarded because of: " if name == b"EXEC" else b""
+            pending.replacement = b"-%b%b\r\n" % (prefix, _MESSAGES[error or READ_ONLY])
+        else:  # A replica's reply cannot be imitated, but a failover may also close connections.
+            pending.replacement = b""
+        self.client.inject(_DISCARD if name == b"EXEC" else _UNKNOWN_COMMAND)
+        return False
+
+    def _check_decodable(self, name: bytes, words: list[bytes]) -> None:
+        if name in (b"MONITOR", b"SYNC", b"PSYNC"):
+            raise UndecodableError(f"the stream after Redis's {name.decode()} is not decoded")
+        if name == b"CLIENT" and b" ".join(words[1:]).upper() in (b"REPLY OFF", b"REPLY SKIP"):
+            raise UndecodableError("Redis replies are turned off; avoid CLIENT REPLY in tests")
+        if self._transaction and name in SUBSCRIPTIONS:
+            raise UndecodableError("a Redis transaction changes subscriptions")
+        if len(self._pending) >= MAX_TABLE_SIZE:
+            raise UndecodableError("a Redis pipeline is too long")
+
+    def _make_request(self, name: bytes, command: RedisCommand) -> Request | None:
+        if name == b"MULTI":
+            self._transaction = self._transaction or _Transaction()
+        elif name in (b"DISCARD", b"RESET"):
+            self._transaction = None
+        if not (transaction := self._transaction):
+            return Request(*command)
+        transaction.add(name, command)
+        if name != b"EXEC":
+            return None
+        self._transaction = None
+        return transaction.describe()
+
+    def _forbid_script_writes(self, name: bytes, head: _ArrayHead) -> None:
+        """Turn EVAL into EVAL_RO, which runs a script until its first write, as a replica does."""
+        size = self.client.buffer.index(head.words[0]) + len(name)
+        name = name.removesuffix(b"_RO") + b"_RO"
+        self.client.drop(size)
+        self.client.inject(
+            b"*%d\r\n$%d\r\n%b" % (len(head.words) + head.remaining, len(name), name)
+        )
+        head.end -= size
+
+    def read_server(self) -> Reader:
+        server, buffer = self.server, self.server.buffer
+        while True:
+            yield 1
+            line_end = yield from _read_line(buffer, 0)
+            request = None
+            is_subscribing = self._pending and self._pending[0].name in SUBSCRIPTIONS
+            is_array_pushed = self._arrays_are_pushed or is_subscribing
+            if buffer[0] == _PUSH or (buffer[0] == _ARRAY and is_array_pushed):
+                request = self._start_push((yield from _read_array_head(buffer)).words)
+            elif self._pending and self._pending[0].replacement is not None:
+                server.drop(line_end)
+                if replacement := self._pending.popleft().replacement:
+                    server.inject(replacement)
+                else:
+                    self.observer.close()
+                continue
+            elif self._pending:
+                request = self._start_reply()
+            edit = self._translate_script_error if self._is_read_only else None
+            yield from _pass_values(buffer, 0, 1, server.forward, edit)
+            if request:
+                yield 0
+                self.observer.on_reply_end(request)
+
+    def _start_reply(self) -> Request | None:
+        pending, buffer = self._pending.popleft(), self.server.buffer
+        if pending.name == b"RESET" and buffer[0] != _ERROR:
+            self._subscriptions, self._arrays_are_pushed = {}, False
+        if request := pending.request:
+            is_empty = buffer.startswith(_EMPTY)
+            if pending.name in SCRIPTS and buffer.startswith(_NIL):
+                # The script may have written and returned nothing, or it may be an idle poll. As a
+                # separate step, this reply gets its faults without diverting those of the others.
+                request.label, is_empty = f"{request.label} returning nil", False
+            status = code[1].decode() if (code := _ERROR_CODE.match(buffer)) else ""
+            self.observer.on_reply(request, status=status, is_empty=is_empty)
+        return request
+
+    def _start_push(self, words: list[bytes]) -> Request | None:
+        name, is_array = words[0].upper(), self.server.buffer[0] == _ARRAY
+        if name in (b"MESSAGE", b"PMESSAGE", b"SMESSAGE"):
+            channel = words[2 if name == b"PMESSAGE" else 1]
+            delivery = Request(DELIVERY_PREFIX + mask_word(channel), StepKind.WRITE)
+            self.observer.on_reply(delivery)
+            return delivery
+        if name not in SUBSCRIPTIONS:  # The reply to PING, or the invalidation of a cached key.
+            return self._start_reply() if is_array else None
+        group = name.removesuffix(b"SUBSCRIBE").removesuffix(b"UN")
+        counts = self._subscriptions  # The server reports the sum of channels and patterns.
+        others = 0 if group == b"S" else counts.get(b"" if group else b"P", 0)
+        counts[group] = int(words[2]) - others
+        self._arrays_are_pushed = is_array and any(counts.values())
+        if not self._pending or (pending := self._pending[0]).name != name:
+            return None
+        pending.arguments -= 1  # Without arguments, UNSUBSCRIBE ends all subscriptions.
+        is_last = pending.arguments == 0 or (pending.arguments < 0 and not counts[group])
+        return self._start_reply() if is_last else None
+
+    def _translate_script_error(self, line: bytearray) -> bytearray:
+        if line.startswith(b"-ERR unknown command"):  # EVAL_RO needs Redis 7.
+            self.observer.close()
+        for message, translation in _SCRIPT_MESSAGES.items():
+            line = line.replace(message, translation)
+        return line
+
+
+def _read_line(buffer: bytearray, start: int) -> Generator[int, None, int]:
+    """Wait for the first line of the value at `start`, and return its end."""
+    searched = start
+    if len(buffer) <= start:
+        yield start + 1
+    if buffer[start] not in _TYPES:
+        raise UndecodableError(_MALFORMED)
+    while not (end := buffer.find(b"\n", searched) + 1):
+        searched = len(buffer)
+        yield searched + 1
+    return end
+
+
+def _read_array_head(buffer: bytearray) -> Generator[int, None, _ArrayHead]:
+    """Read an array's leading scalars, as far as they lie within MAX_PREFIX_BYTES."""
+    offset = yield from _read_line(buffer, 0)
+    remaining, words = int(buffer[1:offset]), []
+    while remaining > 0 and offset < MAX_PREFIX_BYTES:
+        end = buffer.find(b"\n", offset) + 1 or (yield from _read_line(buffer, offset))
+        tag, word = buffer[offset], buffer[offset + 1 : end - 2]
+        if tag in _STRINGS and (size := int(word)) >= 0:
+            if len(buffer) < (needed := min(end + size + 2, MAX_PREFIX_BYTES)):
+                yield needed
+            word = buffer[end : min(end + size, needed)]
+            end += size + 2
+        elif tag in _LISTS or tag in _MAPS:
+            break
+        words.append(bytes(word))
+        offset, remaining = end, remaining - 1
+    return _ArrayHead(words, offset, remaining)
+
+
+def _pass_values(
+    buffer: bytearray,
+    offset: int,
+    count: int,
+    consume: Callable[[int], None],
+    edit_error: Callable[[bytearray], bytearray] | None = None,
+) -> Reader:
+    """Forward or drop `offset` bytes and `count` values after them. The caller must yield next."""
+    is_nested = False
+    while count > 0:
+        if not (end := buffer.find(b"\n", offset) + 1):
+            consume(offset)
+            offset, end = 0, (yield from _read_line(buffer, 0))
+        tag = buffer[offset]
+        if tag in _STRINGS:
+            size = int(buffer[offset + 1 : end])
+            end += size + 2 if size >= 0 else 0
+        elif tag in _LISTS or tag in _MAPS:
+            count += max(0, int(buffer[offset + 1 : end])) * (2 if tag in _MAPS else 1)
+            count += tag == _ATTRIBUTES or (tag == _PUSH and is_nested)  # Neither is an element.
+        elif tag == _ERROR and edit_error:
+            buffer[offset:end] = line = edit_error(buffer[offset:end])
+            end = offset + len(line)
+        elif tag not in _TYPES:
+            raise UndecodableError(_MALFORMED)
+        offset, count, is_nested = end, count - 1, True
+    consume(offset)
