@@ -5,10 +5,12 @@ from __future__ import annotations
 from weaklink.harness.protocols.decoder import Decoder
 from weaklink.harness.protocols.http1 import Http1Decoder
 from weaklink.harness.protocols.http2 import Http2Decoder
+from weaklink.harness.protocols.postgres import PostgresDecoder
 from weaklink.harness.protocols.redis import RedisDecoder
 
 DECODERS: tuple[type[Decoder], ...] = (
     Http1Decoder,
     Http2Decoder,
+    PostgresDecoder,
     RedisDecoder,
 )
