@@ -195,7 +195,7 @@ class PostgresDecoder(Decoder):
             reply.completed += 1
             if is_empty:
                 self._session.discount_write(statement)
-            elif reply.request and statement.kind is StepKind.SETUP:
+            elif reply.request and statement.kind is StepKind.SETUP and tag != b"COMMIT\0":
                 is_empty = reply.request.kind is not StepKind.SETUP  # The other statements decide.
         if not is_empty or reply.completed == len(reply.statements):
             self._report_reply(is_empty=is_empty)

@@ -92,3 +92,9 @@ def test_accepted_encryption_is_reported_with_a_remedy() -> None:
     transcript = Transcript().feed([(True, SSL_REQUEST), (False, b"S")])
     assert "sslmode=disable" in transcript.connection.stop_reason
     assert transcript.to_client == b"S"
+
+
+def test_reply_to_a_commit_is_not_empty() -> None:
+    first = message("C", "BEGIN") + message("C", "DELETE 1") + IN_TRANSACTION
+    turns = message("Q", "begin; delete from a"), first, message("Q", "end"), message("C", "COMMIT")
+    assert converse(*turns).events[-1] == ("reply", "COMMIT of DELETE FROM a", "", False)
