@@ -46,7 +46,7 @@ def draw_plan(path: Path, rng: random.Random) -> dict[str, Any]:
             for name in ("kill", "pause", "restart")
         ),
         {"fault": "partition", "targets": "api", "clients": True},
-        {"fault": "http", "targets": "api", "effect": rng.choice(["status", "lose-response"])},
+        {"fault": "http", "targets": "api", "effect": rng.choice(["error", "lose-reply"])},
     ]
     schedule = {"at": f"{rng.randint(1000, 2500)}ms", "duration": f"{rng.randint(1000, 2500)}ms"}
     return plan | {"nemesis": rng.choice(faults) | schedule, "rate": 8, "time_limit": "6s"}

@@ -19,7 +19,7 @@ from weaklink.harness.contracts.nemesis import (
     DisruptRequests,
     HealLinks,
 )
-from weaklink.harness.contracts.request_faults import RequestEffect
+from weaklink.harness.contracts.steps import REPEATABLE_EFFECTS, StepEffect
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import target
@@ -30,6 +30,7 @@ DEFAULT_STATUS, DEFAULT_DELAY = 503, SECOND
 # The statuses below 500 that say nothing about the data. A client would take 404 for a missing
 # value, or 409 for a failed comparison, and the checker would blame the system.
 TRANSIENT_STATUSES = (408, 429)
+_DELAYS = (StepEffect.DELAY_REPLY, StepEffect.HOLD)
 
 
 class HttpNemesis(LinkNemesis):
@@ -67,10 +68,12 @@ class HttpNemesis(LinkNemesis):
 def _describe_effect(action: DisruptRequests) -> str:
     """Describe a fault for a report, such as "status 503 for 50% of POST /charges"."""
     effect = {
-        RequestEffect.STATUS: f"status {action.status}",
-        RequestEffect.RESET: "reset",
-        RequestEffect.DELAY: f"delay {format_duration(action.delay)}",
-        RequestEffect.LOSE_RESPONSE: "lost response",
+        StepEffect.ERROR: f"status {action.error}",
+        StepEffect.RESET: "reset",
+        StepEffect.DELAY_REPLY: f"delay {format_duration(action.delay)}",
+        StepEffect.HOLD: f"hold {format_duration(action.delay)}",
+        StepEffect.LOSE_REPLY: "lost response",
+        StepEffect.FRAGMENT_REPLY: "fragmented response",
     }[action.effect]
     requests = f"{action.method} {action.path}".strip()
     if action.probability < 1:
@@ -83,23 +86,27 @@ class HttpFaultOptions(LinkFaultOptions):
 
     Attributes:
         targets: The nodes whose incoming requests are affected, as for other faults.
-        effect: `status` responds with an error and `reset` resets the connection, both without
-            forwarding the request. `delay` holds the response back. `lose-response` lets the
-            server process the request, and resets the connection instead of responding.
-        status: The status of the injected response. It implies `effect: status`.
-        delay: How long a response is held back; 1s by default. It implies `effect: delay`.
+        effect: `error` responds with a status and `reset` resets the connection, both without
+            forwarding the request. `hold` holds the request back, and `delay-reply` the response.
+            `lose-reply` lets the server process the request, and resets the connection instead of
+            responding. `fragment-reply` delivers the response in pieces. The other effects need a
+            `step` fault.
+        status: The status of the injected response. It implies `effect: error`.
+        delay: How long data is held back; 1s by default. It implies `effect: delay-reply`.
         method: Affect only requests with this method, such as POST.
         path: Affect only requests with this path. `*` matches any text, and `{name}` one segment.
         probability: The probability that a matching request is affected.
+        count: Affect at most this many requests each time that the fault starts.
     """
 
     targets: NodeTargets | UnsetType = UNSET
-    effect: RequestEffect | UnsetType = UNSET
+    effect: StepEffect | UnsetType = UNSET
     status: Annotated[int, Meta(ge=400, le=599)] | UnsetType = UNSET
     delay: PositiveDuration | UnsetType = UNSET
     method: str = ""
     path: str = ""
     probability: Annotated[float, Meta(gt=0, le=1)] = 1.0
+    count: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error for each invalid or conflicting option of an HTTP fault."""
@@ -108,8 +115,11 @@ class HttpFaultOptions(LinkFaultOptions):
         if self.targets is not UNSET:
             yield from target.find_errors(self.targets)
         effect = self.effective_effect()
-        for name, value in (("status", self.status), ("delay", self.delay)):
-            if value is not UNSET and effect != name:
+        if effect not in REPEATABLE_EFFECTS:
+            message = f"`{effect}` starts at one request: use a `step` fault"
+            yield OptionError(("effect",), message, OptionCode.CONFLICT)
+        for name, applies in (("status", effect.is_error), ("delay", effect in _DELAYS)):
+            if getattr(self, name) is not UNSET and not applies:
                 message = f"does not apply to the effect `{effect}`: use a separate fault"
                 yield OptionError((name,), message, OptionCode.CONFLICT)
         if self.method and not (self.method.isascii() and self.method.isalpha()):
@@ -131,10 +141,10 @@ class HttpFaultOptions(LinkFaultOptions):
             return self.clients is not False
         return any(CLIENTS in link for link in self.links)
 
-    def effective_effect(self) -> RequestEffect:
+    def effective_effect(self) -> StepEffect:
         """Return the `effect` option, or else the effect that the other options imply."""
         is_delay = self.delay is not UNSET and self.status is UNSET
-        return self.effect or (RequestEffect.DELAY if is_delay else RequestEffect.STATUS)
+        return self.effect or (StepEffect.DELAY_REPLY if is_delay else StepEffect.ERROR)
 
     def effective_targets(self) -> Any:
         """Return what the fault targets: its `links` as text, or else its `targets` option."""
@@ -148,10 +158,11 @@ def build_request_action(options: HttpFaultOptions) -> DisruptRequests:
         tag="",
         links=tuple(options.directed_links()),
         effect=effect,
-        status=(options.status or DEFAULT_STATUS) if effect is RequestEffect.STATUS else 0,
-        delay=(options.delay or DEFAULT_DELAY) if effect is RequestEffect.DELAY else 0,
+        error=str(options.status or DEFAULT_STATUS) if effect.is_error else "",
+        delay=(options.delay or DEFAULT_DELAY) if effect in _DELAYS else 0,
         method=options.method.upper(),
         path=options.path,
+        count=options.count or None,
         probability=options.probability,
     )
 

@@ -6,9 +6,10 @@ from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Annotated, Any
 
-from msgspec import UNSET, Meta
+from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
@@ -21,11 +22,19 @@ from weaklink.harness.contracts.nemesis import (
     PowerFailure,
     StartNode,
 )
-from weaklink.harness.contracts.steps import DISK, DISK_DESCRIPTIONS, Step, StepEffect, StepFault
+from weaklink.harness.contracts.steps import (
+    DISK,
+    DISK_DESCRIPTIONS,
+    REPEATABLE_EFFECTS,
+    Step,
+    StepEffect,
+    StepFault,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.harness.injection.triggers import SCHEDULE_KEYS, ScheduleOptions
 from weaklink.nemesis import fault_report
+from weaklink.nemesis.http_requests import DEFAULT_STATUS, TRANSIENT_STATUSES
 from weaklink.nemesis.options import FaultDefinition, FaultOptions
 
 DEFAULT_DURATION = SECOND
@@ -72,16 +81,24 @@ class StepOptions(FaultOptions, kw_only=True):
     Attributes:
         sender: The service that sends the request, or `clients`.
         receiver: The service that receives it, or `disk` for a sync or rename.
-        request: The request's label, as `weaklink sweep` shows it.
+        request: The request's label, as `weaklink sweep` shows it. The default is any request
+            other than a handshake.
         effect: What happens at the step.
         occurrence: The number of the request, counted from the start of the workload.
+        error: For an error reply, its name, such as `deadlock`, or an HTTP status (default: 503).
+        count: How many requests are affected at most, within the fault's duration. The default is
+            1, or no limit with a `probability`.
+        probability: The probability that a request is affected.
     """
 
     sender: _NonEmpty
     receiver: _NonEmpty
-    request: _NonEmpty
+    request: str = ""
     effect: StepEffect
     occurrence: Annotated[int, Meta(ge=1)] = 1
+    error: _NonEmpty | int | UnsetType = UNSET
+    count: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
+    probability: Annotated[float, Meta(gt=0, le=1)] | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error for a schedule, and for an effect that does not apply to the step."""
@@ -94,11 +111,37 @@ class StepOptions(FaultOptions, kw_only=True):
             yield OptionError(("effect",), message, OptionCode.CONFLICT)
         elif self.sender == CLIENTS and self.to_fault().hits_sender:
             yield OptionError(("effect",), "the clients cannot crash", OptionCode.CONFLICT)
+        for key in ("error", "count", "probability"):
+            applies = self.effect.is_error if key == "error" else self.effect in REPEATABLE_EFFECTS
+            if getattr(self, key) is not UNSET and not applies:
+                message = f"does not apply to the effect `{self.effect}`"
+                yield OptionError((key,), message, OptionCode.CONFLICT)
+        if self.error is not UNSET:
+            yield from self._check_error(str(self.error))
+
+    def _check_error(self, error: str) -> Iterator[OptionError]:
+        from weaklink.harness.protocols.registry import DECODERS
+
+        names = sorted({name for decoder in DECODERS for name in decoder.errors})
+        if not error.isdecimal():
+            if error not in names:
+                message = f"unknown error {error!r}; {suggest_spelling(error, names)}"
+                yield OptionError(("error",), message, OptionCode.UNKNOWN_NAME)
+        elif not 400 <= int(error) <= 599:
+            yield OptionError(("error",), f"expected an HTTP error status, or {', '.join(names)}")
+        elif self.sender == CLIENTS and int(error) < 500 and int(error) not in TRANSIENT_STATUSES:
+            message = f"a client would take {error} for the system's answer: use 408, 429 or 5xx"
+            yield OptionError(("error",), message, OptionCode.CONFLICT)
 
     def to_fault(self) -> StepFault:
         """Return the fault that the options describe."""
         return StepFault(
-            Step(self.sender, self.receiver, self.request), self.effect, self.occurrence
+            Step(self.sender, self.receiver, self.request),
+            self.effect,
+            self.occurrence,
+            error=str(self.error or DEFAULT_STATUS) if self.effect.is_error else "",
+            count=self.count or (None if self.probability else 1),
+            probability=self.probability or 1.0,
         )
 
     def effective_targets(self) -> Any:

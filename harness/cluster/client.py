@@ -51,7 +51,7 @@ LOG_TAIL_LINES = 10  # Per node, in a failure summary.
 POLL_INTERVAL = 100 * MS  # How often `Cluster.run` evaluates an `until` condition.
 POLL_BACKOFF_DIVISOR = 100  # The interval grows to this fraction of the time waited.
 LIVE_UNTIL_TIMEOUT = 60 * SECOND
-HTTP_FAULT_OPTIONS = ("effect", "status", "delay", "method", "path", "probability")
+HTTP_FAULT_OPTIONS = ("effect", "status", "delay", "method", "path", "probability", "count")
 STOP_TIMEOUT_S = 20.0  # After this, the server is killed, and its reaper kills the nodes.
 
 
@@ -165,8 +165,8 @@ class Cluster(FaultInjector):
         Args:
             *sides: As for `partition`. With a single side, the requests to it are affected.
             require_effect: Whether healing raises FaultError if no request was affected.
-            **options: The options of a plan's `http` fault: `effect` ("status", "reset", "delay"
-                or "lose-response"), `status`, `delay`, `method`, `path` and `probability`.
+            **options: The options of a plan's `http` fault: `effect` (such as "reset" or
+                "lose-reply"), `status`, `delay`, `method`, `path`, `probability` and `count`.
 
         Returns:
             The active fault, which is a context manager.

@@ -14,6 +14,7 @@ from weaklink.harness.compat.rename_rules import (
     RenameScope,
     RewriteRule,
 )
+from weaklink.harness.contracts.request_faults import RENAMED_EFFECTS
 from weaklink.harness.plan.schema import SERVICES
 from weaklink.harness.plan.yaml_source import PlanNode
 
@@ -156,6 +157,10 @@ _FAULTS: tuple[RenameRule, ...] = (
     RenamedKey(RenameScope.FAULT, "late", "duplicate_delay", only=("packet", "slow")),
     RenamedKey(
         RenameScope.FAULT, "announced", "silent_wipe", convert=_negate, only=("kill", "corrupt")
+    ),
+    *(
+        RenamedValue(RenameScope.FAULT, "effect", old, new, only=("http", "step"))
+        for old, new in RENAMED_EFFECTS.items()
     ),
     RenamedKey(RenameScope.FAULT, "by", "delta", only=("bump-clock",)),
     *(

@@ -22,7 +22,7 @@ from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.nemesis import ClusterView, Nemesis, has_request_faults
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.state_machine import ClientStateMachine
-from weaklink.harness.contracts.steps import StepTracking
+from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
@@ -175,7 +175,8 @@ class DriverConfig(Struct, frozen=True):
             of the nodes. If empty, the driver selects them.
         has_unplanned_faults: Whether faults are chosen during the run. A network fault that the
             hosts cannot inject is then skipped, instead of preventing the start.
-        step_tracking: How to track the requests between services, or None if they are not tracked.
+        records_steps: Whether the history records the requests between services.
+        step_faults: The faults that wait for their steps from the start of the workload.
     """
 
     spec: SystemSpec
@@ -200,7 +201,8 @@ class DriverConfig(Struct, frozen=True):
     recovery_time: Nanos = 0
     ports: Sequence[int] = ()
     has_unplanned_faults: bool = False
-    step_tracking: StepTracking | None = None
+    records_steps: bool = False
+    step_faults: tuple[StepFault, ...] = ()
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:
         """Return this configuration with `hook` applied, or unchanged if it is None."""
@@ -209,7 +211,7 @@ class DriverConfig(Struct, frozen=True):
     @property
     def intercepts_requests(self) -> bool:
         """Whether the run must parse connections, to track steps or to disrupt requests."""
-        return self.step_tracking is not None or has_request_faults(self.nemesis)
+        return self.records_steps or has_request_faults(self.nemesis)
 
     def driver_options(self, cls: type[OptionsT]) -> OptionsT:
         """Parse the plan's `driver_options` into the struct `cls`, ignoring keys that it lacks.

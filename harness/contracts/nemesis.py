@@ -16,8 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.request_faults import RequestEffect
-from weaklink.harness.contracts.steps import StepFault
+from weaklink.harness.contracts.steps import RequestRule, StepFault
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
@@ -179,30 +178,11 @@ class ShapeLinks(Struct, frozen=True, tag=True):
     late: Nanos = 0
 
 
-class DisruptRequests(Struct, frozen=True, tag=True):
-    """An action that fails or delays HTTP requests, until it is healed.
+class DisruptRequests(RequestRule, frozen=True, tag=True):
+    """An action that applies a rule to HTTP requests, until `HealLinks` removes it.
 
     The nemesis must have `HTTP_REQUESTS` in its attribute `disturbs`.
-
-    Attributes:
-        tag: Identifies the fault, so that `HealLinks` can remove it independently of others.
-        links: The links, as `(sender of the request, server)`. "clients" represents all clients.
-        effect: What happens to a request.
-        status: The status of the response, for the effect STATUS.
-        delay: How long a response is held back, in nanoseconds, for the effect DELAY.
-        method: The method of the affected requests, in upper case, or "" for any.
-        path: Their path, or "" for any. `*` matches any text, and `{name}` matches one segment.
-        probability: The probability that a matching request is affected.
     """
-
-    tag: str
-    links: tuple[DirectedLink, ...]
-    effect: RequestEffect
-    status: int = 0
-    delay: Nanos = 0
-    method: str = ""
-    path: str = ""
-    probability: float = 1.0
 
 
 class MarkStepFault(Struct, frozen=True, tag=True):

@@ -1,14 +1,14 @@
-"""The evidence of request-level faults: one history event for each affected HTTP request."""
+"""The evidence of request-level faults: one history event for each affected request."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from enum import StrEnum
 
 import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.steps import StepEffect, StepEvent, StepReached
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import WATCH, Op, observation
 
@@ -16,53 +16,58 @@ AFFECTED_REQUEST_F = "http-fault"
 # Marks an injected response to a client. Responses to nodes lack it, because a node could pass it
 # on to a client after the operation has had an effect.
 INJECTED_RESPONSE_HEADER = "weaklink-injected"
-
-
-class RequestEffect(StrEnum):
-    """What a fault does to an HTTP request."""
-
-    STATUS = "status"
-    RESET = "reset"
-    DELAY = "delay"
-    LOSE_RESPONSE = "lose-response"
+# The former names of effects, which saved histories and old plans contain.
+RENAMED_EFFECTS = {
+    "status": "error",
+    "status-503": "error",
+    "delay": "delay-reply",
+    "lose-response": "lose-reply",
+}
 
 
 class AffectedRequest(Struct, frozen=True, omit_defaults=True):
-    """An HTTP request that a fault affected.
+    """A request that a fault affected.
 
     Attributes:
-        fault: The name of the fault in the history, such as "http".
+        fault: The tag of the rule, such as "http".
         effect: What happened to the request.
         source: The node that sent the request, or "clients".
         target: The node to which it was sent.
-        method: The request's method.
-        path: The request's path, without the query, which may contain credentials.
-        status: The status of the injected, delayed or lost response. 0 for a reset.
+        method: The HTTP method, or "".
+        path: The HTTP path, without the query, which may contain credentials.
+        status: The status of the injected, delayed or lost response. 0 if there is none.
         delay: How long the response was held back, in nanoseconds.
+        label: The label of its step.
+        error: The injected error, or "".
         time: When the effect began, in nanoseconds since the start of the run. It is set by
             `find_affected_requests`.
     """
 
     fault: str
-    effect: RequestEffect
+    effect: StepEffect
     source: NodeId
     target: NodeId
     method: str
     path: str
     status: int = 0
     delay: Nanos = 0
+    label: str = ""
+    error: str = ""
     time: Nanos = -1
 
+    def to_op(self) -> Op:
+        """Return the event that records the request in a history."""
+        return observation(AFFECTED_REQUEST_F, msgspec.to_builtins(self), node=self.target)
 
-def encode_affected_request(request: AffectedRequest) -> Op:
-    """Return the history event that records an affected request."""
-    return observation(AFFECTED_REQUEST_F, msgspec.to_builtins(request), node=request.target)
+
+InterceptionReport = AffectedRequest | StepEvent | StepReached
 
 
 def find_affected_requests(ops: Iterable[Op]) -> list[AffectedRequest]:
     """Return the requests that faults affected, given the events of a history."""
-    return [
-        msgspec.convert({**op.value, "time": op.time}, AffectedRequest)
-        for op in ops
-        if op.process == WATCH and op.f == AFFECTED_REQUEST_F
-    ]
+    return [_decode(op) for op in ops if op.process == WATCH and op.f == AFFECTED_REQUEST_F]
+
+
+def _decode(op: Op) -> AffectedRequest:
+    effect = RENAMED_EFFECTS.get(op.value["effect"], op.value["effect"])
+    return msgspec.convert({**op.value, "effect": effect, "time": op.time}, AffectedRequest)

@@ -6,7 +6,7 @@ docs/reference/sweep.md for the definitions.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from enum import StrEnum
 
 import msgspec
@@ -19,6 +19,7 @@ from weaklink.harness.history.op import WATCH, Op, observation
 STEP_F = "step"
 STEP_TRIGGER_PREFIX = "step "
 DELIVERY_PREFIX = "deliver "  # Starts the label of a message that a server pushes to its client.
+OTHER_PROTOCOL = "other"  # That of a step that no decoder has labeled.
 DISK = "disk"  # The receiver of a sync or rename.
 
 
@@ -31,15 +32,6 @@ class StepKind(StrEnum):
     SETUP = "setup"  # A handshake, a keep-alive, or the start of a transaction.
 
 
-class StepProtocol(StrEnum):
-    """The protocol of a step's connection."""
-
-    HTTP = "http"
-    POSTGRES = "postgres"
-    REDIS = "redis"
-    OTHER = "other"
-
-
 class StepEffect(StrEnum):
     """What a fault does at a step."""
 
@@ -48,9 +40,12 @@ class StepEffect(StrEnum):
     CRASH_RECEIVER = "crash-receiver"
     CRASH_AFTER_REPLY = "crash-after-reply"
     POWER_LOSS = "power-loss"
+    RESET = "reset"
     LOSE_REPLY = "lose-reply"
     DELAY_REPLY = "delay-reply"
-    STATUS_503 = "status-503"
+    FRAGMENT_REPLY = "fragment-reply"
+    ERROR = "error"
+    PERSISTENT_ERROR = "persistent-error"
     HOLD = "hold"
     LONG_HOLD = "long-hold"
 
@@ -64,13 +59,39 @@ class StepEffect(StrEnum):
         """Whether it kills a node."""
         return self.startswith("crash") or self is StepEffect.POWER_LOSS
 
+    @property
+    def is_error(self) -> bool:
+        """Whether the request gets an error reply."""
+        return self in (StepEffect.ERROR, StepEffect.PERSISTENT_ERROR)
 
-_REQUEST_EFFECTS = (
+    @property
+    def is_at_reply(self) -> bool:
+        """Whether it starts when the receiver replies, rather than when the request is sent."""
+        return self not in _REQUEST_EFFECTS
+
+    @property
+    def hits_sender(self) -> bool:
+        """Whether the affected node is the sender, rather than the receiver."""
+        return self in (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER)
+
+
+# These concern only one request, so a rule can apply them any number of times.
+REPEATABLE_EFFECTS = (
+    StepEffect.ERROR,
+    StepEffect.RESET,
+    StepEffect.DELAY_REPLY,
+    StepEffect.LOSE_REPLY,
+    StepEffect.FRAGMENT_REPLY,
+    StepEffect.HOLD,
+)
+_REQUEST_EFFECTS = {
     StepEffect.CRASH_BEFORE,
-    StepEffect.STATUS_503,
+    StepEffect.RESET,
+    StepEffect.ERROR,
+    StepEffect.PERSISTENT_ERROR,
     StepEffect.HOLD,
     StepEffect.LONG_HOLD,
-)
+}
 _DESCRIPTIONS = {
     StepEffect.CRASH_BEFORE: "crash {sender} before it sends {request} to {receiver}",
     StepEffect.CRASH_AFTER: "crash {sender} after it sends {request} to {receiver}",
@@ -79,9 +100,21 @@ _DESCRIPTIONS = {
     StepEffect.POWER_LOSS: "cut the power of {receiver} after it replies to {request}",
     StepEffect.LOSE_REPLY: "lose the reply of {receiver} to {request} from {sender}",
     StepEffect.DELAY_REPLY: "delay the reply of {receiver} to {request} from {sender}",
-    StepEffect.STATUS_503: "respond with 503 to {request} from {sender} to {receiver}",
+    StepEffect.FRAGMENT_REPLY: "fragment the reply of {receiver} to {request} from {sender}",
+    StepEffect.RESET: "reset the connection when {sender} sends {request} to {receiver}",
+    StepEffect.ERROR: "respond with {error} to {request} from {sender} to {receiver}",
+    StepEffect.PERSISTENT_ERROR: (
+        "keep responding with {error}, starting at {request} from {sender} to {receiver}"
+    ),
     StepEffect.HOLD: "hold {request} from {sender} to {receiver}",
     StepEffect.LONG_HOLD: "hold {request} from {sender} to {receiver} beyond timeouts and leases",
+}
+_DELIVERY_DESCRIPTIONS = _DESCRIPTIONS | {
+    StepEffect.CRASH_AFTER: "crash {sender} when {receiver} is about to {request}",
+    StepEffect.CRASH_RECEIVER: "crash {receiver} when it is about to {request} to {sender}",
+    StepEffect.LOSE_REPLY: "disconnect {sender} when {receiver} is about to {request}",
+    StepEffect.DELAY_REPLY: "let {receiver} {request} to {sender} late",
+    StepEffect.FRAGMENT_REPLY: "let {receiver} {request} to {sender} in fragments",
 }
 DISK_DESCRIPTIONS = {
     StepEffect.CRASH_BEFORE: "crash {sender} before {request}",
@@ -103,28 +136,63 @@ class Step(Struct, frozen=True, order=True):
     request: str
 
 
+class RequestRule(Struct, frozen=True):
+    """An effect, and the requests to which interceptors apply it.
+
+    A rule matches either a `step`, or the HTTP requests with its `links`, `method` and `path`.
+
+    Attributes:
+        tag: Identifies the rule, so that it can be removed independently of others.
+        links: Pairs of the sending and the receiving node. "clients" represents all clients.
+        error: The name of the error reply, or an HTTP status. It is "" for other effects. Requests
+            that cannot get this error are passed over.
+        delay: How long data is held back, in nanoseconds. 0 means until the rule is removed.
+        method: An HTTP method in upper case, or "" for any.
+        path: An HTTP path, or "" for any. `*` matches any text, and `{name}` matches one segment.
+        step: The services and the label. An empty label matches all requests but handshakes.
+        occurrence: The number of the first matching request that may be affected, from 1.
+        count: How many requests are affected at most, or None for no limit.
+        probability: The probability that a matching request is affected.
+    """
+
+    tag: str
+    links: tuple[tuple[NodeId, NodeId], ...]
+    effect: StepEffect
+    error: str = ""
+    delay: Nanos = 0
+    method: str = ""
+    path: str = ""
+    step: Step | None = None
+    occurrence: int = 1
+    count: int | None = None
+    probability: float = 1.0
+
+
 class StepFault(Struct, frozen=True):
-    """A fault at one occurrence of a step.
+    """A fault that starts at one occurrence of a step.
 
     Attributes:
         occurrence: The number of the request, counted from 1 since the start of the workload. If
             the fault `is_at_reply`, only requests with a non-empty reply are counted.
+        error: As in `RequestRule`, like `count` and `probability`.
     """
 
     step: Step
     effect: StepEffect
     occurrence: int = 1
+    error: str = ""
+    count: int | None = 1
+    probability: float = 1.0
 
     @property
     def is_at_reply(self) -> bool:
         """Whether the fault takes effect when the receiver replies."""
-        return self.effect not in _REQUEST_EFFECTS and self.step.receiver != DISK
+        return self.effect.is_at_reply and self.step.receiver != DISK
 
     @property
     def hits_sender(self) -> bool:
         """Whether the affected node is the sender, rather than the receiver."""
-        crashes_sender = self.effect in (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER)
-        return crashes_sender or self.step.receiver == DISK
+        return self.effect.hits_sender or self.step.receiver == DISK
 
     @property
     def trigger(self) -> str:
@@ -133,21 +201,29 @@ class StepFault(Struct, frozen=True):
 
     def describe(self, site: str = "") -> str:
         """Describe the fault. `site` is the line of code that performs the step, if known."""
-        templates = DISK_DESCRIPTIONS if self.step.receiver == DISK else _DESCRIPTIONS
-        text = templates[self.effect].format(**msgspec.structs.asdict(self.step))
+        step = self.step
+        is_delivery = step.request.startswith(DELIVERY_PREFIX)
+        templates = _DELIVERY_DESCRIPTIONS if is_delivery else _DESCRIPTIONS
+        text = (DISK_DESCRIPTIONS if step.receiver == DISK else templates)[self.effect].format(
+            sender=step.sender,
+            receiver=step.receiver,
+            request=step.request or "a request",
+            error=self.error,
+        )
         return f"{text} ({site})" if site else text
 
-
-class StepTracking(Struct, frozen=True):
-    """What a driver needs to track steps.
-
-    Attributes:
-        services: The service of each node. Other nodes are known by their own names.
-        faults: The faults to inject, each once.
-    """
-
-    services: Mapping[NodeId, str]
-    faults: tuple[StepFault, ...] = ()
+    def to_rule(self) -> RequestRule:
+        """Return the rule that injects the fault. Its tag is the `trigger`."""
+        return RequestRule(
+            self.trigger,
+            (),
+            self.effect,
+            self.error,
+            step=self.step,
+            occurrence=self.occurrence,
+            count=None if self.effect is StepEffect.PERSISTENT_ERROR else self.count,
+            probability=self.probability,
+        )
 
 
 class StepEvent(Struct, frozen=True, omit_defaults=True):
@@ -157,8 +233,10 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
         occurrence: As in `StepFault`.
         is_reply: Whether this is a non-empty reply, rather than a request.
         site: The line of the user's code that performed the step, or "".
+        protocol: The name of the connection's decoder.
         repetition: How often this site has performed the step since the last request of a client.
         time: Nanoseconds since the start of the run. It is set by `find_step_events`.
+        errors: The errors with which the receiver could have replied.
     """
 
     step: Step
@@ -166,27 +244,26 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
     occurrence: int
     is_reply: bool = False
     site: str = ""
-    protocol: StepProtocol = StepProtocol.OTHER
+    protocol: str = OTHER_PROTOCOL
     repetition: int = 1
     time: Nanos = -1
+    errors: tuple[str, ...] = ()
+
+    def to_op(self) -> Op:
+        """Return the event that records the step in a history."""
+        return observation(STEP_F, msgspec.to_builtins(self))
 
 
 class StepReached(Struct, frozen=True):
-    """The report that a fault's step has been reached. `node` is the affected node."""
+    """The report that the rule with this `tag` has reached its step, and affects `node`."""
 
-    fault: StepFault
+    tag: str
     node: NodeId
     site: str
 
-
-def encode_step_report(report: StepEvent | StepReached) -> Op:
-    """Return the event that records a step in the history, or that triggers a fault."""
-    if isinstance(report, StepEvent):
-        return observation(STEP_F, msgspec.to_builtins(report))
-    fault = report.fault
-    return observation(
-        "state", fault.trigger, node=report.node, observed=fault.describe(report.site)
-    )
+    def to_op(self, fault: StepFault) -> Op:
+        """Return the event that triggers the rule's fault."""
+        return observation("state", self.tag, node=self.node, observed=fault.describe(self.site))
 
 
 def find_step_events(ops: Iterable[Op]) -> tuple[StepEvent, ...]:

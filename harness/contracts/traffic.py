@@ -34,6 +34,7 @@ class TrafficFlow(Struct, frozen=True):
         port: The receiver's port, or 0 for intercepted traffic and Unix sockets.
         message_count: The number of messages, or 0 if they cannot be observed.
         message_sizes: Their distinct sizes in bytes.
+        reason: Why a decoder gave up, or "".
     """
 
     kind: TrafficKind
@@ -42,6 +43,7 @@ class TrafficFlow(Struct, frozen=True):
     port: int = 0
     message_count: int = 0
     message_sizes: tuple[int, ...] = ()
+    reason: str = ""
 
     def with_messages(self, counts_by_size: Mapping[int, int]) -> TrafficFlow:
         """Return this flow with the given messages."""

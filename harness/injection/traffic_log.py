@@ -11,10 +11,15 @@ from msgspec.structs import replace
 from weaklink.harness.contracts.nemesis import DirectedLink
 from weaklink.harness.contracts.traffic import TrafficFlow, TrafficKind
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.step_labels import LATER_MESSAGE, RequestLabel
 
+MAX_POSITION, LATER_MESSAGE = 8, "a later message"
 _TLS_RECORD = re.compile(rb"[\x14-\x17]\x03")
 _NUMBER = re.compile(rb"\d+")
+
+
+def label_position(position: int) -> str:
+    """Return the label of an undecoded request, given its position from 1."""
+    return LATER_MESSAGE if position > MAX_POSITION else f"message {position}"
 
 
 class TrafficLog:
@@ -27,18 +32,20 @@ class TrafficLog:
     def __init__(self, services: Mapping[NodeId, str]) -> None:
         self._services = services
         self._sizes = defaultdict[TrafficFlow, Counter[int]](Counter)
-        self._ambiguous: set[TrafficFlow] = set()
-        self._templates: dict[tuple[TrafficFlow, RequestLabel | None, str], bytes] = {}
+        self._ambiguous: dict[TrafficFlow, str] = {}  # With the reason, if a decoder gave one.
+        self._templates: dict[tuple[TrafficFlow, str, str], bytes] = {}
 
-    def add_stream_data(
-        self, link: DirectedLink, label: RequestLabel | None, site: str, data: bytes
-    ) -> None:
-        """Count data that the line of code `site` sends. `label` is None if it starts no step."""
+    def add_stream_data(self, link: DirectedLink, label: str, site: str, data: bytes) -> None:
+        """Count data that the line of code `site` sends. `label` is "" if it starts no step."""
         flow = self._count(TrafficKind.POSITIONAL, link, 0, data)
         template = _NUMBER.sub(b"0", data)
         differs = self._templates.setdefault((flow, label, site), template) != template
-        if differs or label is None or label.text == LATER_MESSAGE or _TLS_RECORD.match(data):
-            self._ambiguous.add(flow)
+        if differs or label in ("", LATER_MESSAGE) or _TLS_RECORD.match(data):
+            self._ambiguous.setdefault(flow, "")
+
+    def add_unlabeled_data(self, link: DirectedLink, data: bytes, reason: str) -> None:
+        """Count data that has no label although the connection's protocol is known."""
+        self._ambiguous[self._count(TrafficKind.POSITIONAL, link, 0, data)] = reason
 
     def add_datagram(self, link: DirectedLink, port: int, data: bytes) -> None:
         """Count a UDP datagram to a port of another node."""
@@ -55,5 +62,6 @@ class TrafficLog:
         flows = []
         for flow, sizes in self._sizes.items():
             kind = TrafficKind.AMBIGUOUS if flow in self._ambiguous else flow.kind
-            flows.append(replace(flow, kind=kind).with_messages(sizes))
+            reason = self._ambiguous.get(flow, "")
+            flows.append(replace(flow, kind=kind, reason=reason).with_messages(sizes))
         return flows

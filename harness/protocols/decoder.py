@@ -49,6 +49,7 @@ class Request(Struct, eq=False):
         method: The HTTP method, or "".
         path: The HTTP path without the query, or "".
         is_repeatable: Whether the protocol allows a client to send the request twice.
+        site: The line of the user's code that sent it. The observer sets this.
     """
 
     label: str
@@ -57,6 +58,7 @@ class Request(Struct, eq=False):
     method: str = ""
     path: str = ""
     is_repeatable: bool = False
+    site: str = ""
 
 
 class RequestObserver(Protocol):

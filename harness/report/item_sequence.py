@@ -22,9 +22,9 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.request_faults import (
     AffectedRequest,
-    RequestEffect,
     find_affected_requests,
 )
+from weaklink.harness.contracts.steps import STEP_TRIGGER_PREFIX, StepEffect
 from weaklink.harness.contracts.stub_calls import StubCall, decode_stub_call
 from weaklink.harness.history.formatting import (
     format_op_error,
@@ -307,7 +307,7 @@ def _describe_stub_call(
     response = f"{outcome}: {call.status} {content}"
     yield SequenceStep(call.time, SequenceStepKind.STUB_CALL, nodes, text, response)
     if fault := _find_response_fault(call, all_calls, affected):
-        is_lost = fault.effect is RequestEffect.LOSE_RESPONSE
+        is_lost = fault.effect is StepEffect.LOSE_REPLY
         effect = "lost" if is_lost else f"delayed by {format_duration(fault.delay)}"
         yield SequenceStep(fault.time, SequenceStepKind.FAULT, nodes, f"the response is {effect}")
 
@@ -329,7 +329,8 @@ def _find_response_fault(
     matching = (
         it
         for it in affected
-        if it.effect in (RequestEffect.LOSE_RESPONSE, RequestEffect.DELAY)
+        if it.effect in (StepEffect.LOSE_REPLY, StepEffect.DELAY_REPLY)
+        if not it.fault.startswith(STEP_TRIGGER_PREFIX)  # That is shown as an interval.
         if call.time <= it.time < until and (it.source, it.target, it.method, it.path) == key
     )
     return next(matching, None)

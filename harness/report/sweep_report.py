@@ -68,16 +68,20 @@ class MatrixRow(NamedTuple):
 
     step: Step
     site: str
-    cases: Mapping[StepEffect, CaseReport]
+    cases: Mapping[str, CaseReport]
 
 
-def build_matrix(reports: Sequence[CaseReport]) -> tuple[list[StepEffect], list[MatrixRow]]:
+def build_matrix(reports: Sequence[CaseReport]) -> tuple[list[str], list[MatrixRow]]:
     """Return the columns and rows of the single faults. The steps are in the order of time."""
-    rows: dict[tuple[Step, str], dict[StepEffect, CaseReport]] = {}
+    rows: dict[tuple[Step, str], dict[str, CaseReport]] = {}
+    ranks: dict[str, int] = {}
     for report in sorted(reports, key=lambda it: it.time):
         if not report.is_second:
-            rows.setdefault((report.fault.step, report.site), {})[report.fault.effect] = report
-    effects = [effect for effect in StepEffect if any(effect in row for row in rows.values())]
+            fault = report.fault
+            column = f"{fault.effect} {fault.error}".rstrip()
+            rows.setdefault((fault.step, report.site), {})[column] = report
+            ranks[column] = [*StepEffect].index(fault.effect)
+    effects = sorted(ranks, key=lambda column: (ranks[column], column))
     return effects, [MatrixRow(step, site, cases) for (step, site), cases in rows.items()]
 
 

@@ -24,7 +24,7 @@ from weaklink.harness.contracts.checker import Checker, OnlineChecker
 from weaklink.harness.contracts.driver import Driver, DriverConfig
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.steps import StepTracking
+from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.contracts.system import System, all_node_ids, is_import_path
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
@@ -220,14 +220,14 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
         wrap_client=workload.for_system(system.supports).wrap_client,
         is_smoke=plan.is_smoke,
         recovery_time=plan.final_read_delay,
-        step_tracking=_build_step_tracking(built) if plan.tracks_steps else None,
+        records_steps=plan.tracks_steps,
+        step_faults=_list_step_faults(built),
     )
 
 
-def _build_step_tracking(built: BuiltPlan) -> StepTracking:
-    services = {node: name for name, nodes in built.system.services.items() for node in nodes}
+def _list_step_faults(built: BuiltPlan) -> tuple[StepFault, ...]:
     faults = (getattr(package.nemesis, "step_fault", None) for package in built.faults)
-    return StepTracking(services, (*filter(None, faults),))
+    return (*filter(None, faults),)
 
 
 def _log_rules_by_node(plan: Plan, system: System) -> dict[NodeId, LogRules]:

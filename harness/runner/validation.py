@@ -467,9 +467,6 @@ def _check_steps(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
         yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
     names = [*(system.services or all_node_ids(system))]
     for path, fault, kind in _known_faults(plan):
-        if kind == "http":
-            message = "cannot be combined with `step` faults or `record_steps`"
-            yield OptionError(path, message, OptionCode.CONFLICT)
         for key, special in (("sender", CLIENTS), ("receiver", DISK)) if kind == "step" else ():
             name = fault.options.get(key, special)
             if name not in (*names, special):

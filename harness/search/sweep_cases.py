@@ -9,7 +9,7 @@ operations. See docs/reference/sweep.md for the rules.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Any
 
@@ -26,16 +26,18 @@ from weaklink.harness.contracts.steps import (
     StepEvent,
     StepFault,
     StepKind,
-    StepProtocol,
 )
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, Thresholds
 from weaklink.harness.properties.watch_periods import SIMULATED_SETTLE
+from weaklink.harness.protocols.decoder import ErrorScope
+from weaklink.harness.protocols.registry import DECODERS
 
 DEFAULT_TIME_LIMIT, MAX_RATE = 3 * SECOND, 8.0
 # The long delays outlast common timeouts and leases, which are at most 30 s.
 DURATIONS = {
     StepEffect.DELAY_REPLY: 35 * SECOND,
+    StepEffect.PERSISTENT_ERROR: 35 * SECOND,
     StepEffect.HOLD: 2 * SECOND,
     StepEffect.LONG_HOLD: 35 * SECOND,
 }
@@ -53,7 +55,9 @@ _EFFECT_COSTS = {
     StepEffect.POWER_LOSS: 1,
     StepEffect.LOSE_REPLY: 1,
     StepEffect.HOLD: 1,
-    StepEffect.STATUS_503: 2,
+    StepEffect.ERROR: 2,
+    StepEffect.PERSISTENT_ERROR: 3,
+    StepEffect.FRAGMENT_REPLY: 4,
     StepEffect.DELAY_REPLY: 2,
     StepEffect.CRASH_RECEIVER: 3,
     StepEffect.LONG_HOLD: 3,
@@ -62,6 +66,10 @@ _BACKGROUND_COST, _SINGLE_OCCURRENCE_COST, SECOND_FAULT_COST = 8, 3, 6
 _REPETITION_COST, _ORDINALS = 2, {2: "second", 3: "third"}
 MIN_LABELS_WITH_IDS = 4
 _SECOND_EFFECTS = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY)
+# These test how a connection is handled, so they are tried once for each link and kind of step.
+_CONNECTION_EFFECTS = (StepEffect.FRAGMENT_REPLY,)
+_DATASTORES = {decoder.name for decoder in DECODERS if decoder.is_datastore}
+_ERROR_SCOPES = {decoder.name: decoder.errors for decoder in DECODERS}
 
 
 class PlacedFault(Struct, frozen=True):
@@ -84,6 +92,7 @@ class PlacedFault(Struct, frozen=True):
         options = {
             **asdict(self.fault.step),
             "effect": self.fault.effect.value,
+            **({"error": self.fault.error} if self.fault.error else {}),
             "occurrence": self.fault.occurrence,
             "duration": serialize_duration(self.duration),
         }
@@ -205,21 +214,33 @@ def list_cases(
     events: Sequence[StepEvent], targets: SweepTargets, time_limit: Nanos, depth: int
 ) -> list[SweepCase]:
     """Return a case for each fault at each recorded step, in the order in which to run them."""
-    cases = []
+    cases: list[tuple[SweepCase, Hashable]] = []
     for event, cost in _select_events(events, time_limit):
         for placed in _place_faults(event, _list_effects(event, targets, depth), targets):
             effect = placed.fault.effect
             # A crash inside a transaction is like one before its COMMIT, but a race is not.
             is_race = effect is StepEffect.HOLD and event.kind is StepKind.UNCOMMITTED_WRITE
             discount = _KIND_COSTS[event.kind] if is_race else 0
-            cases.append(
-                SweepCase(
-                    (placed,),
-                    cost - discount + _EFFECT_COSTS.get(effect, 0),
-                    _awaits_retries(event, effect),
-                )
-            )
-    return sorted(cases, key=lambda case: (case.cost, case.faults[0].time))
+            case_cost = cost - discount + _EFFECT_COSTS.get(effect, 0)
+            case = SweepCase((placed,), case_cost, _awaits_retries(event, effect))
+            cases.append((case, _get_equivalence_key(event, placed)))
+    distinct: dict[Hashable, SweepCase] = {}
+    for case, key in sorted(cases, key=lambda it: (it[0].cost, it[0].faults[0].time)):
+        distinct.setdefault(key, case)
+    return [*distinct.values()]
+
+
+def _get_equivalence_key(event: StepEvent, placed: PlacedFault) -> Hashable:
+    """Return a value that is equal for the faults of which only one is tried."""
+    fault, step = placed.fault, event.step
+    is_server_state = (
+        fault.effect.is_error
+        and event.protocol in _DATASTORES
+        and _ERROR_SCOPES[event.protocol][fault.error] is not ErrorScope.REQUEST
+    )
+    if is_server_state or fault.effect in _CONNECTION_EFFECTS:
+        return step.sender, step.receiver, event.kind, fault.effect, fault.error
+    return placed
 
 
 def _awaits_retries(event: StepEvent, effect: StepEffect) -> bool:
@@ -289,7 +310,7 @@ def list_second_faults(
             effects = [it for it in _list_effects(event, targets, 1) if it in _SECOND_EFFECTS]
             seconds += _place_faults(event, effects, targets)
     again = replace(first.fault, occurrence=first.fault.occurrence + 1)
-    is_promising = again.effect in (*_SECOND_EFFECTS, StepEffect.STATUS_503) and case.cost <= 2
+    is_promising = again.effect in (*_SECOND_EFFECTS, StepEffect.ERROR) and case.cost <= 2
     if is_promising and all(second.fault != again for second in seconds):
         seconds.insert(0, PlacedFault(again, "", first.time + 3 * first.duration))
     return [SweepCase((first, second), SECOND_FAULT_COST) for second in seconds]
@@ -308,15 +329,14 @@ def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[S
         return [StepEffect.CRASH_BEFORE] + [StepEffect.POWER_LOSS] * targets.has_disks
     effects = [StepEffect.CRASH_RECEIVER]
     is_from_client = event.step.sender == CLIENTS
-    # PostgreSQL and Redis are trusted to keep what they have acknowledged.
-    is_trusted = event.protocol in (StepProtocol.POSTGRES, StepProtocol.REDIS)
+    is_trusted = event.protocol in _DATASTORES  # To keep what it has acknowledged.
     if event.kind is StepKind.WRITE and (is_from_client or not is_trusted):
         effects += [StepEffect.CRASH_AFTER_REPLY] + [StepEffect.POWER_LOSS] * targets.has_disks
     if is_from_client:
         return effects + [StepEffect.LOSE_REPLY] * (event.kind is StepKind.WRITE)
     effects += [StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER]
     effects += [StepEffect.LOSE_REPLY, StepEffect.DELAY_REPLY]
-    effects += [StepEffect.STATUS_503] * (event.protocol is StepProtocol.HTTP)
+    effects += [StepEffect.ERROR, StepEffect.PERSISTENT_ERROR, StepEffect.FRAGMENT_REPLY]
     effects += [StepEffect.HOLD] * (depth > 1 and event.kind is not StepKind.SETUP)
     return effects + [StepEffect.LONG_HOLD] * (depth > 1 and event.kind is StepKind.WRITE)
 
@@ -331,4 +351,11 @@ def _place_faults(
         if fault.is_at_reply == event.is_reply and not (
             effect.is_crash and victim in targets.spared
         ):
-            yield PlacedFault(fault, event.site, event.time)
+            for error in _list_errors(event, effect) if effect.is_error else [""]:
+                yield PlacedFault(replace(fault, error=error), event.site, event.time)
+
+
+def _list_errors(event: StepEvent, effect: StepEffect) -> Sequence[str]:
+    if effect is StepEffect.ERROR:
+        return event.errors
+    return [it for it in event.errors if _ERROR_SCOPES[event.protocol][it] is ErrorScope.PERIOD]

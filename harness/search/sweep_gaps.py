@@ -13,6 +13,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.steps import Step, StepEvent, StepKind
 from weaklink.harness.contracts.traffic import TrafficFlow, TrafficKind, UndecodedTraffic
 from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.protocols.registry import DECODERS
 from weaklink.harness.search.sweep_cases import SweepCase, SweepStatus
 
 _WRITE_KINDS = (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE)
@@ -24,8 +25,8 @@ _FLOW_DESCRIPTIONS = {
     TrafficKind.UNIX_SOCKET: "the requests from {sender} to the socket {receiver} got no faults",
 }
 _FLOW_REMEDIES = {
-    TrafficKind.AMBIGUOUS: "A sweep decodes HTTP/1, PostgreSQL and Redis, without TLS. If the link "
-    "uses one of them, turn off TLS for the test. Otherwise test it with `weaklink fuzz`.",
+    TrafficKind.AMBIGUOUS: f"A sweep decodes {', '.join(it.name for it in DECODERS)}. If the link "
+    "uses one of them, turn off TLS and compression. Otherwise test it with `weaklink fuzz`.",
     TrafficKind.DIRECT: "Only assigned ports are intercepted. Have `{receiver}` serve these "
     "requests on the port `{{client}}`, and pass its placeholder to `{sender}`, as in "
     '`environment: {{URL: "{{{placeholder}}}"}}`.',
@@ -218,7 +219,8 @@ def _make_flow_gap(flow: TrafficFlow, *, has_containers: bool) -> Gap:
         code = GapCode.REQUESTS_NOT_DISTINGUISHED
     elif flow.kind is TrafficKind.DIRECT and has_containers:
         remedy = _CONTAINER_PORT_REMEDY
-    return Gap(code, _fill_in(_FLOW_DESCRIPTIONS[flow.kind], flow), _fill_in(remedy, flow))
+    description = _FLOW_DESCRIPTIONS[flow.kind] + (": {reason}" if flow.reason else "")
+    return Gap(code, _fill_in(description, flow), _fill_in(remedy, flow))
 
 
 def _fill_in(template: str, flow: TrafficFlow) -> str:

@@ -55,16 +55,12 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
     TerminateNode,
     command_ended_state,
-    has_request_faults,
 )
-from weaklink.harness.contracts.request_faults import encode_affected_request
+from weaklink.harness.contracts.request_faults import InterceptionReport
 from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.contracts.steps import (
     DISK,
-    StepEvent,
     StepReached,
-    StepTracking,
-    encode_step_report,
 )
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.contracts.traffic import UndecodedTraffic
@@ -143,6 +139,7 @@ class ExternalCluster(LiveCluster):
         self._crash_loops = CrashLoopDetector(config.recovery_time / SECOND)
         self._working_directories = WorkingDirectories(directory)
         self._request_fault_tags: set[str] = set()  # A subset of `link_fault_tags`.
+        self._step_faults = {fault.trigger: fault for fault in self._config.step_faults}
         self._step_reached = asyncio.Event()  # Set while a step fault waits for the nemesis.
         self._bypass_monitor: BypassMonitor | None = None
         self._monitored_starts: list[ClusterMember] = []
@@ -152,7 +149,7 @@ class ExternalCluster(LiveCluster):
         """Check the required programs, set up the hosts and network, and start all nodes."""
         config, system, network = self._config, self.system, self.network
         services = {name: system.service_of(name) for name in self._nodes}
-        faults = config.step_tracking.faults if config.step_tracking else ()
+        faults = config.step_faults
         if any(it.step.receiver == DISK for it in faults) and config.hosts != SIMULATED_BACKEND:
             raise InfrastructureError(
                 "syncs and renames are observed only in simulation: use `driver: sim`",
@@ -172,13 +169,8 @@ class ExternalCluster(LiveCluster):
         )
         await self.fabric.open()
         await network.open(self.fabric)
-        if config.step_tracking:
-            network.interception.track_steps(config.step_tracking, self._on_step_report)
-            await self._open_bypass_monitor(config.step_tracking)
-        elif has_request_faults(config.nemesis):
-            network.interception.intercept_http(
-                lambda request: self.roles.on_observation(encode_affected_request(request))
-            )
+        if config.intercepts_requests:
+            await self._open_interception()
         self._launcher.operator.check_upgrade_commands(self._nodes)
         startup = self._startup_class(
             system, network, self._supervisor, self._launcher, self._probe
@@ -207,28 +199,36 @@ class ExternalCluster(LiveCluster):
 
     def watch_triggers(self) -> None:
         super().watch_triggers()
-        if self._config.step_tracking:
-            self.network.interception.start_counting_steps()
+        if self._config.records_steps:
+            rules = [fault.to_rule() for fault in self._config.step_faults]
+            self.network.interception.start_recording(rules)
 
-    async def _open_bypass_monitor(self, tracking: StepTracking) -> None:
-        if not tracking.faults:
-            self._bypass_monitor = self.network.create_bypass_monitor(tracking.services)
+    async def _open_interception(self) -> None:
+        config = self._config
+        services = {node: name for name, nodes in self.system.services.items() for node in nodes}
+        self.network.interception.open(
+            services, self._on_interception_report, tracks_code=config.records_steps
+        )
+        if config.records_steps and not config.step_faults:
+            self._bypass_monitor = self.network.create_bypass_monitor(services)
         if self._bypass_monitor and not await self._bypass_monitor.install_counters():
             self._bypass_monitor.close()
             self._bypass_monitor = None
 
     async def record_traffic(self) -> None:
-        tracking, monitor = self._config.step_tracking, self._bypass_monitor
-        if tracking and not tracking.faults:
+        monitor = self._bypass_monitor
+        if self._config.records_steps and not self._step_faults:
             flows = self.network.interception.list_undecoded_flows()
             flows += await monitor.list_flows() if monitor else []
             is_complete = bool(monitor) or not self.network.can_be_bypassed
             self.roles.on_observation(UndecodedTraffic(tuple(flows), is_complete).to_op())
 
-    def _on_step_report(self, report: StepEvent | StepReached) -> None:
+    def _on_interception_report(self, report: InterceptionReport) -> None:
         if isinstance(report, StepReached):
             self._step_reached.set()
-        self.roles.on_observation(encode_step_report(report))
+            self.roles.on_observation(report.to_op(self._step_faults[report.tag]))
+        else:
+            self.roles.on_observation(report.to_op())
 
     def _list_working_directories(self) -> set[str]:
         """Return the user's directories in which nodes and jobs run, also after upgrades."""
@@ -293,7 +293,7 @@ class ExternalCluster(LiveCluster):
         during a recovery that it performs before it opens its port.
         """
         wait = self._probe.wait_until_up(member, stop_if_blocked=True)
-        if not self._config.step_tracking:
+        if not self._config.records_steps:
             return await wait
         up = asyncio.ensure_future(wait)
         reached = asyncio.ensure_future(self._step_reached.wait())
@@ -523,7 +523,7 @@ class ExternalCluster(LiveCluster):
             return await super().heal_link_fault(tag)
         self._request_fault_tags.remove(tag)
         self.link_fault_tags.discard(tag)
-        return ActionResult(True, "", dict(self.network.interception.heal_requests(tag)))
+        return ActionResult(True, "", dict(self.network.interception.remove_rule(tag)))
 
     async def wipe(self, node: NodeId) -> ActionResult:
         """Delete the data directory of a node that is down. The result counts the deleted files."""
@@ -574,14 +574,14 @@ class ExternalCluster(LiveCluster):
         if isinstance(action, CorruptFile):
             return await self._corrupt_file(action)
         if isinstance(action, DisruptRequests):
-            self.network.interception.disrupt_requests(action)
+            self.network.interception.add_rule(action)
             self._request_fault_tags.add(action.tag)
             self.link_fault_tags.add(action.tag)
             return ActionResult(True)
         if isinstance(action, MarkStepFault):
             self._step_reached.clear()
             if not action.is_active or action.fault.effect.is_crash:  # The node is already down.
-                self.network.interception.end_step_fault(action.fault)
+                self.network.interception.remove_rule(action.fault.trigger)
             if action.is_active:
                 self.link_fault_tags.add(action.fault.trigger)
             else:

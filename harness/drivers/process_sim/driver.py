@@ -35,12 +35,11 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import (
     ALL_ACTIONS,
     CLIENTS,
-    DisruptRequests,
     DropLinks,
     ShapeLinks,
 )
-from weaklink.harness.contracts.request_faults import AffectedRequest
-from weaklink.harness.contracts.steps import StepEvent, StepReached
+from weaklink.harness.contracts.request_faults import InterceptionReport
+from weaklink.harness.contracts.steps import StepReached
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.capability_probe import check_can_drop_root
@@ -271,8 +270,7 @@ class _ControllerSession:
             "reap": self._reap,
             "disturb": self._apply_link_fault,
             "mend": simulator.network.heal,
-            "intercept http": lambda: simulator.network.intercept_http(self._report_request),
-            "track steps": self._track_steps,
+            "intercept": self._intercept,
             "alias port": simulator.network.alias_port,
             "passed": lambda: simulator.network.tcp.segment_count,
             "has connected": lambda host: host in simulator.network.connected_hosts,
@@ -625,37 +623,27 @@ class _ControllerSession:
 
     def _apply_link_fault(self, action: bytes) -> None:
         """Add a msgpack-encoded link fault to the simulated network."""
-        network = self._simulator.network
-        fault = msgspec.msgpack.decode(action, type=DropLinks | ShapeLinks | DisruptRequests)
-        if isinstance(fault, DisruptRequests):
-            assert network.request_faults is not None
-            network.request_faults.add(fault)
-        else:
-            network.add(fault)
+        self._simulator.network.add(msgspec.msgpack.decode(action, type=DropLinks | ShapeLinks))
 
-    def _report_request(self, request: AffectedRequest) -> None:
-        """Tell the controller that a fault has affected an HTTP request."""
-        simulator, event = self._simulator, ("affected request", msgspec.msgpack.encode(request))
-        simulator.call_at(simulator.now, simulator.deliver, self._controller, [event])
-
-    def _track_steps(self, tracking: bytes) -> None:
-        """Track steps as a pickled `StepTracking` says, and serve the requests that follow."""
-        from weaklink.harness.injection.step_interceptor import StepTracker
+    def _intercept(self, services: dict[str, str], tracks_code: bool) -> None:
+        """Implement `RequestInterception.open`, and serve the requests that follow."""
+        from weaklink.harness.injection.step_tracker import StepTracker
 
         simulator = self._simulator
-        tracker = simulator.network.steps = StepTracker(pickle.loads(tracking), self._report_step)
+        tracker = simulator.network.steps = StepTracker(services, self._report_interception)
         for name, host in simulator.hosts.items():
-            host.tracks_steps = name != CLIENTS
+            host.tracks_steps = tracks_code and name != CLIENTS
         simulator.extra_handlers |= {
-            "start steps": tracker.start,
-            "end step fault": lambda fault: tracker.end_fault(pickle.loads(fault)),
+            "record steps": lambda rules: tracker.start_recording(pickle.loads(rules)),
+            "add rule": lambda rule: tracker.add_rule(pickle.loads(rule)),
+            "remove rule": tracker.remove_rule,
             "list flows": lambda: msgspec.msgpack.encode(tracker.traffic.list_flows()),
             "file step": tracker.on_file_operation,
         }
 
-    def _report_step(self, report: StepEvent | StepReached) -> None:
-        """Pass a step to the controller. A kill that follows at once is not postponed."""
-        simulator, event = self._simulator, ("step report", pickle.dumps(report))
+    def _report_interception(self, report: InterceptionReport) -> None:
+        """Pass a report to the controller. A kill that follows at once is not postponed."""
+        simulator, event = self._simulator, ("interception report", pickle.dumps(report))
         if isinstance(report, StepReached):
             self._paused_until[report.node] = simulator.now + TRIGGER_PAUSE
         simulator.call_at(simulator.now, simulator.deliver, self._controller, [event])

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any
 
 from weaklink.harness.base.durations import MS, SECOND, US, Nanos
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.contracts.request_faults import AffectedRequest
 from weaklink.harness.drivers.process_sim.host import (
     BoundPort,
     GuestMessage,
@@ -26,7 +25,6 @@ from weaklink.harness.drivers.process_sim.tcp import (
     ZERO_LINGER,
     TcpEndpoint,
     TcpTransport,
-    make_reset,
 )
 from weaklink.harness.injection.link_rules import (
     LinkFault,
@@ -36,11 +34,8 @@ from weaklink.harness.injection.link_rules import (
 )
 
 if TYPE_CHECKING:
-    from weaklink.harness.injection.http_interceptor import (
-        Forwarding,
-        RequestFaults,
-    )
-    from weaklink.harness.injection.step_interceptor import StepTracker
+    from weaklink.harness.drivers.process_sim.interception import InterceptedEndpoints
+    from weaklink.harness.injection.step_tracker import StepTracker
 
 LOOPBACK = "127.0.0.1"
 # The minimum latency and the maximum jitter between processes on one host.
@@ -72,8 +67,10 @@ class SocketNetwork(LinkFaults):
         self._unix_ports: dict[str | bytes, int] = {}
         self._last_datagram_arrival: dict[tuple[VirtualHost, VirtualHost], Nanos] = {}
         self._last_ephemeral_port = EPHEMERAL_PORTS.stop
-        self.request_faults: RequestFaults | None = None
-        self.steps: StepTracker | None = None  # If set, it intercepts instead of `request_faults`.
+        # If set, new connections are intercepted. From the clients' host, that applies only to
+        # those that use a port from `alias_port`.
+        self.steps: StepTracker | None = None
+        self._intercepted: dict[TcpEndpoint, InterceptedEndpoints] = {}
         self._aliased_ports: dict[int, int] = {}  # By alias.
         self.tcp = TcpTransport(simulator, scheduler, self)
         self.connected_hosts: set[str] = set()  # Those that have connected to another host.
@@ -163,64 +160,25 @@ class SocketNetwork(LinkFaults):
 
     # Request-level faults
 
-    def intercept_http(self, on_affected: Callable[[AffectedRequest], object]) -> None:
-        """Parse the connections that are opened from now on, so that faults can affect requests.
-
-        A connection from the clients' host is parsed only if it uses a port from `alias_port`.
-        """
-        from weaklink.harness.injection.http_interceptor import RequestFaults
-
-        self.request_faults = RequestFaults(on_affected)
-
     def alias_port(self, port: int) -> int:
         """Return a new TCP port that leads to the same listener as `port`."""
         alias = FIRST_ALIAS_PORT + len(self._aliased_ports)
         self._aliased_ports[alias] = port
         return alias
 
-    def heal(self, tag: str) -> dict[str, int]:
-        """Remove the link fault or request-level fault with this tag, and return its evidence."""
-        if self.request_faults is not None and tag in self.request_faults.active:
-            return self.request_faults.heal(tag)
-        return super().heal(tag)
+    def _intercept(self, client: TcpEndpoint, tracker: StepTracker) -> None:
+        from weaklink.harness.drivers.process_sim.interception import InterceptedEndpoints
 
-    def _intercept(self, sender: TcpEndpoint, data: bytes) -> None:
-        """Pass data, or b"" for EOF, through the interceptor of a connection."""
-        assert sender.interceptor is not None
-        if sender.is_client:
-            client, output = sender, sender.interceptor.on_client_data(data)
-        else:
-            client, output = sender.peer, sender.interceptor.on_server_data(data)
-        if output.discarded and data:
-            self.tcp.send_to(sender, ("taken", sender.endpoint_id, len(data)))
-        self._forward(client, output)
-
-    def _forward(self, client: TcpEndpoint, output: Forwarding) -> None:
-        """Execute the output of the interceptor of `client`'s connection."""
-        for receiver, data, is_eof in (
-            (client.peer, output.to_server, output.eof_to_server),
-            (client, output.to_client, output.eof_to_client),
-        ):
-            if data:
-                self.tcp.send_to(receiver, ("data", receiver.endpoint_id, data))
-            if is_eof:
-                self.tcp.send_to(
-                    receiver, ("over", receiver.endpoint_id, not receiver.peer.holders)
-                )
-        if output.reset_client:
-            self.tcp.send_to(client, make_reset(client))
-        if output.delay:
-            self._simulator.call_at(self._simulator.now + output.delay, self._end_delay, client)
+        random = self._fault_random(client.host, client.peer.host)
+        self._intercepted[client] = self._intercepted[client.peer] = InterceptedEndpoints(
+            client, tracker, self._simulator, self.tcp, random
+        )
 
     def _set_call_site(self, process: GuestProcess, endpoint_id: int, site: str) -> None:
         """Record the line of code that sends the next data from one end of a connection."""
         endpoint = self._endpoints[endpoint_id]
-        if endpoint.is_client and endpoint.interceptor and hasattr(endpoint.interceptor, "site"):
-            endpoint.interceptor.site = site
-
-    def _end_delay(self, client: TcpEndpoint) -> None:
-        assert client.interceptor is not None
-        self._forward(client, client.interceptor.on_delay_elapsed())
+        if endpoint.is_client and endpoint in self._intercepted:
+            self._intercepted[endpoint].interceptor.site = site
 
     # Ports
 
@@ -323,13 +281,7 @@ class SocketNetwork(LinkFaults):
         client.is_client = True
         is_exempt = target_host is process.host or (process.host.name == CLIENTS and not is_alias)
         if self.steps is not None and not is_exempt:
-            client.interceptor = server.interceptor = self.steps.create_interceptor(
-                (process.host.name, target_host.name), partial(self._end_delay, client)
-            )
-        elif self.request_faults is not None and not is_exempt:
-            client.interceptor = server.interceptor = self.request_faults.create_interceptor(
-                (process.host.name, target_host.name), self._fault_random(process.host, target_host)
-            )
+            self._intercept(client, self.steps)
         client.holders.add(process.sim_pid)
         self._endpoints[client.endpoint_id], self._endpoints[server.endpoint_id] = client, server
         delay, is_lost = self.choose_transit(server)
@@ -395,10 +347,10 @@ class SocketNetwork(LinkFaults):
     def _send_data(self, process: GuestProcess, endpoint_id: int, data: bytes) -> None:
         """Send data from one end of a TCP connection to the other."""
         endpoint = self._endpoints[endpoint_id]
-        if endpoint.interceptor is None:
+        if endpoint not in self._intercepted:
             self.tcp.send_to(endpoint.peer, ("data", endpoint_id ^ 1, data))
         elif data:
-            self._intercept(endpoint, data)
+            self._intercepted[endpoint].send(endpoint, data)
 
     def _acknowledge_read(self, process: GuestProcess, endpoint_id: int, size: int) -> None:
         """Record that a process has read `size` bytes, and send a window update if one is due."""
@@ -422,10 +374,10 @@ class SocketNetwork(LinkFaults):
                     self._simulator.now + TIME_WAIT,
                     endpoint.listener.reuse_addr,
                 )
-            if endpoint.interceptor is None:
+            if endpoint not in self._intercepted:
                 self.tcp.send_to(endpoint.peer, ("over", endpoint_id ^ 1, is_closed))
             else:
-                self._intercept(endpoint, b"")
+                self._intercepted[endpoint].send(endpoint, b"")
 
     def _close(self, process: GuestProcess, endpoint_id: int, is_reset: bool = False) -> None:
         """Close `process`'s handle on one end of a TCP connection.
@@ -448,6 +400,8 @@ class SocketNetwork(LinkFaults):
         """Forget a connection if no process holds either endpoint."""
         if not (endpoint.holders or endpoint.peer.holders or endpoint.peer.awaits_accept):
             del self._endpoints[endpoint.endpoint_id], self._endpoints[endpoint.peer.endpoint_id]
+            if endpoint in self._intercepted:
+                del self._intercepted[endpoint], self._intercepted[endpoint.peer]
 
     def close_process_sockets(self, process: GuestProcess) -> None:
         """Close all ports and connections of a process that has exited."""

@@ -18,7 +18,7 @@ import errno
 import socket
 from collections import deque
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.drivers.process_sim.host import (
@@ -33,10 +33,6 @@ from weaklink.harness.injection.tcp_settings import (
     MIN_RETRANSMIT_DELAY,
     get_orphan_timeout,
 )
-
-if TYPE_CHECKING:
-    from weaklink.harness.injection.http_interceptor import HttpInterceptor
-    from weaklink.harness.injection.step_interceptor import StepInterceptor
 
 MAX_RETRANSMIT_DELAY = 120 * SECOND
 UNACKED_TIMEOUT = 924_600 * MS  # From Linux's default of tcp_retries2.
@@ -102,8 +98,6 @@ class TcpEndpoint:
         self.unread_bytes = self.unacked_bytes = 0
         self.listener: BoundPort | None = None  # The port that accepted the connection.
         self.is_client = False
-        # Both ends have the same one.
-        self.interceptor: HttpInterceptor | StepInterceptor | None = None
 
     @property
     def is_orphan(self) -> bool:

@@ -18,8 +18,7 @@ from weaklink.harness.contracts.nemesis import (
     REPLACE_NODE,
     TRIGGER_NODE,
 )
-from weaklink.harness.contracts.request_faults import RequestEffect
-from weaklink.harness.contracts.steps import DISK, StepEvent
+from weaklink.harness.contracts.steps import DISK, REPEATABLE_EFFECTS, StepEffect, StepEvent
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.injection.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
@@ -198,11 +197,11 @@ class FaultSampler:
         """Sample an effect, a probability and a schedule for the requests that `options` select."""
         rng = self._rng
         scope = {name: value for name, value in options.items() if name in HTTP_SCOPE_KEYS}
-        effect = rng.choice([*RequestEffect])
+        effect = rng.choice(REPEATABLE_EFFECTS)
         varied: dict[str, Any] = {"effect": effect.value, "probability": rng.choice((0.1, 0.5, 1))}
-        if effect is RequestEffect.STATUS:
+        if effect is StepEffect.ERROR:
             varied["status"] = rng.choice((429, 500, 503))
-        elif effect is RequestEffect.DELAY:
+        elif effect in (StepEffect.DELAY_REPLY, StepEffect.HOLD):
             varied["delay"] = format_ms(self._sample_duration_ms(50, 10_000))
         schedule = self._sample_schedule()
         schedule.pop("targets", None)  # The node of a trigger may not serve HTTP.

@@ -94,7 +94,7 @@ def test_http_fault_affects_only_matching_requests(cluster: Cluster) -> None:
         assert get_status(cluster, "api1", PATIENT) == 502
         assert get_status(cluster, "api2", PATIENT) == 200
     assert fault.evidence == {"requests": 1}
-    with cluster.http_fault("api", effect="lose-response", path="/lost"):
+    with cluster.http_fault("api", effect="lose-reply", path="/lost"):
         assert get_status(cluster, "api", PATIENT) == 200
         with pytest.raises(httpx.TransportError):
             get_status(cluster, "api", "/lost")
@@ -119,12 +119,12 @@ def test_stub_records_calls_from_the_test_and_from_services(cluster: Cluster) ->
 @pytest.mark.parametrize(
     ("options", "status", "reaches_stub"),
     [
-        ({"effect": "status"}, 502, False),
+        ({"effect": "error"}, 502, False),
         ({"effect": "reset"}, 502, False),
-        ({"effect": "lose-response"}, 502, True),
-        ({"effect": "delay", "delay": "20ms"}, 200, True),
+        ({"effect": "lose-reply"}, 502, True),
+        ({"effect": "delay-reply", "delay": "20ms"}, 200, True),
     ],
-    ids=["status", "reset", "lose-response", "delay"],
+    ids=["status", "reset", "lose-reply", "delay"],
 )
 def test_http_fault_on_the_link_to_a_stub(
     cluster: Cluster, options: dict[str, Any], status: int, reaches_stub: bool

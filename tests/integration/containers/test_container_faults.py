@@ -56,7 +56,7 @@ workload: customers:Customer
 nemesis:
   - fault: http
     links: [[api, payments]]
-    effect: lose-response
+    effect: lose-reply
     probability: 0.4
     at: 1s
     duration: 4s

@@ -10,12 +10,13 @@ from typing import Any
 import pytest
 
 import weaklink
-from weaklink.harness.contracts.request_faults import RequestEffect, find_affected_requests
+from weaklink.harness.contracts.request_faults import find_affected_requests
+from weaklink.harness.contracts.steps import REPEATABLE_EFFECTS
 from weaklink.harness.history.history import History, load_jsonl
 from weaklink.harness.store.run_result import RunResult
 
 SOURCE = Path(__file__).with_name("service.py").read_text()
-EFFECTS = [effect.value for effect in RequestEffect]
+EFFECTS = [effect.value for effect in REPEATABLE_EFFECTS]
 DELAY_S = 0.1
 SIMULATED = {"driver": "sim"}
 # `make test-slow` covers live HTTP faults more cheaply, in tests/integration/cluster.
@@ -43,7 +44,8 @@ def make_plan(services: dict[str, Any], link: list[str], **operation: Any) -> di
     schedule = {"at": "300ms", "duration": "1m"}
     faults = [
         {"fault": "http", "links": [link], "effect": effect, "path": f"/{effect}/*", **schedule}
-        | {"status": {"status": 429}, "delay": {"delay": DELAY_S}}.get(effect, {})
+        | ({"status": 429} if effect == "error" else {})
+        | ({"delay": DELAY_S} if effect in ("delay-reply", "hold") else {})
         for effect in EFFECTS
     ]
     operation |= {"service": "api", "min_ok_ops": 0}
@@ -84,11 +86,11 @@ def test_evidence_matches_what_both_services_saw(driver: dict[str, Any], tmp_pat
     effects = {request.path: request.effect for request in find_affected_requests(history.ops)}
     completions = find_completions(history)
     assert effects and all(path.startswith(f"/{effect}/") for path, effect in effects.items())
-    seen = {"status": "status 429", "reset": "reset", "lose-response": "reset"}
+    seen = {"error": "status 429", "reset": "reset", "lose-reply": "reset"}
     for path, op in completions.items():
         assert op.value["saw"] == seen.get(effects.get(path, ""), "intact"), path
-        assert effects.get(path) != "delay" or op.value["took"] > DELAY_S / 2
-    forwarded = [path for path in completions if effects.get(path) not in ("status", "reset")]
+        assert effects.get(path) not in ("delay-reply", "hold") or op.value["took"] > DELAY_S / 2
+    forwarded = [path for path in completions if effects.get(path) not in ("error", "reset")]
     assert read_applied_paths(result, "store1") == sorted(forwarded)
     counts = result.results["faults-applied"].data.values()
     assert sum(count.get("requests", 0) for count in counts) == len(effects)
@@ -108,20 +110,20 @@ def test_faults_on_clients_cause_no_false_verdict_and_spare_queries(
     result, history = run(plan | driver, tmp_path)
     effects = {request.path: request.effect for request in find_affected_requests(history.ops)}
     completions = find_completions(history)
-    outcomes = {"status": "fail", "reset": "info", "lose-response": "info"}
+    outcomes = {"error": "fail", "reset": "info", "lose-reply": "info"}
     for path, op in completions.items():
         assert op.type == outcomes.get(effects.get(path, ""), "ok"), path
-    forwarded = [path for path in completions if effects.get(path) not in ("status", "reset")]
+    forwarded = [path for path in completions if effects.get(path) not in ("error", "reset")]
     assert effects and read_applied_paths(result, "api1") == sorted(forwarded)
     assert result.results["stored"].verdict == "valid"
     # Only the queries use GET, so the last fault has no effect.
-    assert result.results["faults-applied"].data["http http-5"] == {"scheduled": 1, "installed": 1}
+    assert result.results["faults-applied"].data["http http-7"] == {"scheduled": 1, "installed": 1}
     assert "fault-without-effect" in [f.code for f in result.results["faults-applied"].findings]
 
 
 @pytest.mark.parametrize(
     ("effect", "outcome"),
-    [("status", "fail"), pytest.param("lose-response", "info", marks=pytest.mark.real)],
+    [("error", "fail"), pytest.param("lose-reply", "info", marks=pytest.mark.real)],
 )
 def test_failing_all_client_requests_is_not_blamed_on_the_system(
     effect: str, outcome: str, tmp_path: Path

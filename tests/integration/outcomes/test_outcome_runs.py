@@ -76,7 +76,7 @@ def test_suggested_line_answers_the_question(
 
 
 def test_write_named_read_may_take_effect_without_a_response(tmp_path: Path) -> None:
-    fault = {"fault": "http", "effect": "lose-response", "at": "500ms", "duration": "500ms"}
+    fault = {"fault": "http", "effect": "lose-reply", "at": "500ms", "duration": "500ms"}
     result = run(tmp_path, "correct", {"read": WRITE}, nemesis=[fault])
     assert list_problems(result) == {}
     assert result.results["operation-assertions"].data["excused"]["faults"] > 0

@@ -41,7 +41,7 @@ import weaklink
 def charged(run):
     run.assert_exactly_once("order.id", [call.json["id"] for call in run.stub("pay").applied])
 """
-LOSE_RESPONSE = {"fault": "http", "targets": "pay", "effect": "lose-response"}
+LOSE_RESPONSE = {"fault": "http", "targets": "pay", "effect": "lose-reply"}
 REJECT = {"fault": "http", "targets": "pay", "status": 429}
 
 

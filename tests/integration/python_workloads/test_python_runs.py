@@ -232,7 +232,7 @@ def test_correct_shop_passes_under_request_faults(tmp_path: Path, driver: str) -
     fault = {"fault": "http", "targets": "all", "path": "/orders", "duration": "1s"}
     faults = [
         {**fault, "at": "500ms", "status": 503},
-        {**fault, "at": "2s", "effect": "lose-response"},
+        {**fault, "at": "2s", "effect": "lose-reply"},
     ]
     histories: list[History] = []
     result = run_plan(

@@ -20,7 +20,7 @@ BUY = EXAMPLE["workload"]["operations"]["buy"]
 # Both leave operations indeterminate. Only those whose response is lost take effect.
 FAULTS = [
     {"fault": "http", "targets": "api", "effect": effect, "at": at, "duration": "400ms"}
-    for effect, at in (("lose-response", "1s"), ("reset", "2s"))
+    for effect, at in (("lose-reply", "1s"), ("reset", "2s"))
 ]
 
 

@@ -31,7 +31,7 @@ KILL_AFTER_CHARGE = {
 LOSE_RESPONSES = {
     "fault": "http",
     "links": [["worker", "payments"]],
-    "effect": "lose-response",
+    "effect": "lose-reply",
     "at": "100ms",
     "duration": "1500ms",
 }

@@ -130,7 +130,7 @@ FAULTS: dict[str, dict[str, Any] | None] = {
     "status": {"fault": "http", "status": 503, "probability": 0.5, **_REPEATED},
     "reset": {"fault": "http", "effect": "reset", **_ONCE},
     "delay": {"fault": "http", "delay": "3s", **_ONCE},
-    "lost response": {"fault": "http", "effect": "lose-response", **_ONCE},
+    "lost response": {"fault": "http", "effect": "lose-reply", **_ONCE},
     "step": {
         "fault": "step",
         "sender": "clients",

@@ -13,7 +13,7 @@ from tests.support.options import option_errors
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.contracts.nemesis import CLIENTS, DisruptRequests
-from weaklink.harness.contracts.request_faults import RequestEffect
+from weaklink.harness.contracts.steps import REPEATABLE_EFFECTS
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import find_plan_errors, load_built_plan
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
@@ -49,16 +49,16 @@ def test_targets_select_incoming_requests() -> None:
 @pytest.mark.parametrize(
     ("options", "expected"),
     [
-        ({}, ("status", 503, 0)),
-        ({"status": 429}, ("status", 429, 0)),
-        ({"delay": "2s"}, ("delay", 0, 2 * SECOND)),
-        ({"effect": "delay"}, ("delay", 0, SECOND)),
-        ({"effect": "lose-response"}, ("lose-response", 0, 0)),
+        ({}, ("error", "503", 0)),
+        ({"status": 429}, ("error", "429", 0)),
+        ({"delay": "2s"}, ("delay-reply", "", 2 * SECOND)),
+        ({"effect": "delay-reply"}, ("delay-reply", "", SECOND)),
+        ({"effect": "lose-reply"}, ("lose-reply", "", 0)),
     ],
 )
-def test_options_imply_the_effect(options: dict[str, Any], expected: tuple[str, int, int]) -> None:
+def test_options_imply_the_effect(options: dict[str, Any], expected: tuple[str, str, int]) -> None:
     action = start_fault(**options)
-    assert (action.effect, action.status, action.delay) == expected
+    assert (action.effect, action.error, action.delay) == expected
 
 
 @pytest.mark.parametrize(
@@ -99,7 +99,7 @@ def test_fuzzer_varies_the_effect_and_keeps_the_scope() -> None:
     sampled = [fault for _ in range(200) if (fault := sampler.sample_any()).name == "http"]
     assert not find_plan_errors(replace(plan, nemesis=tuple(sampled)))
     faults = [fault.options for fault in sampled]
-    assert {options.get("effect") for options in faults} == {None, *RequestEffect}
+    assert {options.get("effect") for options in faults} == {None, *REPEATABLE_EFFECTS}
     assert all({key: options[key] for key in SCOPE} == SCOPE for options in faults)
 
 

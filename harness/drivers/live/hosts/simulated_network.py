@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import pickle
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -13,12 +13,11 @@ from msgspec.structs import replace
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
-    DisruptRequests,
     DropLinks,
     ShapeLinks,
 )
-from weaklink.harness.contracts.request_faults import AffectedRequest
-from weaklink.harness.contracts.steps import StepEvent, StepFault, StepReached, StepTracking
+from weaklink.harness.contracts.request_faults import InterceptionReport
+from weaklink.harness.contracts.steps import RequestRule
 from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
@@ -86,38 +85,30 @@ class SimulatedFabric(NetworkFabric):
 class SimulatedInterception:
     """The `RequestInterception` of the simulator."""
 
-    def intercept_http(self, on_affected: Callable[[AffectedRequest], object]) -> None:
-        from weaklink_guest import sockets
-
-        loop = asyncio.get_running_loop()
-        sockets.event_handlers["affected request"] = lambda data: loop.call_soon_threadsafe(
-            on_affected, msgspec.msgpack.decode(data, type=AffectedRequest)
-        )
-        call_simulator("intercept http")
-
-    def disrupt_requests(self, action: DisruptRequests) -> None:
-        call_simulator("disturb", msgspec.msgpack.encode(action))
-
-    def heal_requests(self, tag: str) -> dict[str, int]:
-        counts: dict[str, int] = call_simulator("mend", tag)
-        return counts
-
-    def track_steps(
-        self, tracking: StepTracking, on_report: Callable[[StepEvent | StepReached], object]
+    def open(
+        self,
+        services: Mapping[NodeId, str],
+        on_report: Callable[[InterceptionReport], object],
+        *,
+        tracks_code: bool,
     ) -> None:
         from weaklink_guest import sockets
 
         loop = asyncio.get_running_loop()
-        sockets.event_handlers["step report"] = lambda data: loop.call_soon_threadsafe(
+        sockets.event_handlers["interception report"] = lambda data: loop.call_soon_threadsafe(
             on_report, pickle.loads(data)
         )
-        call_simulator("track steps", pickle.dumps(tracking))
+        call_simulator("intercept", dict(services), tracks_code)
 
-    def start_counting_steps(self) -> None:
-        call_simulator("start steps")
+    def start_recording(self, rules: Sequence[RequestRule]) -> None:
+        call_simulator("record steps", pickle.dumps(rules))
 
-    def end_step_fault(self, fault: StepFault) -> None:
-        call_simulator("end step fault", pickle.dumps(fault))
+    def add_rule(self, rule: RequestRule) -> None:
+        call_simulator("add rule", pickle.dumps(rule))
+
+    def remove_rule(self, tag: str) -> dict[str, int]:
+        counts: dict[str, int] = call_simulator("remove rule", tag)
+        return counts
 
     def list_undecoded_flows(self) -> list[TrafficFlow]:
         return msgspec.msgpack.decode(call_simulator("list flows"), type=list[TrafficFlow])

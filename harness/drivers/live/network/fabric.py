@@ -12,12 +12,12 @@ The addresses of external programs depend on their hosts; see `ExternalNetwork`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol, runtime_checkable
 
-from weaklink.harness.contracts.nemesis import DisruptRequests, DropLinks, ShapeLinks
-from weaklink.harness.contracts.request_faults import AffectedRequest
-from weaklink.harness.contracts.steps import StepEvent, StepFault, StepReached, StepTracking
+from weaklink.harness.contracts.nemesis import DropLinks, ShapeLinks
+from weaklink.harness.contracts.request_faults import InterceptionReport
+from weaklink.harness.contracts.steps import RequestRule
 from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.history.node_state import NodeId
@@ -105,35 +105,31 @@ class StateMachineRouting(Protocol):
 class RequestInterception(Protocol):
     """Parses the connections of external programs, to observe or disrupt single requests."""
 
-    def intercept_http(self, on_affected: Callable[[AffectedRequest], object]) -> None:
-        """Prepare for `disrupt_requests`. This must precede the first connection.
+    def open(
+        self,
+        services: Mapping[NodeId, str],
+        on_report: Callable[[InterceptionReport], object],
+        *,
+        tracks_code: bool,
+    ) -> None:
+        """Create the `StepTracker` of all connections. This must precede the first of them.
 
-        `on_affected` is called with each request that a fault affects.
+        If `tracks_code`, programs that can do so report their call sites and file operations.
         """
         ...
 
-    def disrupt_requests(self, action: DisruptRequests) -> None:
-        """Start failing or delaying the HTTP requests on the action's links."""
+    def start_recording(self, rules: Sequence[RequestRule]) -> None:
+        """Start to report steps, and add `rules`. Earlier steps belong to the system's startup."""
         ...
 
-    def heal_requests(self, tag: str) -> dict[str, int]:
-        """Heal a request-level fault, and return `{"requests": count}` if it affected any."""
+    def add_rule(self, rule: RequestRule) -> None:
+        """Apply a rule from now on."""
         ...
 
-    def track_steps(
-        self, tracking: StepTracking, on_report: Callable[[StepEvent | StepReached], object]
-    ) -> None:
-        """Prepare a `StepTracker` for all connections. This must precede the first of them."""
-        ...
-
-    def start_counting_steps(self) -> None:
-        """Start to count steps. Earlier ones belong to the startup of the system."""
-        ...
-
-    def end_step_fault(self, fault: StepFault) -> None:
-        """Release the connection that a fault has stopped, or stop waiting for its step."""
+    def remove_rule(self, tag: str) -> dict[str, int]:
+        """End a rule's effects, and return `{"requests": count}` if it affected any."""
         ...
 
     def list_undecoded_flows(self) -> list[TrafficFlow]:
-        """Return the traffic that no labeler has decoded since the steps are counted."""
+        """Return the traffic that no decoder has understood since `start_recording`."""
         ...

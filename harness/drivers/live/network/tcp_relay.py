@@ -14,7 +14,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.connections import SocketAddress as Address
-from weaklink.harness.drivers.live.network.http_relay import (
+from weaklink.harness.drivers.live.network.relay_interception import (
     CHUNK_BYTES,
     InjectedResetError,
     InterceptedStream,
@@ -179,7 +179,10 @@ class RelayGroup:
         from_server: asyncio.StreamReader | InterceptedStream = server[0]
         pumps = []
         if connection := self.interception.create_connection(link, self._rng.random):
-            pumps += [connection.read_client(client[0]), connection.read_server(server[0])]
+            pumps += [
+                connection.read(client[0], is_from_client=True),
+                connection.read(server[0], is_from_client=False),
+            ]
             from_client, from_server = connection.to_server, connection.to_client
         upstream = RelayDirection(link, client[1], server[1])
         downstream = RelayDirection((link[1], link[0]), server[1], client[1])

@@ -18,7 +18,7 @@ properties:
   - name: every order is saved
     eventually: {run: [python, /app/ledger.py, list], service: api, expect: {contains_each: "{order.id}"}, within: 5s}
 nemesis:
-  - {fault: http, links: [[api, payments]], effect: lose-response, probability: 0.4, at: 1s, duration: 2s}
+  - {fault: http, links: [[api, payments]], effect: lose-reply, probability: 0.4, at: 1s, duration: 2s}
   - {fault: fill-disk, targets: api, at: 4s, duration: 2s}
   - {fault: slow, targets: api, delay: 100ms, at: 7s, duration: 2s}
   - {fault: packet, targets: api, loss: 0.2, at: 9s, duration: 2s}

@@ -13,24 +13,21 @@ from weaklink.harness.contracts.steps import (
     StepEffect,
     StepEvent,
     StepKind,
-    StepProtocol,
-    StepReached,
-    StepTracking,
 )
-from weaklink.harness.injection.step_interceptor import StepTracker
-from weaklink.harness.injection.step_labels import RequestLabel
+from weaklink.harness.injection.step_tracker import StepOccurrence, StepTracker
+from weaklink.harness.protocols.decoder import Request
 from weaklink.harness.search.sweep_cases import SweepTargets, list_cases
 
 
 def list_crashes(operations: Iterable[list[str]]) -> list[tuple[str, int, str]]:
     """Return the label, occurrence and site of each crash, given the writes of each operation."""
-    reports: list[StepEvent | StepReached] = []
-    tracker = StepTracker(StepTracking({}), reports.append)
-    tracker.start()
+    reports: list[object] = []
+    tracker = StepTracker({}, reports.append)
+    tracker.start_recording([])
     for writes in operations:
         requests = [(("clients", "api"), "POST /"), *((("api", "db"), it) for it in writes)]
         for link, text in requests:
-            tracker.count(link, RequestLabel(text, StepKind.WRITE), "", lambda: None)
+            tracker.observe(StepOccurrence(link, Request(text, StepKind.WRITE), ""), lambda: 0)
     events = [replace(it, time=i * MS) for i, it in enumerate(reports) if isinstance(it, StepEvent)]
     cases = list_cases(events, SweepTargets({}, has_disks=False), SECOND, depth=1)
     return [
@@ -56,11 +53,9 @@ def test_one_of_many_labels_with_unmasked_ids_comes_before_initialization() -> N
     assert labels == ["SET user:bob", "INCR boots", "SET user:ann", "SET user:cy", "SET user:di"]
 
 
-@pytest.mark.parametrize(
-    ("protocol", "loses_power"), [(StepProtocol.OTHER, True), (StepProtocol.REDIS, False)]
-)
+@pytest.mark.parametrize(("protocol", "loses_power"), [("other", True), ("redis", False)])
 def test_receiver_of_a_write_loses_power_unless_it_is_a_known_database(
-    protocol: StepProtocol, loses_power: bool
+    protocol: str, loses_power: bool
 ) -> None:
     reply = StepEvent(Step("api", "store", "a write"), StepKind.WRITE, 1, True, "", protocol)
     cases = list_cases([reply], SweepTargets({}, has_disks=True), SECOND, depth=1)

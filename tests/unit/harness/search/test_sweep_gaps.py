@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.fakes.intercepted_connection import FakeConnection
 from tests.support.seeds import Seeds
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.steps import (
@@ -16,10 +17,8 @@ from weaklink.harness.contracts.steps import (
     StepEvent,
     StepFault,
     StepKind,
-    StepTracking,
 )
 from weaklink.harness.contracts.traffic import UndecodedTraffic
-from weaklink.harness.injection.step_interceptor import StepTracker
 from weaklink.harness.search.sweep_cases import PlacedFault, SweepCase, SweepStatus
 from weaklink.harness.search.sweep_gaps import (
     CaseCoverage,
@@ -81,15 +80,12 @@ def test_missed_write_is_a_gap_if_clients_cause_it_in_every_run(
 
 
 def observe(conversations: Sequence[Conversation]) -> ObservedActivity:
-    tracker = StepTracker(StepTracking({}), lambda report: None)
-    tracker.start()
+    connection = FakeConnection()
     for conversation in conversations:
-        interceptor = tracker.create_interceptor(("api", "db"), lambda: None)
+        connection.reconnect()
         for request, reply in conversation:
-            interceptor.on_client_data(request)
-            if reply:
-                interceptor.on_server_data(reply)
-    return ObservedActivity((), UndecodedTraffic((*tracker.traffic.list_flows(),), True))
+            connection.talk(request, reply)
+    return ObservedActivity((), UndecodedTraffic((*connection.faults.traffic.list_flows(),), True))
 
 
 TLS_HELLO = (b"\x16\x03\x01hello", b"\x16\x03\x03")
@@ -99,7 +95,7 @@ POSTGRES_TLS = b"\0\0\0\x08\x04\xd2\x16\x2f"
 @pytest.mark.parametrize(
     ("conversation", "is_gap"),
     [
-        ([(b"GET / HTTP/1.1\r\n\r\n", b"HTTP/1.1 200 OK\r\n\r\n")] * 20, False),
+        ([(b"GET / HTTP/1.1\r\n\r\n", b"HTTP/1.1 204 OK\r\n\r\n")] * 20, False),
         ([(b"*2\r\n$4\r\nINCR\r\n$1\r\na\r\n", b":1\r\n")] * 20, False),
         ([(POSTGRES_TLS, b"N"), (b"\0\0\0\x08\0\x03\0\0", b"R")], False),
         ([(POSTGRES_TLS, b"S"), TLS_HELLO], True),

@@ -1,6 +1,6 @@
 """Report where the program's own code sends data, syncs a file or renames one.
 
-This is enabled only in runs that track steps (harness/injection/step_interceptor.py).
+This is enabled only in runs that track steps (harness/injection/step_tracker.py).
 """
 
 import os

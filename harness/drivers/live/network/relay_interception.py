@@ -1,0 +1,125 @@
+"""Run an `Interceptor` on a connection that a TCP relay forwards."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.contracts.nemesis import DirectedLink
+from weaklink.harness.contracts.request_faults import InterceptionReport
+from weaklink.harness.contracts.steps import RequestRule
+from weaklink.harness.contracts.traffic import TrafficFlow
+from weaklink.harness.history.node_state import NodeId
+
+if TYPE_CHECKING:
+    from weaklink.harness.injection.interceptor import Forwarding
+    from weaklink.harness.injection.step_tracker import StepTracker
+
+CHUNK_BYTES, MAX_HELD_BYTES = 1 << 16, 1 << 22
+
+
+class InjectedResetError(ConnectionResetError):
+    """A fault resets the client's connection."""
+
+
+class InterceptedStream:
+    """The bytes that an interceptor lets through in one direction."""
+
+    def __init__(self) -> None:
+        self.chunks: asyncio.Queue[bytes | None] = asyncio.Queue()  # None stands for a reset.
+
+    async def read(self, size: int) -> bytes:
+        """Return the next chunk, whatever its `size`, or b"" at the end of the stream.
+
+        Raises:
+            InjectedResetError: If a fault resets the connection.
+        """
+        chunk = await self.chunks.get()
+        self.chunks.task_done()
+        if chunk is None:
+            raise InjectedResetError
+        return chunk
+
+
+class InterceptedConnection:
+    """Feeds both directions of a connection to an interceptor, and is its `InterceptorPort`."""
+
+    def __init__(
+        self, link: DirectedLink, tracker: StepTracker, random: Callable[[], float]
+    ) -> None:
+        from weaklink.harness.injection.interceptor import Interceptor
+
+        self.random = random
+        self.to_server, self.to_client = InterceptedStream(), InterceptedStream()
+        self._interceptor = Interceptor(link, tracker, self)
+        self._has_output = asyncio.Event()
+
+    async def read(self, reader: asyncio.StreamReader, *, is_from_client: bool) -> None:
+        """Intercept what one end sends, until the end of its stream."""
+        interceptor = self._interceptor
+        stream = self.to_server if is_from_client else self.to_client
+        while data := await reader.read(CHUNK_BYTES):
+            interceptor.feed(data, is_from_client=is_from_client)
+            await stream.chunks.join()  # Do not read faster than the other end does.
+            while interceptor.count_held_bytes(is_from_client=is_from_client) > MAX_HELD_BYTES:
+                self._has_output.clear()
+                await self._has_output.wait()
+        interceptor.feed(b"", is_from_client=is_from_client)
+
+    def forward(self, output: Forwarding) -> None:
+        self._has_output.set()
+        for stream, data, is_eof in (
+            (self.to_server, output.to_server, output.eof_to_server),
+            (self.to_client, output.to_client, output.eof_to_client),
+        ):
+            if data:
+                stream.chunks.put_nowait(data)
+            if is_eof:
+                stream.chunks.put_nowait(b"")
+        if output.reset_client:
+            self.to_client.chunks.put_nowait(None)
+
+    def call_later(self, delay: Nanos, callback: Callable[[], None]) -> None:
+        asyncio.get_running_loop().call_later(delay / SECOND, callback)
+
+
+class RelayInterception:
+    """The `RequestInterception` of TCP relays."""
+
+    def __init__(self) -> None:
+        self._tracker: StepTracker | None = None
+
+    def create_connection(
+        self, link: DirectedLink, random: Callable[[], float]
+    ) -> InterceptedConnection | None:
+        """Return the state of a new connection on `link`, or None if nothing is intercepted."""
+        return InterceptedConnection(link, self._tracker, random) if self._tracker else None
+
+    def open(
+        self,
+        services: Mapping[NodeId, str],
+        on_report: Callable[[InterceptionReport], object],
+        *,
+        tracks_code: bool,
+    ) -> None:
+        from weaklink.harness.injection.step_tracker import StepTracker
+
+        self._tracker = StepTracker(services, on_report)
+
+    def start_recording(self, rules: Sequence[RequestRule]) -> None:
+        assert self._tracker is not None
+        self._tracker.start_recording(rules)
+
+    def add_rule(self, rule: RequestRule) -> None:
+        assert self._tracker is not None
+        self._tracker.add_rule(rule)
+
+    def remove_rule(self, tag: str) -> dict[str, int]:
+        assert self._tracker is not None
+        return self._tracker.remove_rule(tag)
+
+    def list_undecoded_flows(self) -> list[TrafficFlow]:
+        assert self._tracker is not None
+        return self._tracker.traffic.list_flows()

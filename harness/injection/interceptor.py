@@ -1,0 +1,286 @@
+"""Apply rules to the requests on a TCP connection, without I/O.
+
+The TCP relays of a live run and the network of the process simulator pass each connection through
+an `Interceptor`. It must see a connection from its first byte, because a rule that is added later
+has to know where the next request begins. A request that no rule affects arrives as it was sent.
+
+A crash does not have to happen at an exact instruction. The interceptor discards everything that
+the connection carries from the step on, so the sender stays blocked there until the nemesis kills
+the node.
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Protocol
+
+from msgspec import Struct
+
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
+from weaklink.harness.contracts.steps import OTHER_PROTOCOL, RequestRule, StepEffect, StepKind
+from weaklink.harness.injection.step_tracker import StepOccurrence, StepTracker
+from weaklink.harness.injection.traffic_log import label_position
+from weaklink.harness.protocols.connection import UNKNOWN_PROTOCOL, DecodedConnection
+from weaklink.harness.protocols.decoder import Request
+
+# A short message in an unknown protocol can look like the beginning of a known one.
+DETECTION_TIMEOUT = 200 * MS
+FRAGMENT_INTERVAL, MAX_FRAGMENTS, FRAGMENTS_PER_CHUNK = 3 * MS, 64, 8
+_UTF8_CONTINUATION = re.compile(rb"[\x80-\xbf]")
+
+
+class Forwarding(Struct):
+    """What the driver must do on an intercepted connection, in this order.
+
+    Attributes:
+        to_server: Bytes to send to the server.
+        eof_to_server: Whether to end the stream to the server.
+        to_client: Bytes to send to the client.
+        eof_to_client: Whether to end the stream to the client.
+        reset_client: Whether to reset the client's connection.
+    """
+
+    to_server: bytes = b""
+    eof_to_server: bool = False
+    to_client: bytes = b""
+    eof_to_client: bool = False
+    reset_client: bool = False
+
+
+class InterceptorPort(Protocol):
+    """The driver's side of an intercepted connection."""
+
+    def forward(self, output: Forwarding) -> None:
+        """Execute the interceptor's output."""
+        ...
+
+    def call_later(self, delay: Nanos, callback: Callable[[], None]) -> None:
+        """Call `callback` after `delay` nanoseconds."""
+        ...
+
+    def random(self) -> float:
+        """Return a uniform value in [0, 1)."""
+        ...
+
+
+class _HeldData(Struct):
+    data: bytearray
+    is_released: bool = False
+
+
+class _Outbox:
+    """The bytes on their way to one end of a connection."""
+
+    def __init__(self) -> None:
+        self.ready: list[bytes] = []
+        self.held: deque[_HeldData] = deque()
+        self.is_discarding = self.has_ended = self._has_sent_eof = False
+
+    def write(self, data: bytes) -> None:
+        if self.is_discarding or self.has_ended:
+            return
+        if self.held:
+            self.held[-1].data += data
+        else:
+            self.ready.append(data)
+
+    def hold(self) -> _HeldData:
+        """Hold back everything that is written from now on, until the result is released."""
+        self.held.append(_HeldData(bytearray()))
+        return self.held[-1]
+
+    def take(self) -> tuple[bytes, bool]:
+        """Return the bytes to send now, and whether the stream ends after them."""
+        while self.held and self.held[0].is_released:
+            self.ready.append(bytes(self.held.popleft().data))
+        data, self.ready = b"".join(self.ready), []
+        is_eof = self.has_ended and not (self.held or self._has_sent_eof)
+        self._has_sent_eof |= is_eof
+        return data, is_eof
+
+
+class Interceptor:
+    """The state machine of one TCP connection. It is the observer of the connection's decoder.
+
+    Args:
+        link: The node that opened the connection, and the node that accepted it.
+        tracker: The run's steps and rules.
+        port: Executes the output.
+
+    Attributes:
+        site: The line of the user's code that sends the next data. The driver sets it.
+    """
+
+    def __init__(self, link: DirectedLink, tracker: StepTracker, port: InterceptorPort) -> None:
+        self.site = ""
+        self.is_from_clients = link[0] == CLIENTS
+        self._link, self._tracker, self._port = link, tracker, port
+        self._connection = DecodedConnection(self)
+        self._to_server, self._to_client = _Outbox(), _Outbox()
+        self._must_reset = self._is_closed = False
+        self._at_reply_end: dict[Request, Callable[[], object]] = {}
+        self._fragments_left = 0
+        self._undecoded: Request | None = None  # Until the server replies.
+        self._position = self._client_requests = 0
+
+    def feed(self, data: bytes, *, is_from_client: bool) -> None:
+        """Process the bytes that one end sends. Empty `data` means the end of its stream."""
+        if self._to_server.is_discarding:
+            return
+        self._connection.feed(data, is_from_client=is_from_client)
+        if self._connection.is_detecting:
+            self._port.call_later(DETECTION_TIMEOUT, self._end_detection)
+        if self._connection.stop_reason or not (data or is_from_client):
+            for request in [*self._at_reply_end]:  # The decoder cannot report their ends now.
+                self.on_reply_end(request)
+        if not data:
+            outbox = self._to_server if is_from_client else self._to_client
+            outbox.has_ended |= not outbox.is_discarding
+        self._flush()
+
+    def count_held_bytes(self, *, is_from_client: bool) -> int:
+        """Return how many bytes a rule holds back. The driver should slow their sender down."""
+        held = (self._to_server if is_from_client else self._to_client).held
+        return sum(len(it.data) for it in held) if held else 0
+
+    def _end_detection(self) -> None:
+        if self._connection.is_detecting:
+            self._connection.stop_decoding(UNKNOWN_PROTOCOL)
+            self._flush()
+
+    def _flush(self) -> None:
+        must_reset, self._must_reset = self._must_reset, False
+        self._port.forward(Forwarding(*self._to_server.take(), *self._to_client.take(), must_reset))
+
+    # The methods of a ConnectionObserver
+
+    def send_to_server(self, data: bytes) -> None:
+        self._to_server.write(data)
+
+    def send_to_client(self, data: bytes) -> None:
+        if self._fragments_left <= 0:
+            self._to_client.write(data)
+            return
+        for fragment in _split_into_fragments(data):
+            self._fragments_left -= 1
+            release = partial(self._release, self._to_client.hold())
+            self._port.call_later(len(self._to_client.held) * FRAGMENT_INTERVAL, release)
+            self._to_client.write(fragment)
+
+    def on_request(self, request: Request) -> str:
+        request.site = self.site
+        rule = self._observe(request, is_reply=False)
+        return rule.error if rule else ""
+
+    def on_reply(self, request: Request, *, status: str = "", is_empty: bool = False) -> None:
+        if not is_empty:
+            self._observe(request, is_reply=True, status=status)
+
+    def on_reply_end(self, request: Request) -> None:
+        if callback := self._at_reply_end.pop(request, None):
+            callback()
+
+    def on_undecoded(self, data: bytes, *, is_from_client: bool) -> None:
+        """Treat the data that the client sends between two replies as one request."""
+        request, tracker = self._undecoded, self._tracker
+        if not is_from_client:
+            self._undecoded = None
+            if request:
+                self.on_reply(request)
+            return
+        label = "" if request else self._label_next_position()
+        if (reason := self._connection.stop_reason) == UNKNOWN_PROTOCOL:
+            tracker.traffic.add_stream_data(self._link, label, self.site, data)
+        else:
+            tracker.traffic.add_unlabeled_data(self._link, data, reason)
+        if label:
+            self._undecoded = Request(label, StepKind.WRITE)
+            self.on_request(self._undecoded)
+
+    def _label_next_position(self) -> str:
+        if self._client_requests != self._tracker.client_requests and not self.is_from_clients:
+            self._client_requests, self._position = self._tracker.client_requests, 0
+        self._position += 1
+        return label_position(self._position)
+
+    def close(self) -> None:
+        if not self._to_client.is_discarding:
+            self._to_server.has_ended = self._to_client.has_ended = self._is_closed = True
+            self._discard_all()
+
+    # Effects
+
+    def _observe(self, request: Request, *, is_reply: bool, status: str = "") -> RequestRule | None:
+        if self._to_client.is_discarding:
+            return None
+        decoder = self._connection.decoder
+        protocol = decoder.name if decoder else OTHER_PROTOCOL
+        occurrence = StepOccurrence(self._link, request, request.site, protocol, is_reply, status)
+        if rule := self._tracker.observe(occurrence, self._port.random):
+            self._apply(rule, occurrence)
+        return rule
+
+    def _apply(self, rule: RequestRule, occurrence: StepOccurrence) -> None:
+        """Start a rule's effect on the connection. The decoder injects an error itself."""
+        report = partial(self._tracker.report_effect, rule, occurrence)
+        match rule.effect:
+            case StepEffect.CRASH_AFTER_REPLY | StepEffect.POWER_LOSS:
+                self._at_reply_end[occurrence.request] = report
+                return
+            case StepEffect.CRASH_BEFORE | StepEffect.CRASH_AFTER | StepEffect.CRASH_RECEIVER:
+                self._discard_all()
+                self._tracker.call_on_removal(rule, self._reset)
+            case StepEffect.RESET:
+                self._reset()
+            case StepEffect.LOSE_REPLY:
+                # Let the server finish, unless its reply is a stream that outlasts the rule.
+                self._to_client.is_discarding = True
+                self._at_reply_end[occurrence.request] = self._reset
+                self._tracker.call_on_removal(rule, self._reset)
+            case StepEffect.HOLD | StepEffect.LONG_HOLD:
+                self._hold(self._to_server, rule)
+            case StepEffect.DELAY_REPLY:
+                self._hold(self._to_client, rule)
+            case StepEffect.FRAGMENT_REPLY:
+                self._fragments_left = MAX_FRAGMENTS
+                self._at_reply_end[occurrence.request] = self._end_fragments
+        report()
+
+    def _discard_all(self) -> None:
+        """Let neither end learn anything more, not even of the end of a stream."""
+        self._to_server.is_discarding = self._to_client.is_discarding = True
+
+    def _reset(self) -> None:
+        if not self._is_closed:
+            self._discard_all()
+            self._to_client.held.clear()
+            self._to_server.has_ended = self._must_reset = self._is_closed = True
+            self._flush()
+
+    def _hold(self, outbox: _Outbox, rule: RequestRule) -> None:
+        release = partial(self._release, outbox.hold())
+        if rule.delay:
+            self._port.call_later(rule.delay, release)
+        else:
+            self._tracker.call_on_removal(rule, release)
+
+    def _release(self, held: _HeldData) -> None:
+        held.is_released = True
+        self._flush()
+
+    def _end_fragments(self) -> None:
+        self._fragments_left = 0
+
+
+def _split_into_fragments(data: bytes) -> list[bytes]:
+    """Split data evenly, next to both ends, and inside the first multibyte UTF-8 character."""
+    size = len(data)
+    cuts = {1, size - 1, *(size * i // FRAGMENTS_PER_CHUNK for i in range(FRAGMENTS_PER_CHUNK + 1))}
+    if match := _UTF8_CONTINUATION.search(data):
+        cuts.add(match.start())
+    return [data[start:end] for start, end in itertools.pairwise(sorted(cuts))]

@@ -1,0 +1,228 @@
+"""Count the steps of a run, and select the rule that applies to each, without I/O."""
+
+from __future__ import annotations
+
+import functools
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from urllib.parse import unquote
+
+from msgspec import Struct
+
+from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
+from weaklink.harness.contracts.request_faults import AffectedRequest, InterceptionReport
+from weaklink.harness.contracts.steps import (
+    DISK,
+    OTHER_PROTOCOL,
+    RequestRule,
+    Step,
+    StepEffect,
+    StepEvent,
+    StepKind,
+    StepReached,
+)
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.traffic_log import TrafficLog
+from weaklink.harness.protocols.decoder import Request
+from weaklink.harness.protocols.labels import mask_identifiers
+
+MAX_REPETITION = 3  # Later repetitions of a step within one operation are not reported.
+MAX_DISTINCT_STEPS = 50_000
+
+
+class StepOccurrence(Struct):
+    """A request or a reply on a link between two nodes.
+
+    Attributes:
+        site: The line of the user's code that sent the request, or "".
+        status: The reply's HTTP status or error code, if any.
+    """
+
+    link: DirectedLink
+    request: Request
+    site: str
+    protocol: str = OTHER_PROTOCOL
+    is_reply: bool = False
+    status: str = ""
+
+
+class _RuleState(Struct):
+    rule: RequestRule
+    matched: int = 0
+    selected: int = 0
+    affected: int = 0
+    on_removal: list[Callable[[], object]] = []
+
+
+class StepTracker:
+    """The steps of a run, and the rules that apply to them. All its interceptors share it.
+
+    Args:
+        services: The service of each node. Other nodes are known by their own names.
+        on_report: Called with each affected request, and when a rule's step is first reached. After
+            `start_recording`, it is also called with the 1st, 2nd, 4th, 8th and so on occurrence of
+            each step at each line of code. The second and third time that an operation performs a
+            step are counted separately.
+
+    Attributes:
+        traffic: The data that no decoder has understood.
+        client_requests: The number of requests that the clients have sent.
+    """
+
+    def __init__(
+        self, services: Mapping[NodeId, str], on_report: Callable[[InterceptionReport], object]
+    ) -> None:
+        self._services, self._on_report = services, on_report
+        self._rules: dict[str, _RuleState] = {}
+        self._is_recording = False
+        self.traffic = TrafficLog(services)
+        self.client_requests = 0
+        self._occurrences = Counter[tuple[Step, bool]]()
+        self._site_counts = Counter[tuple[Step, bool, str, int]]()
+        self._repetitions = Counter[tuple[Step, bool, str]]()  # Since a client's last request.
+
+    def start_recording(self, rules: Iterable[RequestRule]) -> None:
+        """Start to report steps, and add `rules`, which thus count the same occurrences."""
+        self._is_recording = True
+        self.traffic = TrafficLog(self._services)
+        for rule in rules:
+            self.add_rule(rule)
+
+    def add_rule(self, rule: RequestRule) -> None:
+        """Apply a rule from now on. If several select a step, the oldest applies."""
+        self._rules[rule.tag] = _RuleState(rule)
+
+    def remove_rule(self, tag: str) -> dict[str, int]:
+        """End a rule's effects, and return `{"requests": count}` if it affected any."""
+        if (state := self._rules.pop(tag, None)) is None:
+            return {}
+        for callback in state.on_removal:
+            callback()
+        return {"requests": state.affected} if state.affected else {}
+
+    def call_on_removal(self, rule: RequestRule, callback: Callable[[], object]) -> None:
+        """Call `callback` when an active rule is removed."""
+        self._rules[rule.tag].on_removal.append(callback)
+
+    def on_file_operation(self, node: NodeId, verb: str, path: str, site: str) -> bool:
+        """Count a sync or rename that is about to happen, and return whether a fault stops it."""
+        request = Request(f"{verb} {mask_identifiers(path)}", StepKind.WRITE)
+        occurrence = StepOccurrence((node, DISK), request, site)
+        if rule := self.observe(occurrence, lambda: 0.0):
+            self.report_effect(rule, occurrence)
+        return bool(rule)
+
+    def observe(
+        self, occurrence: StepOccurrence, random: Callable[[], float]
+    ) -> RequestRule | None:
+        """Count a request or a reply, and return the rule to apply to it, if any.
+
+        `random` returns a uniform value in [0, 1).
+        """
+        (sender, receiver), services = occurrence.link, self._services
+        label = occurrence.request.label
+        step = Step(services.get(sender, sender), services.get(receiver, receiver), label)
+        if sender == CLIENTS and not occurrence.is_reply:
+            self.client_requests += 1
+            self._repetitions.clear()
+        if self._is_recording:
+            self._record(step, occurrence)
+        chosen = None
+        for state in self._rules.values():
+            if _matches(state, step, occurrence):
+                state.matched += 1
+                if chosen is None and _is_due(state, occurrence.request, random):
+                    state.selected += 1
+                    chosen = state.rule
+        return chosen
+
+    def report_effect(self, rule: RequestRule, occurrence: StepOccurrence) -> None:
+        """Record the evidence that a rule has taken effect, unless it has been removed."""
+        if (state := self._rules.get(rule.tag)) is None:
+            return
+        state.affected += 1
+        link, request, status = occurrence.link, occurrence.request, rule.error or occurrence.status
+        if rule.step and state.affected == 1:
+            node = link[0] if rule.effect.hits_sender or link[1] == DISK else link[1]
+            self._on_report(StepReached(rule.tag, node, occurrence.site))
+        if link[1] != DISK:
+            self._on_report(
+                AffectedRequest(
+                    rule.tag,
+                    rule.effect,
+                    *link,
+                    request.method,
+                    request.path,
+                    int(status) if status.isdecimal() else 0,
+                    rule.delay,
+                    request.label,
+                    rule.error,
+                )
+            )
+
+    def _record(self, step: Step, occurrence: StepOccurrence) -> None:
+        is_reply, site, request = occurrence.is_reply, occurrence.site, occurrence.request
+        number = self._occurrences[step, is_reply] + 1
+        if number == 1 and len(self._occurrences) >= MAX_DISTINCT_STEPS:
+            self.traffic.add_unlabeled_data(occurrence.link, b"", "there are too many labels")
+            return
+        self._occurrences[step, is_reply] = number
+        key, repetition = (step, is_reply, site), 1
+        if step.sender != CLIENTS:
+            repetition = self._repetitions[key] = self._repetitions[key] + 1
+        # Polls repeat without limit. Counting them as first calls keeps them in the history.
+        repetition = repetition if repetition <= MAX_REPETITION else 1
+        count = self._site_counts[*key, repetition] = self._site_counts[*key, repetition] + 1
+        if count.bit_count() == 1:
+            errors = () if is_reply else tuple(sorted(request.errors))
+            self._on_report(
+                StepEvent(
+                    step,
+                    request.kind,
+                    number,
+                    is_reply,
+                    site,
+                    occurrence.protocol,
+                    repetition,
+                    errors=errors,
+                )
+            )
+
+
+def _matches(state: _RuleState, step: Step, occurrence: StepOccurrence) -> bool:
+    rule, request = state.rule, occurrence.request
+    if rule.effect.is_at_reply != occurrence.is_reply and step.receiver != DISK:
+        return False
+    if rule.step is None:
+        return (
+            occurrence.link in rule.links
+            and bool(request.method)
+            and rule.method in ("", request.method)
+            and (not rule.path or bool(_compile_path(rule.path).fullmatch(unquote(request.path))))
+        )
+    if (rule.step.sender, rule.step.receiver) != (step.sender, step.receiver):
+        return False
+    if rule.effect is StepEffect.PERSISTENT_ERROR and state.selected:
+        return True
+    return rule.step == step if rule.step.request else request.kind is not StepKind.SETUP
+
+
+def _is_due(state: _RuleState, request: Request, random: Callable[[], float]) -> bool:
+    rule = state.rule
+    is_status = rule.error.isdecimal() and "503" in request.errors
+    return (
+        state.matched >= rule.occurrence
+        and (rule.count is None or state.selected < rule.count)
+        and (not rule.error or is_status or rule.error in request.errors)
+        and (rule.probability >= 1 or random() < rule.probability)
+    )
+
+
+@functools.cache
+def _compile_path(pattern: str) -> re.Pattern[str]:
+    """Compile a path in which `*` matches any text, and `{name}` matches one segment."""
+    parts = re.split(r"(\*|\{\w+\})", unquote(pattern))
+    parts[::2] = map(re.escape, parts[::2])
+    parts[1::2] = [".*" if wildcard == "*" else "[^/]+" for wildcard in parts[1::2]]
+    return re.compile("".join(parts), re.DOTALL)
