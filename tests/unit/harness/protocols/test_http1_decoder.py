@@ -15,7 +15,7 @@ BODY_PIECES = [GET, OK, b"0\r\n\r\n", b"\n", b"x" * 300]
 
 
 def describe(line: str, header: str = "Host: x", body: str = "") -> Request:
-    requests = []
+    requests: list[Request] = []
 
     def keep(request: Request) -> str:
         assert not transcript.to_server
@@ -113,7 +113,7 @@ def test_pipelined_messages_have_the_boundaries_that_h11_gave_them(max_size: int
 def test_injected_response_follows_those_of_earlier_pipelined_requests() -> None:
     transcript = Transcript(lambda request: "429" if request.path == "/b" else "")
     transcript.feed([(True, GET + GET.replace(b"/a", b"/b") + GET), (False, OK[:-1])])
-    assert (transcript.to_server, transcript.to_client) == (GET, OK[:-1])
+    assert transcript.to_server == GET and transcript.to_client == OK[:-1]
     transcript.feed([(False, OK[-1:])])
     assert transcript.to_client.startswith(OK + b"HTTP/1.1 429 Too Many Requests\r\n")
     assert transcript.is_closed

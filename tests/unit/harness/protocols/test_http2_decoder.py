@@ -62,7 +62,7 @@ class Peers:
 @pytest.mark.parametrize("seed", range(4))
 def test_injected_errors_keep_tables_and_windows_consistent(seed: int, table_size: int) -> None:
     peers = Peers(rng := Random(seed))
-    requests, responses, errors = {}, {}, {}
+    requests, responses, errors = {}, dict[int, list[tuple[str, str]]](), {}
     for index in range(30):
         if index == 10:
             peers.transfer_all()
