@@ -96,6 +96,8 @@ class _Outbox:
 
     def take(self) -> tuple[bytes, bool]:
         """Return the bytes to send now, and whether the stream ends after them."""
+        if not (self.ready or self.held or self.has_ended):
+            return b"", False
         while self.held and self.held[0].is_released:
             self.ready.append(bytes(self.held.popleft().data))
         data, self.ready = b"".join(self.ready), []

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import re
-from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from urllib.parse import unquote
 
@@ -55,6 +54,19 @@ class _RuleState(Struct):
     on_removal: list[Callable[[], object]] = []
 
 
+class _SiteCounts(Struct):
+    """How often one line of code has performed a step."""
+
+    by_repetition: list[int]
+    operation: int = 0  # The value of `client_requests` at the latest occurrence.
+    in_operation: int = 0
+
+
+class _StepCounts(Struct):
+    total: int = 0
+    sites: dict[str, _SiteCounts] = {}
+
+
 class StepTracker:
     """The steps of a run, and the rules that apply to them. All its interceptors share it.
 
@@ -78,9 +90,7 @@ class StepTracker:
         self._is_recording = False
         self.traffic = TrafficLog(services)
         self.client_requests = 0
-        self._occurrences = Counter[tuple[Step, bool]]()
-        self._site_counts = Counter[tuple[Step, bool, str, int]]()
-        self._repetitions = Counter[tuple[Step, bool, str]]()  # Since a client's last request.
+        self._counts: dict[tuple[Step, bool], _StepCounts] = {}
 
     def start_recording(self, rules: Iterable[RequestRule]) -> None:
         """Start to report steps, and add `rules`, which thus count the same occurrences."""
@@ -125,7 +135,6 @@ class StepTracker:
         step = Step(services.get(sender, sender), services.get(receiver, receiver), label)
         if sender == CLIENTS and not occurrence.is_reply:
             self.client_requests += 1
-            self._repetitions.clear()
         if self._is_recording:
             self._record(step, occurrence)
         chosen = None
@@ -163,24 +172,27 @@ class StepTracker:
 
     def _record(self, step: Step, occurrence: StepOccurrence) -> None:
         is_reply, site, request = occurrence.is_reply, occurrence.site, occurrence.request
-        number = self._occurrences[step, is_reply] + 1
-        if number == 1 and len(self._occurrences) >= MAX_DISTINCT_STEPS:
-            self.traffic.add_unlabeled_data(occurrence.link, b"", "there are too many labels")
-            return
-        self._occurrences[step, is_reply] = number
-        key, repetition = (step, is_reply, site), 1
-        if step.sender != CLIENTS:
-            repetition = self._repetitions[key] = self._repetitions[key] + 1
+        if (counts := self._counts.get((step, is_reply))) is None:
+            if len(self._counts) >= MAX_DISTINCT_STEPS:
+                self.traffic.add_unlabeled_data(occurrence.link, b"", "there are too many labels")
+                return
+            counts = self._counts[step, is_reply] = _StepCounts()
+        if (at_site := counts.sites.get(site)) is None:
+            at_site = counts.sites[site] = _SiteCounts([0] * (MAX_REPETITION + 1))
+        if at_site.operation != self.client_requests or step.sender == CLIENTS:
+            at_site.operation, at_site.in_operation = self.client_requests, 0
+        counts.total += 1
+        at_site.in_operation += 1
         # Polls repeat without limit. Counting them as first calls keeps them in the history.
-        repetition = repetition if repetition <= MAX_REPETITION else 1
-        count = self._site_counts[*key, repetition] = self._site_counts[*key, repetition] + 1
-        if count.bit_count() == 1:
+        repetition = at_site.in_operation if at_site.in_operation <= MAX_REPETITION else 1
+        at_site.by_repetition[repetition] += 1
+        if at_site.by_repetition[repetition].bit_count() == 1:
             errors = () if is_reply else tuple(sorted(request.errors))
             self._on_report(
                 StepEvent(
                     step,
                     request.kind,
-                    number,
+                    counts.total,
                     is_reply,
                     site,
                     occurrence.protocol,

@@ -120,8 +120,9 @@ class Stream:
 
         If some have, the reader must yield next. It is resumed only after they have passed.
         """
-        if data := bytes(self.buffer[:size]):
-            del self.buffer[:size]
+        buffer = self.buffer
+        if data := bytes(buffer if size >= len(buffer) else buffer[:size]):
+            del buffer[:size]
             self._send(data)
         self._remaining, self._is_dropping = size - len(data), False
 

@@ -17,7 +17,7 @@ _VALUE_FORMS = (
         "=",
         re.compile(r"((?<=:)[A-Za-z0-9+/]{6,}+|(?<![\w+-])[\w+-]{6,}+)==?(?![^/:\s])"),
     ),  # Base64.
-    ("-", re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)),  # A UUID.
+    ("-", re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){4}[0-9a-fA-F]{8}")),  # A UUID.
     ("tmp", re.compile(r"(?<=tmp)[a-z0-9_]{8}(?![^\W_])")),  # From Python's `tempfile`.
 )
 _MIN_TOKEN_LENGTH = 20

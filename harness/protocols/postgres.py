@@ -25,7 +25,7 @@ from weaklink.harness.protocols.decoder import (
 )
 from weaklink.harness.protocols.sql import Quoting, SqlSession, SqlStatement, parse_statements
 
-_HEADER = struct.Struct("!cI")
+_HEADER, _NUMERIC_HEADER = struct.Struct("!cI"), struct.Struct("!BI")
 _VERSION_3, _CANCEL_REQUEST = b"\0\3\0", b"\x04\xd2\x16\x2e"
 _ENCRYPTION_REQUESTS = (b"\x04\xd2\x16\x2f", b"\x04\xd2\x16\x30")
 _MAX_NAME_BYTES = 63  # The server ignores the rest of a statement's or portal's name.
@@ -35,7 +35,8 @@ _NULL_ROW = re.compile(rb"..(?:\xff{4}){2,}+", re.DOTALL)
 _SQLSTATE = re.compile(rb"(?:^|\0)C([0-9A-Z]{5})\0")
 _UNKNOWN_STATEMENT = (SqlStatement("EXECUTE", "EXECUTE", StepKind.WRITE),)
 
-# Receives a message's start and end in the buffer. Returns how much it removed from the buffer.
+# Receives a message's start and end in the buffer. Returns how much it removed from the buffer,
+# or a negative number to skip that many bytes after the message.
 _Handler = Callable[[int, int], int | None]
 
 
@@ -177,14 +178,15 @@ class PostgresDecoder(Decoder):
 
     # Messages from the server
 
-    def _on_row(self, start: int, end: int) -> None:
+    def _on_row(self, start: int, end: int) -> int:
+        buffer = self.server.buffer
         if self._pending[0].request:
             prefix_end = min(end, start + MAX_PREFIX_BYTES)
-            self._has_null_row = bool(
-                _NULL_ROW.fullmatch(self.server.buffer, start + 5, prefix_end)
-            )
-            if not self._has_null_row:
-                self._report_reply()
+            self._has_null_row = bool(_NULL_ROW.fullmatch(buffer, start + 5, prefix_end))
+            if self._has_null_row:
+                return 0
+            self._report_reply()
+        return end - _skip_rows(buffer, end)
 
     def _on_completion(self, start: int, end: int) -> int:
         reply, tag = self._pending[0], self.server.buffer[start + 5 : end]
@@ -263,6 +265,19 @@ def _read_messages(stream: Stream, handlers: Mapping[bytes, _Handler | None]) ->
             stream.forward(start)
             start = 0
         yield needed
+
+
+def _skip_rows(buffer: bytearray, start: int) -> int:
+    """Return the end of the consecutive rows at `start`, which may be beyond the buffer."""
+    unpack, row_type = _NUMERIC_HEADER.unpack_from, ord("D")
+    try:
+        while True:
+            kind, length = unpack(buffer, start)
+            if kind != row_type or length < 4:
+                return start
+            start += length + 1
+    except struct.error:
+        return start
 
 
 def _read_strings(stream: Stream, start: int, end: int) -> list[bytes]:
