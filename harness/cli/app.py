@@ -382,7 +382,9 @@ def fuzz(
 
 
 @register_command(
-    "weaklink sweep shop.yaml --driver sim", "weaklink sweep shop.yaml --depth 2 --resume"
+    "weaklink sweep shop.yaml --driver sim",
+    "weaklink sweep shop.yaml --depth 2 --resume",
+    "weaklink sweep shop.yaml --service worker --effect 429 --fail-fast",
 )
 @argument("plan", metavar="PLAN", help="A plan file or a plan name.")
 @click.option(
@@ -396,6 +398,29 @@ def fuzz(
 @click.option(
     "--resume", is_flag=True, help="Skip the faults that the last sweep of the plan tried."
 )
+@click.option("--list", "list_only", is_flag=True, help="Print the cases without running them.")
+@click.option(
+    "--service",
+    multiple=True,
+    metavar="NAME",
+    help="Try only the steps of this service. Repeatable.",
+)
+@click.option(
+    "--step",
+    multiple=True,
+    metavar="TEXT",
+    help="Try only the steps whose label or line of code contains this text. Repeatable.",
+)
+@click.option(
+    "--effect",
+    multiple=True,
+    metavar="NAME",
+    help="Try only this effect or error, such as crash-after or 429. Repeatable.",
+)
+@click.option(
+    "--skip-effect", multiple=True, metavar="NAME", help="Omit this effect or error. Repeatable."
+)
+@click.option("--fail-fast", is_flag=True, help="Start no further case once one has failed.")
 @time_limit_option
 @driver_option
 @seed_option
@@ -411,6 +436,12 @@ def sweep(
     depth: int,
     max_time: str,
     resume: bool,
+    list_only: bool,
+    service: tuple[str, ...],
+    step: tuple[str, ...],
+    effect: tuple[str, ...],
+    skip_effect: tuple[str, ...],
+    fail_fast: bool,
     time_limit: str | None,
     driver: str | None,
     seed: int | None,
@@ -433,6 +464,8 @@ def sweep(
     from weaklink.harness.runner.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
     from weaklink.harness.search.campaign import CampaignOptions
+    from weaklink.harness.search.sweep import SweepOptions
+    from weaklink.harness.search.sweep_selection import CaseSelection
 
     options = CampaignOptions(
         PlanOverrides(driver, seed, time_limit, None, set_, results_dir, accept_gaps=accept_gap),
@@ -440,7 +473,8 @@ def sweep(
         ExecutorConfig(jobs, shard, dask_scheduler),
         junit_xml,
     )
-    return run_sweep(plan, options, depth=depth, resume=resume)
+    selection = CaseSelection(service, step, effect, skip_effect)
+    return run_sweep(plan, options, SweepOptions(depth, selection, resume, list_only, fail_fast))
 
 
 @register_command("weaklink mutate raft-bank --runs-per-mutation 3")

@@ -6,7 +6,7 @@ They run the search to its end, because a test that forgot to consume an iterato
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from weaklink.harness.base.durations import parse_duration_option
@@ -18,7 +18,8 @@ from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.chaos import chaos_search
 from weaklink.harness.search.events import SearchEvent, run_search
 from weaklink.harness.search.fuzz import fuzz_search
-from weaklink.harness.search.sweep import SweepResult, sweep_search
+from weaklink.harness.search.sweep import SweepOptions, SweepResult, sweep_search
+from weaklink.harness.search.sweep_selection import CaseSelection
 
 
 def chaos(
@@ -84,6 +85,12 @@ def sweep(
     plan: str | Path,
     *overrides: str,
     depth: int = 1,
+    services: Sequence[str] = (),
+    steps: Sequence[str] = (),
+    effects: Sequence[str] = (),
+    skip_effects: Sequence[str] = (),
+    list_only: bool = False,
+    fail_fast: bool = False,
     max_time: str = "1h",
     seed: int | None = None,
     jobs: int | None = None,
@@ -97,6 +104,12 @@ def sweep(
         *overrides: Overrides in the syntax of `weaklink run --set`, such as "driver=sim" or
             "accept_gaps=[cases-not-run]".
         depth: With 2, also hold requests to find races, and add a second fault during recovery.
+        services: Try only the steps that one of these services sends or receives.
+        steps: Try only the steps whose label or line of code contains one of these texts.
+        effects: Try only these effects or errors, such as "crash-after" or "429".
+        skip_effects: Do not try these effects or errors.
+        list_only: Return the cases without running them. Such a result does not pass.
+        fail_fast: Start no further case once one has failed.
         max_time: How long to start new runs. A sweep that is cut short has a gap.
         seed: The seed of all runs. None selects the plan's seed.
         jobs: The number of parallel runs; see `chaos`.
@@ -110,7 +123,10 @@ def sweep(
         UserError: If the plan or an argument is invalid, or the system has no programs.
     """
     options = _build_options(overrides, max_time, seed, jobs, results_dir)
-    search = sweep_search(_to_plan_name(plan), options, depth=depth)
+    conditions = services, steps, effects, skip_effects
+    selection = CaseSelection(*([it] if isinstance(it, str) else it for it in conditions))
+    sweep_options = SweepOptions(depth, selection, list_only=list_only, fail_fast=fail_fast)
+    search = sweep_search(_to_plan_name(plan), options, sweep_options)
     return run_search(search, on_event or _ignore_event)
 
 

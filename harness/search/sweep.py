@@ -46,6 +46,7 @@ from weaklink.harness.search.events import (
 from weaklink.harness.search.idle_run import observe_idle_run
 from weaklink.harness.search.sweep_cases import SweepCase, SweepStatus
 from weaklink.harness.search.sweep_gaps import CaseCoverage, ObservedActivity, SweepCoverage
+from weaklink.harness.search.sweep_selection import CaseSelection
 from weaklink.harness.store.run_directory import write_json
 from weaklink.harness.store.run_result import RunResult
 
@@ -57,6 +58,23 @@ _STATUS_BY_EXIT_CODE = {
     EXIT_ERROR: SweepStatus.ERROR,
 }
 _UNDECIDED_STATUSES = (SweepStatus.NOT_RUN, SweepStatus.UNKNOWN, SweepStatus.ERROR)
+
+
+class SweepOptions(Struct, frozen=True):
+    """Which cases a sweep runs.
+
+    Attributes:
+        depth: With 2, it also holds requests and adds second faults.
+        resume: Whether to keep the verdicts of the last sweep.
+        list_only: Whether to run only the recording, and leave the last sweep's results alone.
+        fail_fast: Whether to start no further case once one has failed.
+    """
+
+    depth: int = 1
+    selection: CaseSelection = CaseSelection()
+    resume: bool = False
+    list_only: bool = False
+    fail_fast: bool = False
 
 
 class CaseResult(Struct, frozen=True, omit_defaults=True):
@@ -166,21 +184,19 @@ class SweepResult(Struct, frozen=True):
         return f"<SweepResult: exit code {self.exit_code}, {pluralize(len(self.cases), 'case')}>"
 
 
-def sweep_search(
-    name: str, options: CampaignOptions, *, depth: int, resume: bool = False
-) -> Search[SweepResult]:
+def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Search[SweepResult]:
     """Create a search that sweeps the plan `name`.
 
     Raises:
         UserError: If the plan or an option is invalid, or the system does not consist of programs.
     """
-    if depth not in (1, 2):
-        raise UserError(f"depth: expected 1 or 2, got {depth!r}")
+    if sweep.depth not in (1, 2):
+        raise UserError(f"depth: expected 1 or 2, got {sweep.depth!r}")
     plans = plan_loader.load_runnable_plans([name], options.overrides)
     if len(plans) != 1:
         raise UserError(f"{name}: expected one plan, found {len(plans)}")
     options.executor.select_shard(())  # Report an invalid --shard before the first run.
-    source = _SweepSource(plans[0], options, depth, resume=resume)
+    source = _SweepSource(plans[0], options, sweep)
     if options.junit_path:  # Its tests are cases rather than runs, so the source writes it.
         junit.write_junit_xml(options.junit_path, [])
     return Campaign(source, replace(options, junit_path=None)).run()
@@ -190,11 +206,12 @@ class _SweepSource(CaseSource[SweepResult]):
     name = "sweep"
     retention = Retention.FAILURES
 
-    def __init__(self, plan: Plan, options: CampaignOptions, depth: int, *, resume: bool) -> None:
+    def __init__(self, plan: Plan, options: CampaignOptions, sweep: SweepOptions) -> None:
         overrides, executor = options.overrides, options.executor
         system = ResolvedPlan(plan).system
         if not isinstance(system, ExternalSystem):
             raise UserError(f"{plan.name}: only programs can be swept: use `weaklink fuzz`")
+        sweep.selection.check_names(system.services or system.nodes)
         assigned = {assignment.partition("=")[0] for assignment in overrides.set_options}
         make_recording = partial(
             sweep_cases.make_recording_plan, plan, keeps_rate="rate" in assigned
@@ -206,7 +223,7 @@ class _SweepSource(CaseSource[SweepResult]):
         self.plans = [self._recording]
         # The saved plans already contain the other overrides.
         self.overrides = PlanOverrides(seed=plan.seed, results_dir=overrides.results_dir)
-        self._plan_name, self._depth, self._executor = plan.name, depth, executor
+        self._plan_name, self._options, self._executor = plan.name, sweep, executor
         self._targets = sweep_cases.find_sweep_targets(
             system, is_simulated=plan.driver.deterministic
         )
@@ -215,13 +232,14 @@ class _SweepSource(CaseSource[SweepResult]):
         self._directory = self._results_dir / SWEEPS_DIRECTORY / f"{plan.name}{shard}"
         ensure_inside(self._results_dir, self._directory / STATE_FILE, self._directory / PAGE_FILE)
         self._state = SweepState(dump_plan(replace(self._recording, accept_gaps=())))
-        if resume:
+        if sweep.resume:
             self._load_state()
         # These did not pass before. They are kept, because they now show that a fix works.
         self._earlier_plans = {*self._directory.glob("*.yaml")}
         self._recorded: RunResult | None = None
         self._cases: dict[str, SweepCase] = {}
-        self._has_other_shards = False
+        self._has_other_shards = self._is_stopped = False
+        self._deselected_count = 0
         self._idle = ObservedActivity()
         self._junit_path = options.junit_path
         self._runs: dict[str, RunResult] = {}  # The latest run of each case, by its description.
@@ -249,14 +267,22 @@ class _SweepSource(CaseSource[SweepResult]):
             yield [self._prepare_run(self._recording, "no-faults")]
         if self._recorded.exit_code != EXIT_OK:
             return
-        cases = sweep_cases.list_cases(
-            self._recorded.steps, self._targets, self._recording.time_limit, self._depth
+        list_cases = partial(
+            sweep_cases.list_cases,
+            self._recorded.steps,
+            self._targets,
+            self._recording.time_limit,
+            self._options.depth,
         )
+        cases = list_cases(self._options.selection.includes)
+        self._deselected_count = len({*list_cases()} - {*cases})
         self._has_other_shards = not all(map(self._is_in_shard, cases))
         self._add_cases(it.failed_case for it in self._state.results.values() if it.failed_case)
         cases = self._add_cases(filter(self._is_in_shard, cases))
         steps = {(it.step, it.site) for it in self._recorded.steps}
         yield StepsRecorded(len(steps), len(cases))
+        if self._options.list_only:
+            return
         yield from self._generate_case_batches(cases)
         if sweep_gaps.needs_idle_run(self._get_coverage()):
             yield SearchNotice("running without clients, to recognize housekeeping")
@@ -264,7 +290,7 @@ class _SweepSource(CaseSource[SweepResult]):
             self._idle = observe_idle_run(self._recording, duration, self._executor)
 
     def _generate_case_batches(self, cases: Sequence[SweepCase]) -> Iterator[RunBatch]:
-        if self._depth == 1:
+        if self._options.depth == 1:
             yield from self._attempt_cases(cases)
             return
         early = [case for case in cases if case.cost < sweep_cases.SECOND_FAULT_COST]
@@ -279,7 +305,7 @@ class _SweepSource(CaseSource[SweepResult]):
         """Yield a batch of cases, and then a longer second attempt at each write that it missed."""
         yield self._make_batch(cases)
         if missed := [*filter(self._needs_second_attempt, cases)]:
-            yield map(self._prepare_second_attempt, missed)
+            yield (self._prepare_second_attempt(it) for it in missed if not self._is_stopped)
 
     def _needs_second_attempt(self, case: SweepCase) -> bool:
         assert self._recorded is not None
@@ -300,13 +326,13 @@ class _SweepSource(CaseSource[SweepResult]):
         return int(case.key, 16) % int(count) == int(index) - 1
 
     def _add_cases(self, cases: Iterable[SweepCase]) -> list[SweepCase]:
-        added = {case.key: case for case in cases}
+        added = {case.key: case for case in cases if self._options.selection.includes(case)}
         self._cases |= added
         return [*added.values()]
 
     def _make_batch(self, cases: Sequence[SweepCase]) -> RunBatch:
         for case in cases:
-            if self._get_result(case).status in _UNDECIDED_STATUSES:
+            if self._get_result(case).status in _UNDECIDED_STATUSES and not self._is_stopped:
                 yield self._prepare_run(sweep_cases.make_case_plan(self._recording, case), case.key)
 
     def _prepare_run(self, plan: Plan, stem: str) -> PlannedRun:
@@ -331,6 +357,7 @@ class _SweepSource(CaseSource[SweepResult]):
     def _record_case(self, plan: Plan, outcome: RunResult) -> CaseFinished:
         assert plan.path is not None and self._recorded is not None
         case, status = self._cases[plan.path.stem], _classify(outcome)
+        self._is_stopped |= self._options.fail_fast and status is SweepStatus.FAILED
         result = CaseResult(str(case), status, gaps=outcome.gaps)
         if status is SweepStatus.NOT_REACHED:
             receiver = case.faults[0].fault.step.receiver
@@ -392,12 +419,14 @@ class _SweepSource(CaseSource[SweepResult]):
                 for case, it in results.items()
             ],
             has_other_shards=self._has_other_shards,
+            has_deselected_cases=bool(self._deselected_count),
+            is_stopped=self._is_stopped,
             client_count=self._recording.concurrency,
             has_containers=self._recording.system.name == COMPOSE,
         )
 
     def list_gaps(self) -> Sequence[Gap]:
-        if self._recorded is None or self._recorded.exit_code != EXIT_OK:
+        if self._recorded is None or self._recorded.exit_code != EXIT_OK or self._options.list_only:
             return ()
         return sweep_gaps.find_sweep_gaps(self._get_coverage(), self._recording.accept_gaps)
 
@@ -405,7 +434,9 @@ class _SweepSource(CaseSource[SweepResult]):
         notes = [
             f"{name} is not crashed: {why}" for name, why in self._targets.spared.items() if why
         ]
-        if self._depth == 1:
+        if self._deselected_count:
+            notes.insert(0, f"the selection leaves out {pluralize(self._deselected_count, 'case')}")
+        if self._options.depth == 1:
             notes.append("races and second faults were not tried: add --depth 2")
         return notes + sweep_gaps.describe_housekeeping(self._get_coverage())
 
@@ -414,6 +445,11 @@ class _SweepSource(CaseSource[SweepResult]):
         if self._recorded is None:
             return SweepResult(None, [], [], [], self._results_dir, None)
         reports, gaps = [*map(self._report_case, self._cases.values())], self.list_gaps()
+        if self._options.list_only:
+            gaps = sweep_gaps.find_sweep_gaps(self._get_coverage(), ())
+            return SweepResult(
+                self._recorded, reports, gaps, self._list_notes(), self._results_dir, None
+            )
         notes, page = [], None
         if reports:
             notes, page = self._list_notes(), self._directory / PAGE_FILE

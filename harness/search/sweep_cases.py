@@ -9,7 +9,7 @@ operations. See docs/reference/sweep.md for the rules.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Any
 
@@ -211,9 +211,13 @@ def make_case_plan(recording: Plan, case: SweepCase) -> Plan:
 
 
 def list_cases(
-    events: Sequence[StepEvent], targets: SweepTargets, time_limit: Nanos, depth: int
+    events: Sequence[StepEvent],
+    targets: SweepTargets,
+    time_limit: Nanos,
+    depth: int,
+    is_selected: Callable[[SweepCase], bool] = lambda case: True,
 ) -> list[SweepCase]:
-    """Return a case for each fault at each recorded step, in the order in which to run them."""
+    """Return a case for each selected fault at each step, in the order in which to run them."""
     cases: list[tuple[SweepCase, Hashable]] = []
     for event, cost in _select_events(events, time_limit):
         for placed in _place_faults(event, _list_effects(event, targets, depth), targets):
@@ -226,7 +230,8 @@ def list_cases(
             cases.append((case, _get_equivalence_key(event, placed)))
     distinct: dict[Hashable, SweepCase] = {}
     for case, key in sorted(cases, key=lambda it: (it[0].cost, it[0].faults[0].time)):
-        distinct.setdefault(key, case)
+        if is_selected(case):
+            distinct.setdefault(key, case)
     return [*distinct.values()]
 
 

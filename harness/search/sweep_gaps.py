@@ -83,6 +83,8 @@ class SweepCoverage(Struct, frozen=True, kw_only=True):
         idle: A longer run without clients. If it is empty, nothing counts as housekeeping.
         cases: The cases of this shard.
         has_other_shards: Whether some cases belong to other shards.
+        has_deselected_cases: Whether the user's selection leaves out some cases.
+        is_stopped: Whether the user had the sweep stop at a failure.
         client_count: The plan's `concurrency`.
         has_containers: Whether the services are containers.
     """
@@ -92,6 +94,8 @@ class SweepCoverage(Struct, frozen=True, kw_only=True):
     idle: ObservedActivity = ObservedActivity()
     cases: Sequence[CaseCoverage]
     has_other_shards: bool = False
+    has_deselected_cases: bool = False
+    is_stopped: bool = False
     client_count: int
     has_containers: bool = False
 
@@ -140,13 +144,17 @@ def _find_case_gaps(coverage: SweepCoverage) -> Iterator[Gap]:
         yield Gap(
             GapCode.CASES_NOT_RUN,
             f"{count} of {pluralize(len(statuses), 'case')} did not run",
-            "Allow more time with `--max-time`, or continue the sweep with `--resume`.",
+            "The sweep stopped at a failure. Continue it with `--resume`."
+            if coverage.is_stopped
+            else "Allow more time with `--max-time`, or continue the sweep with `--resume`.",
         )
     is_empty_shard = coverage.has_other_shards and not statuses
     if {*statuses} <= {SweepStatus.NOT_RUN, SweepStatus.NOT_REACHED} and not is_empty_shard:
         remedy = "Pass each address to the programs with a placeholder, so that steps are found."
         if statuses:
             remedy = "Give the cases more time with `--max-time` and `--time-limit`."
+        elif coverage.has_deselected_cases:
+            remedy = "No case matches the selection. `--list` without it shows all cases."
         yield Gap(GapCode.NO_FAULT_INJECTED, "the sweep injected no fault", remedy)
     has_races = any(it.case.faults[0].fault.effect.is_hold for it in coverage.cases)
     if has_races and coverage.client_count == 1:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
@@ -15,16 +17,23 @@ from weaklink.harness.search.events import (
     SearchNotice,
     run_search,
 )
-from weaklink.harness.search.sweep import CaseFinished, StepsRecorded, SweepResult, sweep_search
+from weaklink.harness.search.sweep import (
+    CaseFinished,
+    StepsRecorded,
+    SweepOptions,
+    SweepResult,
+    sweep_search,
+)
 
 
-def run_sweep(name: str, options: CampaignOptions, *, depth: int, resume: bool) -> int:
+def run_sweep(name: str, options: CampaignOptions, sweep: SweepOptions) -> int:
     """Sweep the plan `name`, print the coverage, and return the exit code."""
-    search = sweep_search(name, options, depth=depth, resume=resume)
-    return run_search(search, _print_event).exit_code
+    search = sweep_search(name, options, sweep)
+    result = run_search(search, partial(_print_event, list_only=sweep.list_only))
+    return EXIT_OK if sweep.list_only and result.cases else result.exit_code
 
 
-def _print_event(event: SearchEvent) -> None:
+def _print_event(event: SearchEvent, *, list_only: bool) -> None:
     match event:
         case SearchNotice(message):
             echo_progress(message)
@@ -36,6 +45,11 @@ def _print_event(event: SearchEvent) -> None:
             echo_progress(f"[{done}/{total}] {case.status}: {case.description}", err=True)
         case FailureFound(plan, run):
             summary.print_run_summary(run, plan, more_follows=True)
+        case SearchFinished(result) if list_only and result.cases:
+            for case in result.cases:
+                echo(f"{case.fault.effect:<20}{case.description}")
+            for note in result.notes:
+                echo_progress(f"note: {note}", err=True)
         case SearchFinished(result):
             _print_result(result)
 

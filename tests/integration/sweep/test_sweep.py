@@ -385,3 +385,30 @@ def test_site_is_the_caller_of_a_wrapper_and_the_creator_of_a_library_task(tmp_p
         ("GET /wrapped", "app.py:6 < 10"),
         ("GET /task", "app.py:12"),
     }
+
+
+def test_cases_can_be_listed_selected_and_stopped_at_a_failure(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    plan, results = write_plan(tmp_path, has_stub=True), tmp_path / "results"
+    effects = ["lose-reply", "429"]
+    result = weaklink.sweep(
+        plan, services=["pay"], effects=effects, fail_fast=True, jobs=1, results_dir=results
+    )
+    assert [(it.fault.effect, it.status) for it in result.cases] == [
+        ("lose-reply", "failed"),
+        ("error", "not run"),
+        ("persistent-error", "not run"),
+    ]
+    assert result.exit_code == EXIT_FAILED and "the selection leaves out" in result.summary
+
+    state = results / "sweeps/shop/sweep.json"
+    saved, command = state.read_text(), ["sweep", str(plan), "--results-dir", str(results)]
+    assert main([*command, "--list", "--step", "/CHARGES", "--skip-effect", "503"]) == EXIT_OK
+    listed = capsys.readouterr().out
+    assert "with 429" in listed and "with 503" not in listed and "/orders" not in listed
+    assert state.read_text() == saved
+
+    assert main([*command, "--step", "/refunds"]) == EXIT_UNKNOWN
+    assert "No case matches" in capsys.readouterr().out
+    assert main([*command, "--skip-effect", "crash"]) == EXIT_USAGE

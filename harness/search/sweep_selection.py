@@ -1,0 +1,56 @@
+"""Select some of a sweep's cases."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from msgspec import Struct
+
+from weaklink.harness.base.errors import UserError, suggest_spelling
+from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.contracts.steps import DISK, StepEffect
+from weaklink.harness.protocols.registry import DECODERS
+from weaklink.harness.search.sweep_cases import PlacedFault, SweepCase
+
+
+class CaseSelection(Struct, frozen=True):
+    """The conditions that the faults of a case must meet. An empty condition admits all.
+
+    Attributes:
+        services: One of them sends or receives the first fault's step.
+        steps: That step's label or line of code contains one of these texts, in any case.
+        effects: Each fault has one of these effects or errors.
+        skipped_effects: No fault has one of these effects or errors.
+    """
+
+    services: Sequence[str] = ()
+    steps: Sequence[str] = ()
+    effects: Sequence[str] = ()
+    skipped_effects: Sequence[str] = ()
+
+    def check_names(self, services: Collection[str]) -> None:
+        """Raise UserError for an unknown service or effect, given the system's services."""
+        effects = [*map(str, StepEffect), *sorted({name for it in DECODERS for name in it.errors})]
+        for noun, names, known in (
+            ("service", self.services, [*services, CLIENTS, DISK]),
+            ("effect", [*self.effects, *self.skipped_effects], effects),
+        ):
+            for name in names:
+                if name not in known:
+                    raise UserError(f"unknown {noun} {name!r}; {suggest_spelling(name, known)}")
+
+    def includes(self, case: SweepCase) -> bool:
+        """Return whether a case meets all conditions."""
+        first = case.faults[0]
+        step = first.fault.step
+        text = f"{step.request} ({first.site})".lower()
+        return (
+            (not self.services or step.sender in self.services or step.receiver in self.services)
+            and (not self.steps or any(it.lower() in text for it in self.steps))
+            and all(map(self._includes_effect, case.faults))
+        )
+
+    def _includes_effect(self, placed: PlacedFault) -> bool:
+        names = {placed.fault.effect, placed.fault.error}
+        is_wanted = not self.effects or not names.isdisjoint(self.effects)
+        return is_wanted and names.isdisjoint(self.skipped_effects)
