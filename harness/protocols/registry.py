@@ -5,6 +5,7 @@ from __future__ import annotations
 from weaklink.harness.protocols.decoder import Decoder
 from weaklink.harness.protocols.http1 import Http1Decoder
 from weaklink.harness.protocols.http2 import Http2Decoder
+from weaklink.harness.protocols.nats import NatsDecoder
 from weaklink.harness.protocols.postgres import PostgresDecoder
 from weaklink.harness.protocols.redis import RedisDecoder
 
@@ -13,4 +14,5 @@ DECODERS: tuple[type[Decoder], ...] = (
     Http2Decoder,
     PostgresDecoder,
     RedisDecoder,
+    NatsDecoder,
 )
