@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from weaklink.harness.protocols.amqp import AmqpDecoder
 from weaklink.harness.protocols.decoder import Decoder
 from weaklink.harness.protocols.http1 import Http1Decoder
 from weaklink.harness.protocols.http2 import Http2Decoder
@@ -14,5 +15,6 @@ DECODERS: tuple[type[Decoder], ...] = (
     Http2Decoder,
     PostgresDecoder,
     RedisDecoder,
+    AmqpDecoder,
     NatsDecoder,
 )
