@@ -54,7 +54,9 @@ def run(
     return load_and_run_plan(plan, overrides, Path(results_dir))[0]
 
 
-def start(plan: str | Path | Mapping[str, Any], *overrides: str) -> Cluster:
+def start(
+    plan: str | Path | Mapping[str, Any], *overrides: str, disk_faults: bool = False
+) -> Cluster:
     """Start a plan's system, so that a test can send requests to it and inject faults.
 
     The plan needs only a `system`. Its workload, faults and checks are ignored. The system runs
@@ -63,6 +65,8 @@ def start(plan: str | Path | Mapping[str, Any], *overrides: str) -> Cluster:
     Args:
         plan: A plan file, the name of a bundled plan, or a mapping; see `run`.
         *overrides: Overrides in the syntax of `weaklink run --set`, such as "driver=sim".
+        disk_faults: Whether to track syncs and renames, which takes time. `Cluster.step_fault`
+            needs that for `power-loss`, and for steps at the disk.
 
     Returns:
         The cluster, whose nodes are ready. It is a context manager: on exit it stops every node,
@@ -74,7 +78,7 @@ def start(plan: str | Path | Mapping[str, Any], *overrides: str) -> Cluster:
     """
     __tracebackhide__ = True
     source = plan if isinstance(plan, Mapping) else _resolve_plan_file(plan)
-    return Cluster(*load_system(source, overrides))
+    return Cluster(*load_system(source, overrides), disk_faults=disk_faults)
 
 
 def simulation(

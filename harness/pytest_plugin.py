@@ -57,7 +57,9 @@ class WeaklinkFixture:
             pytest.fail(strip_control_chars(format_run_summary(result, loaded_plan)), pytrace=False)
         return result
 
-    def start(self, plan: str | Path | Mapping[str, Any], *overrides: str) -> Cluster:
+    def start(
+        self, plan: str | Path | Mapping[str, Any], *overrides: str, disk_faults: bool = False
+    ) -> Cluster:
         """Start a plan's system, which is stopped when the test ends.
 
         The test fails if a node crashes unexpectedly. A failed test's report includes the faults
@@ -66,7 +68,7 @@ class WeaklinkFixture:
         __tracebackhide__ = True
         from weaklink.harness.api import start
 
-        self.clusters.append(start(plan, *overrides))
+        self.clusters.append(start(plan, *overrides, disk_faults=disk_faults))
         return self.clusters[-1]
 
     def simulation(

@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import suggest_spelling
-from weaklink.harness.base.options import OptionCode, OptionError
+from weaklink.harness.base.options import OptionCode, OptionError, PositiveDuration
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     TRIGGER_NODE,
@@ -18,11 +18,14 @@ from weaklink.harness.contracts.nemesis import (
     ActionResult,
     ClusterView,
     KillNode,
+    KillSender,
     MarkStepFault,
     PowerFailure,
     StartNode,
+    TerminateNode,
 )
 from weaklink.harness.contracts.steps import (
+    DEFAULT_GRACE_PERIOD,
     DISK,
     DISK_DESCRIPTIONS,
     REPEATABLE_EFFECTS,
@@ -49,19 +52,38 @@ class StepNemesis:
 
     def __init__(self, fault: StepFault) -> None:
         self.step_fault = fault
-        self._crash = PowerFailure if fault.effect is StepEffect.POWER_LOSS else KillNode
-        crash_actions = (self._crash, StartNode) if fault.effect.is_crash else ()
-        self.required_actions: frozenset[type] = frozenset({MarkStepFault, *crash_actions})
         self._node: NodeId | None = None  # While the fault is active.
+        stop = self._stop_node("")
+        node_actions = (type(stop), StartNode) if stop else ()
+        self.required_actions: frozenset[type] = frozenset({MarkStepFault, *node_actions})
+
+    def _stop_node(self, node: NodeId) -> Action | None:
+        match effect := self.step_fault.effect:
+            case StepEffect.POWER_LOSS:
+                return PowerFailure(node)
+            case StepEffect.TERMINATE:
+                return TerminateNode(node, self.step_fault.grace_period)
+            case StepEffect.CRASH_PROCESS:
+                return KillSender(node, self.step_fault)
+        return KillNode(node) if effect.is_crash else None
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Return the actions that start the fault at the node in `op`, or that end it."""
-        is_start = op.f == "start-step"
-        self._node = op.value["targets"] if is_start else self._node
-        mark = MarkStepFault(self.step_fault, is_active=is_start)
-        if not (self._node and self.step_fault.effect.is_crash):
-            return [mark]
-        return [self._crash(self._node), mark] if is_start else [mark, StartNode(self._node)]
+        return (
+            self.plan_start(op.value["targets"]) if op.f == "start-step" else self.plan_stop(view)
+        )
+
+    def plan_start(self, node: NodeId) -> Sequence[Action]:
+        """Return the actions that start the fault, whose step has been reached at `node`."""
+        self._node, mark = node, MarkStepFault(self.step_fault, is_active=True)
+        return [stop, mark] if (stop := self._stop_node(node)) else [mark]
+
+    def plan_stop(self, view: ClusterView) -> Sequence[Action]:
+        """Return the actions that end the fault, or that stop waiting for its step."""
+        node, mark = self._node, MarkStepFault(self.step_fault, is_active=False)
+        if node and self._stop_node(node) and node not in view.up:
+            return [mark, StartNode(node)]
+        return [mark]
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Report the step that was reached, or the end of the fault."""
@@ -89,6 +111,7 @@ class StepOptions(FaultOptions, kw_only=True):
         count: How many requests are affected at most, within the fault's duration. The default is
             1, or no limit with a `probability`.
         probability: The probability that a request is affected.
+        grace_period: For `terminate`, how long the node may take to exit (default: 10s).
     """
 
     sender: _NonEmpty
@@ -99,6 +122,7 @@ class StepOptions(FaultOptions, kw_only=True):
     error: _NonEmpty | int | UnsetType = UNSET
     count: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
     probability: Annotated[float, Meta(gt=0, le=1)] | UnsetType = UNSET
+    grace_period: PositiveDuration | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error for a schedule, and for an effect that does not apply to the step."""
@@ -111,8 +135,12 @@ class StepOptions(FaultOptions, kw_only=True):
             yield OptionError(("effect",), message, OptionCode.CONFLICT)
         elif self.sender == CLIENTS and self.to_fault().hits_sender:
             yield OptionError(("effect",), "the clients cannot crash", OptionCode.CONFLICT)
-        for key in ("error", "count", "probability"):
-            applies = self.effect.is_error if key == "error" else self.effect in REPEATABLE_EFFECTS
+        for key, applies in (
+            ("error", self.effect.is_error),
+            ("count", self.effect in REPEATABLE_EFFECTS),
+            ("probability", self.effect in REPEATABLE_EFFECTS),
+            ("grace_period", self.effect is StepEffect.TERMINATE),
+        ):
             if getattr(self, key) is not UNSET and not applies:
                 message = f"does not apply to the effect `{self.effect}`"
                 yield OptionError((key,), message, OptionCode.CONFLICT)
@@ -142,6 +170,7 @@ class StepOptions(FaultOptions, kw_only=True):
             error=str(self.error or DEFAULT_STATUS) if self.effect.is_error else "",
             count=self.count or (None if self.probability else 1),
             probability=self.probability or 1.0,
+            grace_period=self.grace_period or DEFAULT_GRACE_PERIOD,
         )
 
     def effective_targets(self) -> Any:

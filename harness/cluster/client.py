@@ -36,6 +36,8 @@ from weaklink.harness.cluster.protocol import (
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, HealLinks
+from weaklink.harness.contracts.request_faults import RENAMED_EFFECTS
+from weaklink.harness.contracts.steps import DISK, StepEffect, StepFault
 from weaklink.harness.contracts.stub_calls import StubCalls, SupportsStubCalls
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
@@ -52,6 +54,10 @@ POLL_INTERVAL = 100 * MS  # How often `Cluster.run` evaluates an `until` conditi
 POLL_BACKOFF_DIVISOR = 100  # The interval grows to this fraction of the time waited.
 LIVE_UNTIL_TIMEOUT = 60 * SECOND
 HTTP_FAULT_OPTIONS = ("effect", "status", "delay", "method", "path", "probability", "count")
+STEP_NOT_REACHED_HINT = (
+    "Cause the request, and wait for it, inside the `with` block. Check that its label is right, "
+    "as `weaklink sweep --list` shows it, and that the server could give the error there"
+)
 STOP_TIMEOUT_S = 20.0  # After this, the server is killed, and its reaper kills the nodes.
 
 
@@ -72,11 +78,11 @@ class Cluster(FaultInjector):
         is_closed: Whether `close` has been called.
     """
 
-    def __init__(self, plan: Plan, system: ExternalSystem) -> None:
+    def __init__(self, plan: Plan, system: ExternalSystem, *, disk_faults: bool = False) -> None:
         """Start the system, and wait until all its nodes are ready."""
         __tracebackhide__ = True
         super().__init__()
-        self._plan, self._system = plan, system
+        self._plan, self._system, self._has_disk_faults = plan, system, disk_faults
         self.nodes = tuple(all_node_ids(system))
         self.services = {
             name: nodes for name, nodes in system.services.items() if name != DEFAULT_SERVICE
@@ -92,7 +98,7 @@ class Cluster(FaultInjector):
             self._control = _start_server(cleanup)
             with suppress(OSError):  # `_receive` reports that the server has exited.
                 self._control.send(sys.path)
-                self._control.send(ClusterSetup(plan, self._directory))
+                self._control.send(ClusterSetup(plan, self._directory, disk_faults=disk_faults))
             self._urls: Mapping[NodeId, str] = self._receive(START_CALL_ID)
             self._cleanup = cleanup.pop_all()
 
@@ -182,6 +188,8 @@ class Cluster(FaultInjector):
         if unknown := sorted(options.keys() - HTTP_FAULT_OPTIONS):
             hint = suggest_spelling(unknown[0], HTTP_FAULT_OPTIONS)
             raise FaultError(f"{description}: unknown option {unknown[0]!r}; {hint}")
+        if renamed := RENAMED_EFFECTS.get(str(options.get("effect"))):
+            options["effect"] = renamed
         try:  # No checker interprets the test's responses, so it may receive any status.
             parsed = convert_options(HttpFaultOptions, {**options, "clients": False})
         except OptionErrors as error:
@@ -191,6 +199,75 @@ class Cluster(FaultInjector):
             links = tuple(link for link in links if link[1] in self._resolve(description, sides[0]))
         action = replace(build_request_action(parsed), tag=tag, links=links)
         return self._inject(description, {action: HealLinks(tag)}, require_effect=require_effect)
+
+    def step_fault(
+        self,
+        sender: str,
+        receiver: str,
+        request: str = "",
+        *,
+        effect: str,
+        require_effect: bool = True,
+        **options: str | float,
+    ) -> InjectedFault:
+        """Inject a fault when one service next sends a request to another.
+
+        Args:
+            sender: The service that sends the request, or "clients" for the test itself.
+            receiver: The service that receives it, or "disk".
+            request: Its label, such as "INSERT INTO orders". "" matches all but handshakes.
+            effect: Any effect of a sweep, such as "crash-after", "error" or "terminate".
+            require_effect: Whether healing raises FaultError if the step was not reached.
+            **options: The other options of a plan's `step` fault, such as `error`, `occurrence`
+                and `count`. Without a `duration`, the fault lasts until it is healed.
+
+        Returns:
+            The waiting fault, which is a context manager.
+
+        Raises:
+            FaultError: If a name or option is invalid, or the cluster cannot inject the fault.
+        """
+        __tracebackhide__ = True
+        from weaklink.nemesis.fault_report import sum_evidence
+        from weaklink.nemesis.steps import StepOptions
+
+        step = {"sender": sender, "receiver": receiver, "request": request, "effect": effect}
+        try:
+            parsed = convert_options(StepOptions, {**step, **options})
+        except OptionErrors as error:
+            raise FaultError(f"step_fault: {error}") from None
+        fault = parsed.to_fault()
+        if problem := self._find_step_problem(fault):
+            raise FaultError(f"cannot {fault.describe()}: {problem}")
+        self._call("arm_step_fault", fault, parsed.duration or None)
+
+        def heal(injected: InjectedFault) -> None:
+            __tracebackhide__ = True
+            injected.ended = self.now
+            results = self._call("end_step_fault", fault)
+            if reasons := [result.reason for result in results if not result.applied]:
+                raise FaultError(f"cannot {fault.describe()}: {reasons[0]}")
+            injected.evidence = sum_evidence(results)
+            if require_effect and not injected.evidence:
+                message = f"did not {fault.describe()}, because that step was not reached"
+                raise FaultError(
+                    message, code=ErrorCode.FAULT_WITHOUT_EFFECT, hint=STEP_NOT_REACHED_HINT
+                )
+
+        self.faults.append(InjectedFault(fault.describe(), self.now, heal))
+        return self.faults[-1]
+
+    def _find_step_problem(self, fault: StepFault) -> str:
+        step, names = fault.step, [*(self._system.services or self.nodes)]
+        for name, special in ((step.sender, CLIENTS), (step.receiver, DISK)):
+            if name not in (*names, special):
+                return f"unknown service {name!r}; {suggest_spelling(name, [*names, special])}"
+        if step.receiver == DISK and self._plan.driver is not DriverMode.SIM:
+            return "syncs and renames are observed only with `driver: sim`"
+        needs_disk = step.receiver == DISK or fault.effect is StepEffect.POWER_LOSS
+        if needs_disk and not self._has_disk_faults:
+            return "pass disk_faults=True to `weaklink.start`"
+        return ""
 
     @property
     def now(self) -> float:

@@ -27,11 +27,13 @@ class ClusterSetup(Struct, frozen=True):
         plan: The plan.
         directory: The directory for the nodes' files.
         addresses: Where the gateway accepts the test's connections to each node.
+        disk_faults: As for `weaklink.start`.
     """
 
     plan: Plan
     directory: Path
     addresses: NodeAddresses = {}
+    disk_faults: bool = False
 
 
 class SessionCall(Struct, frozen=True):

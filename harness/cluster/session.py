@@ -11,6 +11,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import (
     ErrorInfo,
+    FaultError,
     InfrastructureError,
     WeaklinkError,
     describe_exception,
@@ -28,6 +29,7 @@ from weaklink.harness.cluster.protocol import (
     TunnelEnd,
     TunnelOpen,
 )
+from weaklink.harness.cluster.step_faults import ArmedStepFault
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import node_url
@@ -40,9 +42,12 @@ from weaklink.harness.contracts.nemesis import (
     ActionResult,
     DisruptRequests,
     KillNode,
+    PowerFailure,
     StartNode,
+    TerminateNode,
     has_request_faults,
 )
+from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.contracts.system import System
 from weaklink.harness.drivers.live.backend_selection import replicas_share_addresses
@@ -57,7 +62,7 @@ from weaklink.harness.runner import components
 # A node's connections close slightly before the kernel reports its exit.
 EXIT_NOTICE_DELAY_S = 0.05
 NO_RELAYS_REASON = (
-    "HTTP faults need TCP relays, which are not used with SSH hosts, with `network_backend: nft`, "
+    "this needs TCP relays, which are not used with SSH hosts, with `network_backend: nft`, "
     "or for replicas that must know each other by the same addresses"
 )
 
@@ -71,7 +76,10 @@ def build_config(setup: ClusterSetup, hosts: str = "") -> DriverConfig:
     return DriverConfig(
         spec=spec,
         system=system,
-        nemesis=components.build_noop_nemesis(frozenset(effects)),
+        nemesis=components.build_noop_nemesis(
+            frozenset(effects), frozenset({PowerFailure} if setup.disk_faults else ())
+        ),
+        has_disk_steps=setup.disk_faults,
         has_unplanned_faults=True,
         recovery_time=plan.final_read_delay,
         seed=plan.seed,
@@ -131,6 +139,7 @@ class ClusterSession:
         self._intercepts_http = has_request_faults(config.nemesis)
         self._ends: dict[int, TunnelEnd] = {}
         self._tasks: set[asyncio.Task[None]] = set()
+        self._step_faults: dict[str, ArmedStepFault] = {}
         self._killed: set[NodeId] = set()
         self._unready: set[NodeId] = set()  # Restarted, but not yet seen to be ready.
 
@@ -225,6 +234,19 @@ class ClusterSession:
             errors.clear()
         return failures
 
+    async def arm_step_fault(self, fault: StepFault, duration: Nanos | None) -> None:
+        """Start a fault when its step is reached, or raise FaultError."""
+        if not self._intercepts_http or fault.trigger in self._step_faults:
+            reason = "that fault is already active" if self._intercepts_http else NO_RELAYS_REASON
+            raise FaultError(f"cannot {fault.describe()}: {reason}")
+        self._step_faults[fault.trigger] = ArmedStepFault(
+            fault, duration, self._cluster, self.apply
+        )
+
+    async def end_step_fault(self, fault: StepFault) -> list[ActionResult]:
+        """Heal a fault of `arm_step_fault`, and return the results of its actions."""
+        return await self._step_faults.pop(fault.trigger).end()
+
     async def apply(self, actions: Sequence[Action]) -> list[ActionResult]:
         """Apply actions of one type, and return their results. Wait for restarted nodes."""
         if not self._intercepts_http and any(isinstance(a, DisruptRequests) for a in actions):
@@ -235,7 +257,7 @@ class ClusterSession:
         else:
             results = await self._environment.apply_actions(*actions)
         for action, result in zip(actions, results, strict=True):
-            if isinstance(action, KillNode) and result.applied:
+            if isinstance(action, KillNode | PowerFailure | TerminateNode) and result.applied:
                 self._killed.add(action.node)
                 self._unready.discard(action.node)
                 self._send(NodeAvailability(action.node, is_up=False))

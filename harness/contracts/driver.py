@@ -176,6 +176,7 @@ class DriverConfig(Struct, frozen=True):
         has_unplanned_faults: Whether faults are chosen during the run. A network fault that the
             hosts cannot inject is then skipped, instead of preventing the start.
         records_steps: Whether the history records the requests between services.
+        has_disk_steps: Whether faults may be added at syncs and renames, without `records_steps`.
         step_faults: The faults that wait for their steps from the start of the workload.
     """
 
@@ -202,6 +203,7 @@ class DriverConfig(Struct, frozen=True):
     ports: Sequence[int] = ()
     has_unplanned_faults: bool = False
     records_steps: bool = False
+    has_disk_steps: bool = False
     step_faults: tuple[StepFault, ...] = ()
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:

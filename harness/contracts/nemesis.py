@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.steps import RequestRule, StepFault
+from weaklink.harness.contracts.steps import CLIENTS as CLIENTS, RequestRule, StepFault
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
@@ -37,7 +37,6 @@ REPLACE_NODE = "replace-node"  # Admin operation: replace a member with a new on
 KILL_POINT = "kill point"  # A send or a file change, at which the simulator prefers to kill.
 CORRUPT_FILE = "corrupt-file"  # The fault, and the nemesis operation that starts it.
 
-CLIENTS = "clients"  # Represents all clients as one end of a link.
 
 DirectedLink = tuple[NodeId, NodeId]  # (source, target); either may be CLIENTS.
 
@@ -183,6 +182,16 @@ class DisruptRequests(RequestRule, frozen=True, tag=True):
 
     The nemesis must have `HTTP_REQUESTS` in its attribute `disturbs`.
     """
+
+
+class KillSender(Struct, frozen=True, tag=True):
+    """An action that kills only the process of `node` that has reached the step of `fault`.
+
+    Until that fault ends, an exit of the whole node is its consequence, and not a crash.
+    """
+
+    node: NodeId
+    fault: StepFault
 
 
 class MarkStepFault(Struct, frozen=True, tag=True):
@@ -341,7 +350,7 @@ DiskAction = SlowDisk | FillDisk | HealDisk | CorruptRecord
 # These do not apply to state machine systems.
 ExternalSystemAction = (
     Reconfigure | Backup | RestoreBackup | StartCommand | AwaitCommand | DisruptRequests
-    | MarkStepFault | CorruptFile
+    | MarkStepFault | KillSender | CorruptFile
 )  # fmt: skip
 Action = (
     StartNode | KillNode | TerminateNode | PowerFailure | PauseNode | ResumeNode | WipeNode

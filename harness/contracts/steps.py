@@ -12,7 +12,7 @@ from enum import StrEnum
 import msgspec
 from msgspec import Struct
 
-from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import WATCH, Op, observation
 
@@ -20,6 +20,9 @@ STEP_F = "step"
 STEP_TRIGGER_PREFIX = "step "
 DELIVERY_PREFIX = "deliver "  # Starts the label of a message that a server pushes to its client.
 OTHER_PROTOCOL = "other"  # That of a step that no decoder has labeled.
+DEFAULT_GRACE_PERIOD = 10 * SECOND
+TERMINATION_HOLD = SECOND  # The step is still in progress when the program handles the signal.
+CLIENTS = "clients"  # Represents all clients as one end of a link.
 DISK = "disk"  # The receiver of a sync or rename.
 
 
@@ -40,6 +43,8 @@ class StepEffect(StrEnum):
     CRASH_RECEIVER = "crash-receiver"
     CRASH_AFTER_REPLY = "crash-after-reply"
     POWER_LOSS = "power-loss"
+    CRASH_PROCESS = "crash-process"
+    TERMINATE = "terminate"
     RESET = "reset"
     LOSE_REPLY = "lose-reply"
     DELAY_REPLY = "delay-reply"
@@ -56,7 +61,7 @@ class StepEffect(StrEnum):
 
     @property
     def is_crash(self) -> bool:
-        """Whether it kills a node."""
+        """Whether it kills a node or one of its processes."""
         return self.startswith("crash") or self is StepEffect.POWER_LOSS
 
     @property
@@ -69,10 +74,12 @@ class StepEffect(StrEnum):
         """Whether it starts when the receiver replies, rather than when the request is sent."""
         return self not in _REQUEST_EFFECTS
 
-    @property
-    def hits_sender(self) -> bool:
-        """Whether the affected node is the sender, rather than the receiver."""
-        return self in (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER)
+    def hits_sender(self, step: Step) -> bool:
+        """Return whether the affected node is the step's sender, rather than its receiver."""
+        if self is StepEffect.TERMINATE:
+            return step.sender != CLIENTS
+        crashes = StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER, StepEffect.CRASH_PROCESS
+        return self in crashes or step.receiver == DISK
 
 
 # These concern only one request, so a rule can apply them any number of times.
@@ -85,6 +92,7 @@ REPEATABLE_EFFECTS = (
     StepEffect.HOLD,
 )
 _REQUEST_EFFECTS = {
+    StepEffect.CRASH_PROCESS,
     StepEffect.CRASH_BEFORE,
     StepEffect.RESET,
     StepEffect.ERROR,
@@ -98,6 +106,8 @@ _DESCRIPTIONS = {
     StepEffect.CRASH_RECEIVER: "crash {receiver} before it replies to {request} from {sender}",
     StepEffect.CRASH_AFTER_REPLY: "crash {receiver} after it replies to {request} from {sender}",
     StepEffect.POWER_LOSS: "cut the power of {receiver} after it replies to {request}",
+    StepEffect.CRASH_PROCESS: "kill the process of {sender} that sends {request} to {receiver}",
+    StepEffect.TERMINATE: "terminate {victim} during {request} from {sender} to {receiver}",
     StepEffect.LOSE_REPLY: "lose the reply of {receiver} to {request} from {sender}",
     StepEffect.DELAY_REPLY: "delay the reply of {receiver} to {request} from {sender}",
     StepEffect.FRAGMENT_REPLY: "fragment the reply of {receiver} to {request} from {sender}",
@@ -112,6 +122,7 @@ _DESCRIPTIONS = {
 _DELIVERY_DESCRIPTIONS = _DESCRIPTIONS | {
     StepEffect.CRASH_AFTER: "crash {sender} when {receiver} is about to {request}",
     StepEffect.CRASH_RECEIVER: "crash {receiver} when it is about to {request} to {sender}",
+    StepEffect.TERMINATE: "terminate {victim} when {receiver} is about to {request}",
     StepEffect.LOSE_REPLY: "disconnect {sender} when {receiver} is about to {request}",
     StepEffect.DELAY_REPLY: "let {receiver} {request} to {sender} late",
     StepEffect.FRAGMENT_REPLY: "let {receiver} {request} to {sender} in fragments",
@@ -175,6 +186,7 @@ class StepFault(Struct, frozen=True):
         occurrence: The number of the request, counted from 1 since the start of the workload. If
             the fault `is_at_reply`, only requests with a non-empty reply are counted.
         error: As in `RequestRule`, like `count` and `probability`.
+        grace_period: How long a terminated node may take to exit, in nanoseconds.
     """
 
     step: Step
@@ -183,6 +195,7 @@ class StepFault(Struct, frozen=True):
     error: str = ""
     count: int | None = 1
     probability: float = 1.0
+    grace_period: Nanos = DEFAULT_GRACE_PERIOD
 
     @property
     def is_at_reply(self) -> bool:
@@ -192,7 +205,7 @@ class StepFault(Struct, frozen=True):
     @property
     def hits_sender(self) -> bool:
         """Whether the affected node is the sender, rather than the receiver."""
-        return self.effect.hits_sender or self.step.receiver == DISK
+        return self.effect.hits_sender(self.step)
 
     @property
     def trigger(self) -> str:
@@ -208,6 +221,7 @@ class StepFault(Struct, frozen=True):
             sender=step.sender,
             receiver=step.receiver,
             request=step.request or "a request",
+            victim=step.sender if self.hits_sender else step.receiver,
             error=self.error,
         )
         return f"{text} ({site})" if site else text
@@ -219,11 +233,23 @@ class StepFault(Struct, frozen=True):
             (),
             self.effect,
             self.error,
+            delay=TERMINATION_HOLD if self.effect is StepEffect.TERMINATE else 0,
             step=self.step,
             occurrence=self.occurrence,
             count=None if self.effect is StepEffect.PERSISTENT_ERROR else self.count,
             probability=self.probability,
         )
+
+
+class StepOrigin(Struct, frozen=True):
+    """The node that sent a request, and what identifies the sending process to its driver.
+
+    Attributes:
+        handle: The simulated PID, or else the local port of the connection.
+    """
+
+    node: NodeId
+    handle: int
 
 
 class StepEvent(Struct, frozen=True, omit_defaults=True):
@@ -237,6 +263,8 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
         repetition: How often this site has performed the step since the last request of a client.
         time: Nanoseconds since the start of the run. It is set by `find_step_events`.
         errors: The errors with which the receiver could have replied.
+        origin: Where a request came from. The cluster replaces it with `is_from_child`.
+        is_from_child: Whether the sender may be a process that the node's program has started.
     """
 
     step: Step
@@ -248,6 +276,8 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
     repetition: int = 1
     time: Nanos = -1
     errors: tuple[str, ...] = ()
+    origin: StepOrigin | None = None
+    is_from_child: bool = False
 
     def to_op(self) -> Op:
         """Return the event that records the step in a history."""
@@ -260,6 +290,7 @@ class StepReached(Struct, frozen=True):
     tag: str
     node: NodeId
     site: str
+    origin: StepOrigin
 
     def to_op(self, fault: StepFault) -> Op:
         """Return the event that triggers the rule's fault."""

@@ -36,6 +36,7 @@ from weaklink.harness.contracts.nemesis import (
     HealDisk,
     HealLinks,
     KillNode,
+    KillSender,
     MarkStepFault,
     PauseNode,
     PowerFailure,
@@ -233,7 +234,7 @@ def skip_reason(
         return f"{node} is paused" if paused else ""
     if isinstance(action, ResumeNode):
         return "" if paused else f"{node} is not paused"
-    assert isinstance(action, KillNode | PowerFailure), f"unknown action {action!r}"
+    assert isinstance(action, KillNode | KillSender | PowerFailure), f"unknown action {action!r}"
     return ""
 
 

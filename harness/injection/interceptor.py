@@ -116,10 +116,11 @@ class Interceptor:
 
     Attributes:
         site: The line of the user's code that sends the next data. The driver sets it.
+        sender_handle: The same for the process, as in `StepOrigin`.
     """
 
     def __init__(self, link: DirectedLink, tracker: StepTracker, port: InterceptorPort) -> None:
-        self.site = ""
+        self.site, self.sender_handle = "", 0
         self.is_from_clients = link[0] == CLIENTS
         self._link, self._tracker, self._port = link, tracker, port
         self._connection = DecodedConnection(self)
@@ -222,7 +223,9 @@ class Interceptor:
             return None
         decoder = self._connection.decoder
         protocol = decoder.name if decoder else OTHER_PROTOCOL
-        occurrence = StepOccurrence(self._link, request, request.site, protocol, is_reply, status)
+        occurrence = StepOccurrence(
+            self._link, request, request.site, protocol, is_reply, status, self.sender_handle
+        )
         if rule := self._tracker.observe(occurrence, self._port.random):
             self._apply(rule, occurrence)
         return rule
@@ -234,7 +237,7 @@ class Interceptor:
             case StepEffect.CRASH_AFTER_REPLY | StepEffect.POWER_LOSS:
                 self._at_reply_end[occurrence.request] = report
                 return
-            case StepEffect.CRASH_BEFORE | StepEffect.CRASH_AFTER | StepEffect.CRASH_RECEIVER:
+            case effect if effect.is_crash:
                 self._discard_all()
                 self._tracker.call_on_removal(rule, self._reset)
             case StepEffect.RESET:
@@ -246,7 +249,7 @@ class Interceptor:
                 self._tracker.call_on_removal(rule, self._reset)
             case StepEffect.HOLD | StepEffect.LONG_HOLD:
                 self._hold(self._to_server, rule)
-            case StepEffect.DELAY_REPLY:
+            case StepEffect.DELAY_REPLY | StepEffect.TERMINATE:
                 self._hold(self._to_client, rule)
             case StepEffect.FRAGMENT_REPLY:
                 self._fragments_left = MAX_FRAGMENTS

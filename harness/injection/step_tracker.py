@@ -19,6 +19,7 @@ from weaklink.harness.contracts.steps import (
     StepEffect,
     StepEvent,
     StepKind,
+    StepOrigin,
     StepReached,
 )
 from weaklink.harness.history.node_state import NodeId
@@ -36,6 +37,7 @@ class StepOccurrence(Struct):
     Attributes:
         site: The line of the user's code that sent the request, or "".
         status: The reply's HTTP status or error code, if any.
+        sender_handle: As in `StepOrigin`.
     """
 
     link: DirectedLink
@@ -44,6 +46,12 @@ class StepOccurrence(Struct):
     protocol: str = OTHER_PROTOCOL
     is_reply: bool = False
     status: str = ""
+    sender_handle: int = 0
+
+    @property
+    def origin(self) -> StepOrigin:
+        """The sender of the request."""
+        return StepOrigin(self.link[0], self.sender_handle)
 
 
 class _RuleState(Struct):
@@ -153,8 +161,8 @@ class StepTracker:
         state.affected += 1
         link, request, status = occurrence.link, occurrence.request, rule.error or occurrence.status
         if rule.step and state.affected == 1:
-            node = link[0] if rule.effect.hits_sender or link[1] == DISK else link[1]
-            self._on_report(StepReached(rule.tag, node, occurrence.site))
+            node = link[0] if rule.effect.hits_sender(rule.step) else link[1]
+            self._on_report(StepReached(rule.tag, node, occurrence.site, occurrence.origin))
         if link[1] != DISK:
             self._on_report(
                 AffectedRequest(
@@ -198,6 +206,7 @@ class StepTracker:
                     occurrence.protocol,
                     repetition,
                     errors=errors,
+                    origin=None if is_reply or step.receiver == DISK else occurrence.origin,
                 )
             )
 

@@ -378,15 +378,18 @@ def build_fault(plan: Plan, fault: ComponentSpec, index: int, name: str) -> Neme
         return build(fault.options, rng, plan.nemesis_interval, name)
 
 
-def build_noop_nemesis(link_faults: frozenset[str] = frozenset()) -> Nemesis:
+def build_noop_nemesis(
+    link_faults: frozenset[str] = frozenset(), actions: frozenset[type] = frozenset()
+) -> Nemesis:
     """Return a nemesis that schedules no faults, for clusters that are controlled by hand.
 
-    `link_faults` are the kinds of network fault that the driver should still be prepared to apply.
+    `link_faults` are the kinds of network fault that the driver should still be prepared to apply,
+    and `actions` are the other types of action.
     """
     from weaklink.nemesis.package import compose_packages
 
     nemesis: Any = compose_packages([]).nemesis
-    nemesis.disturbs = link_faults
+    nemesis.disturbs, nemesis.required_actions = link_faults, actions
     return cast(Nemesis, nemesis)
 
 

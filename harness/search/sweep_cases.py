@@ -55,6 +55,8 @@ _EFFECT_COSTS = {
     StepEffect.POWER_LOSS: 1,
     StepEffect.LOSE_REPLY: 1,
     StepEffect.HOLD: 1,
+    StepEffect.CRASH_PROCESS: 1,
+    StepEffect.TERMINATE: 2,
     StepEffect.ERROR: 2,
     StepEffect.PERSISTENT_ERROR: 3,
     StepEffect.FRAGMENT_REPLY: 4,
@@ -333,6 +335,8 @@ def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[S
     if event.step.receiver == DISK:
         return [StepEffect.CRASH_BEFORE] + [StepEffect.POWER_LOSS] * targets.has_disks
     effects = [StepEffect.CRASH_RECEIVER]
+    if event.kind is not StepKind.SETUP:
+        effects += [StepEffect.TERMINATE] + [StepEffect.CRASH_PROCESS] * event.is_from_child
     is_from_client = event.step.sender == CLIENTS
     is_trusted = event.protocol in _DATASTORES  # To keep what it has acknowledged.
     if event.kind is StepKind.WRITE and (is_from_client or not is_trusted):
@@ -354,7 +358,7 @@ def _place_faults(
         fault = StepFault(event.step, effect, event.occurrence)
         victim = event.step.sender if fault.hits_sender else event.step.receiver
         if fault.is_at_reply == event.is_reply and not (
-            effect.is_crash and victim in targets.spared
+            (effect.is_crash or effect is StepEffect.TERMINATE) and victim in targets.spared
         ):
             for error in _list_errors(event, effect) if effect.is_error else [""]:
                 yield PlacedFault(replace(fault, error=error), event.site, event.time)

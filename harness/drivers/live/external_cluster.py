@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -49,6 +49,7 @@ from weaklink.harness.contracts.nemesis import (
     DisruptRequests,
     ExternalSystemAction,
     KillNode,
+    KillSender,
     MarkStepFault,
     Reconfigure,
     StartCommand,
@@ -60,6 +61,9 @@ from weaklink.harness.contracts.request_faults import InterceptionReport
 from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.contracts.steps import (
     DISK,
+    StepEvent,
+    StepFault,
+    StepOrigin,
     StepReached,
 )
 from weaklink.harness.contracts.stub_calls import SupportsStubCalls
@@ -75,7 +79,7 @@ from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
 from weaklink.harness.drivers.live.external_probes import ReadinessProbe, poll_role
 from weaklink.harness.drivers.live.external_startup import StartupSequence
 from weaklink.harness.drivers.live.faketime import ExternalClocks
-from weaklink.harness.drivers.live.hosts.host import Host, distinct_hosts
+from weaklink.harness.drivers.live.hosts.host import Host, SupportsSenderKill, distinct_hosts
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
 from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor
 from weaklink.harness.drivers.live.options import LiveOptions
@@ -140,6 +144,9 @@ class ExternalCluster(LiveCluster):
         self._working_directories = WorkingDirectories(directory)
         self._request_fault_tags: set[str] = set()  # A subset of `link_fault_tags`.
         self._step_faults = {fault.trigger: fault for fault in self._config.step_faults}
+        self._step_callbacks: dict[str, Callable[[NodeId], None]] = {}
+        self._step_origins: dict[str, StepOrigin] = {}
+        self._killed_senders: dict[str, NodeId] = {}  # While their faults are active.
         self._step_reached = asyncio.Event()  # Set while a step fault waits for the nemesis.
         self._bypass_monitor: BypassMonitor | None = None
         self._monitored_starts: list[ClusterMember] = []
@@ -207,7 +214,9 @@ class ExternalCluster(LiveCluster):
         config = self._config
         services = {node: name for name, nodes in self.system.services.items() for node in nodes}
         self.network.interception.open(
-            services, self._on_interception_report, tracks_code=config.records_steps
+            services,
+            self._on_interception_report,
+            tracks_code=config.records_steps or config.has_disk_steps,
         )
         if config.records_steps and not config.step_faults:
             self._bypass_monitor = self.network.create_bypass_monitor(services)
@@ -223,12 +232,49 @@ class ExternalCluster(LiveCluster):
             is_complete = bool(monitor) or not self.network.can_be_bypassed
             self.roles.on_observation(UndecodedTraffic(tuple(flows), is_complete).to_op())
 
+    def add_step_fault(self, fault: StepFault, on_reached: Callable[[NodeId], None]) -> None:
+        """Wait for a fault's step from now on, then call `on_reached` with the affected node."""
+        self._step_faults[fault.trigger], self._step_callbacks[fault.trigger] = fault, on_reached
+        self.network.interception.add_rule(fault.to_rule())
+
     def _on_interception_report(self, report: InterceptionReport) -> None:
+        if isinstance(report, StepEvent) and (origin := report.origin):
+            # Only a run without faults is used to derive cases.
+            process = None if self._step_faults else self._get_sender_tree(origin.node)
+            is_from_child = process is not None and process.may_be_child(origin.handle)
+            report = replace(report, origin=None, is_from_child=is_from_child)
         if isinstance(report, StepReached):
             self._step_reached.set()
+            self._step_origins[report.tag] = report.origin
             self.roles.on_observation(report.to_op(self._step_faults[report.tag]))
+            if callback := self._step_callbacks.pop(report.tag, None):
+                callback(report.node)
         else:
             self.roles.on_observation(report.to_op())
+
+    def _get_sender_tree(self, node: NodeId) -> SupportsSenderKill | None:
+        process = self._nodes[node].process if node in self._nodes else None
+        return process if isinstance(process, SupportsSenderKill) else None
+
+    async def _kill_sender(self, action: KillSender) -> ActionResult:
+        tag, process = action.fault.trigger, self._get_sender_tree(action.node)
+        self._killed_senders[tag] = action.node
+        if process and await process.kill_sender(self._step_origins[tag].handle):
+            return ActionResult(True, "", {"killed": 1})
+        del self._killed_senders[tag]
+        return ActionResult(False, f"the sending process of {action.node} was not found")
+
+    def _mark_step_fault(self, action: MarkStepFault) -> ActionResult:
+        tag, evidence = action.fault.trigger, {}
+        self._step_reached.clear()
+        if not action.is_active or action.fault.effect.is_crash:  # The node is already down.
+            evidence = self.network.interception.remove_rule(tag)
+        if action.is_active:
+            self.link_fault_tags.add(tag)
+        else:
+            self.link_fault_tags.discard(tag)
+            self._killed_senders.pop(tag, None)
+        return ActionResult(True, "", dict(evidence))
 
     def _list_working_directories(self) -> set[str]:
         """Return the user's directories in which nodes and jobs run, also after upgrades."""
@@ -390,6 +436,8 @@ class ExternalCluster(LiveCluster):
         """
         member = self._nodes[node]
         if member.process is None:
+            if node in self._killed_senders.values():  # The end of that fault restarts it.
+                return
             # A lost host is reported through `failed`.
             with contextlib.suppress(InfrastructureError):
                 if conflict := await self.network.describe_port_conflict(member):
@@ -579,14 +627,9 @@ class ExternalCluster(LiveCluster):
             self.link_fault_tags.add(action.tag)
             return ActionResult(True)
         if isinstance(action, MarkStepFault):
-            self._step_reached.clear()
-            if not action.is_active or action.fault.effect.is_crash:  # The node is already down.
-                self.network.interception.remove_rule(action.fault.trigger)
-            if action.is_active:
-                self.link_fault_tags.add(action.fault.trigger)
-            else:
-                self.link_fault_tags.discard(action.fault.trigger)
-            return ActionResult(True)
+            return self._mark_step_fault(action)
+        if isinstance(action, KillSender):
+            return await self._kill_sender(action)
         operator = self._launcher.operator
         if isinstance(action, StartCommand):
             urls = self.system.url_placeholders(self.network.get_advertised_addresses(CLIENTS))

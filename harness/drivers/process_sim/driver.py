@@ -262,6 +262,7 @@ class _ControllerSession:
             "start": self._start_task,
             "signal": self._send_signal,
             "make": self._set_process_state,
+            "kill process": self._kill_process,
             "doom": self._arm_kill_point,
             "keep": self._track_durability,
             "sync all": self._sync_disk,
@@ -485,6 +486,12 @@ class _ControllerSession:
                 self._simulator.now, self._simulator.resume, self._simulator.hosts[host]
             )
         return self._started[sim_pid].kill_point
+
+    def _kill_process(self, sim_pid: int) -> bool:
+        """Kill a process but not its children, and return whether it existed."""
+        if process := self._simulator.processes.get(sim_pid):
+            self._simulator.remove(process)
+        return process is not None
 
     def _arm_kill_point(self, sim_pid: int) -> bool:
         """Try to delay a node's kill until one of its next sends or file writes.

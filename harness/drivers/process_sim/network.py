@@ -350,6 +350,8 @@ class SocketNetwork(LinkFaults):
         if endpoint not in self._intercepted:
             self.tcp.send_to(endpoint.peer, ("data", endpoint_id ^ 1, data))
         elif data:
+            if endpoint.is_client:
+                self._intercepted[endpoint].interceptor.sender_handle = process.sim_pid
             self._intercepted[endpoint].send(endpoint, data)
 
     def _acknowledge_read(self, process: GuestProcess, endpoint_id: int, size: int) -> None:

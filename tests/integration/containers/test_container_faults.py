@@ -45,6 +45,10 @@ def test_each_fault_is_visible_to_a_client(weaklink):
     with cluster.http_fault("api", "payments", status=503):
         assert order(cluster, 6) == 500
     assert "cannot accept order 6: HTTP Error 503" in cluster.logs("api")
+    with cluster.step_fault("api", "payments", effect="crash-process") as fault:
+        with pytest.raises(httpx.TransportError):
+            order(cluster, 7)
+    assert fault.evidence["killed"] == 1 and order(cluster, 8) == 201
 
 
 def test_next_cluster_has_empty_volumes(weaklink):

@@ -1,4 +1,4 @@
-"""The program of Weaklink's helper containers. It uses only the standard library.
+"""The program of Weaklink's helper containers. It uses no third-party library.
 
 `helper_main.py serve PATH` executes the controller's requests, which arrive at a Unix socket. A
 request is a JSON list of a function's name and its arguments. The response is `{"result": ...}` or
@@ -69,6 +69,16 @@ def signal_group(pid: int, signum: int) -> None:
     """Send a signal to the process group of a command that `spawn` has started."""
     with suppress(ProcessLookupError):
         os.killpg(pid, signum)
+
+
+def kill_sender(port: str) -> int | None:
+    """Kill the process of this PID namespace that has connected from a port, and return its pid.
+
+    The namespace's first process must be signaled from outside.
+    """
+    from weaklink.harness.drivers.live.hosts.process_tree import kill_connection_owner
+
+    return kill_connection_owner((1, "no process has this mark"), int(port))
 
 
 def signal_others(name: str) -> int:
@@ -189,7 +199,7 @@ def release(directory: str) -> None:
 FUNCTIONS: dict[str, Callable[..., Any]] = {
     function.__name__: function
     for function in (
-        *(open_socket, open_unix_table, list_sockets, signal_group, signal_others),
+        *(open_socket, open_unix_table, list_sockets, signal_group, signal_others, kill_sender),
         *(mirror, ensure_exists, clear, fill, release),
     )
 }
@@ -254,6 +264,7 @@ def serve(path: str) -> None:
 
 
 if __name__ == "__main__":
+    sys.path += os.environ.get("PYTHONPATH", "").split(os.pathsep)  # `python -I` ignores it.
     if sys.argv[1] == "serve":
         serve(sys.argv[2])
     else:

@@ -10,6 +10,7 @@ import socket
 import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
+from functools import partial
 from typing import Any
 
 from weaklink.harness.base.error_codes import ErrorCode
@@ -124,6 +125,26 @@ class ContainerProcess:
         self._project.helpers.call_once(
             helper_main.signal_others, name, PidMode=f"container:{self._id}"
         )
+
+    def may_be_child(self, handle: int) -> bool:
+        """Return whether there are several processes. Finding the sender would take seconds."""
+        with contextlib.suppress(OSError):
+            return len(self._api.top(self._id)["Processes"]) > 1
+        return True
+
+    async def kill_sender(self, handle: int) -> bool:
+        settings = {"PidMode": f"container:{self._id}", "CapAdd": ["SYS_PTRACE"]}
+        call = partial(self._project.helpers.call_once, helper_main.kill_sender, **settings)
+        try:
+            pid = await run_in_thread(call, str(handle))
+        except InfrastructureError as error:
+            # If the first process exits with its child, the kernel kills the helper too.
+            with contextlib.suppress(TimeoutError):
+                return await asyncio.wait_for(self.exited.wait(), EXIT_TIMEOUT_S)
+            raise error
+        if pid == 1:
+            await self.set_state(KILLED)
+        return pid is not None
 
     async def reap(self) -> int:
         """Kill the container if it is running, and return its exit code (-9 for SIGKILL)."""

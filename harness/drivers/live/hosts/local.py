@@ -327,6 +327,12 @@ class LocalProcess:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self.pid, signum)
 
+    def may_be_child(self, handle: int) -> bool:
+        return process_tree.find_connection_owner(self.root, handle) not in (None, self.pid)
+
+    async def kill_sender(self, handle: int) -> bool:
+        return process_tree.kill_connection_owner(self.root, handle) is not None
+
     @property
     def is_reaped(self) -> bool:
         """Whether the process has been reaped."""

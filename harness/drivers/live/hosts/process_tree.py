@@ -99,6 +99,29 @@ def kill_trees(roots: Collection[TreeRoot], excluded_session: int | None = None)
     return segments
 
 
+def find_connection_owner(root: TreeRoot, port: int) -> int | None:
+    """Return the pid of the process in a tree that has connected from a TCP port, if any.
+
+    A child that has only inherited the socket is not its owner.
+    """
+    tables = (_read_proc_file(f"/proc/{root[0]}/net/{name}") for name in ("tcp", "tcp6"))
+    rows = (line.split() for table in tables for line in table.splitlines()[1:])
+    sockets = {b"socket:[%b]" % row[9] for row in rows if row[1].endswith(b":%04X" % port)}
+    holders = {
+        pid: process.parent
+        for pid, process in _TreeScanner([root]).scan().items()
+        if not sockets.isdisjoint(_list_open_files(pid))
+    }
+    return next((pid for pid, parent in holders.items() if parent not in holders), None)
+
+
+def kill_connection_owner(root: TreeRoot, port: int) -> int | None:
+    """Send SIGKILL to the result of `find_connection_owner`, and return it."""
+    if (pid := find_connection_owner(root, port)) is not None:
+        _send_signal(signal.SIGKILL, [pid])
+    return pid
+
+
 def has_marked_process(session: int, roots: Collection[TreeRoot]) -> bool:
     """Return whether a process in a Unix session has inherited the marker of one of `roots`.
 

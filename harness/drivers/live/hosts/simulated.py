@@ -204,6 +204,12 @@ class SimulatedProcessHandle:
         kill_point: str = call_simulator("make", self._host, self.pid, state)
         return kill_point
 
+    def may_be_child(self, handle: int) -> bool:
+        return handle != self.pid
+
+    async def kill_sender(self, handle: int) -> bool:
+        return bool(call_simulator("kill process", handle))
+
     async def reap(self) -> int:
         """Have the simulator kill what remains of the process, and return its exit code."""
         exit_code: int = call_simulator("reap", self.pid)

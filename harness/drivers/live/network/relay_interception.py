@@ -56,6 +56,10 @@ class InterceptedConnection:
         self._interceptor = Interceptor(link, tracker, self)
         self._has_output = asyncio.Event()
 
+    def set_client_port(self, port: int) -> None:
+        """Record the port from which the client has connected."""
+        self._interceptor.sender_handle = port
+
     async def read(self, reader: asyncio.StreamReader, *, is_from_client: bool) -> None:
         """Intercept what one end sends, until the end of its stream."""
         interceptor = self._interceptor

@@ -183,6 +183,8 @@ class RelayGroup:
                 connection.read(client[0], is_from_client=True),
                 connection.read(server[0], is_from_client=False),
             ]
+            if peer := client[1].get_extra_info("peername"):
+                connection.set_client_port(peer[1])
             from_client, from_server = connection.to_server, connection.to_client
         upstream = RelayDirection(link, client[1], server[1])
         downstream = RelayDirection((link[1], link[0]), server[1], client[1])
