@@ -29,7 +29,7 @@ from weaklink.harness.search.sweep import (
 def run_sweep(name: str, options: CampaignOptions, sweep: SweepOptions) -> int:
     """Sweep the plan `name`, print the coverage, and return the exit code."""
     search = sweep_search(name, options, sweep)
-    result = run_search(search, partial(_print_event, list_only=sweep.list_only))
+    result: SweepResult = run_search(search, partial(_print_event, list_only=sweep.list_only))
     return EXIT_OK if sweep.list_only and result.cases else result.exit_code
 
 
