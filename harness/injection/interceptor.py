@@ -162,6 +162,10 @@ class Interceptor:
 
     # The methods of a ConnectionObserver
 
+    @property
+    def allows_queries(self) -> bool:
+        return self._tracker.allows_queries and not self.is_from_clients
+
     def send_to_server(self, data: bytes) -> None:
         self._to_server.write(data)
 

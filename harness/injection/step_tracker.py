@@ -84,6 +84,7 @@ class StepTracker:
             `start_recording`, it is also called with the 1st, 2nd, 4th, 8th and so on occurrence of
             each step at each line of code. The second and third time that an operation performs a
             step are counted separately.
+        has_real_servers: Whether the servers can answer a decoder's own query, unlike a replay.
 
     Attributes:
         traffic: The data that no decoder has understood.
@@ -91,14 +92,26 @@ class StepTracker:
     """
 
     def __init__(
-        self, services: Mapping[NodeId, str], on_report: Callable[[InterceptionReport], object]
+        self,
+        services: Mapping[NodeId, str],
+        on_report: Callable[[InterceptionReport], object],
+        *,
+        has_real_servers: bool = False,
     ) -> None:
+        self._has_real_servers = has_real_servers
         self._services, self._on_report = services, on_report
         self._rules: dict[str, _RuleState] = {}
         self._is_recording = False
         self.traffic = TrafficLog(services)
         self.client_requests = 0
         self._counts: dict[tuple[Step, bool], _StepCounts] = {}
+
+    @property
+    def allows_queries(self) -> bool:
+        """Whether decoders may ask servers which errors are possible, because the run uses that."""
+        return self._has_real_servers and (
+            self._is_recording or any(it.rule.step and it.rule.error for it in self._rules.values())
+        )
 
     def start_recording(self, rules: Iterable[RequestRule]) -> None:
         """Start to report steps, and add `rules`, which thus count the same occurrences."""

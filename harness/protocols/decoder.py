@@ -70,6 +70,11 @@ class RequestObserver(Protocol):
 
     is_from_clients: bool
 
+    @property
+    def allows_queries(self) -> bool:
+        """Whether the decoder may ask the server for settings that determine `Request.errors`."""
+        ...
+
     def on_request(self, request: Request) -> str:
         """Observe a request, before the bytes that make the server execute it are forwarded.
 

@@ -1,5 +1,9 @@
 """Decode version 3 of PostgreSQL's protocol. Each Query or Execute message is a request.
 
+To inject a conflict, the decoder replaces the request by one for a portal that does not exist, and
+rewrites the resulting error. The server thus aborts the transaction, and skips the rest of a
+pipeline, as it does after a real conflict.
+
 See https://www.postgresql.org/docs/current/protocol-flow.html.
 """
 
@@ -9,6 +13,7 @@ import re
 import struct
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from typing import ClassVar
 
 from msgspec import Struct
 
@@ -17,13 +22,24 @@ from weaklink.harness.protocols.decoder import (
     MAX_PREFIX_BYTES,
     MAX_TABLE_SIZE,
     Decoder,
+    ErrorScope,
     Reader,
     Request,
     RequestObserver,
     Stream,
     UndecodableError,
 )
-from weaklink.harness.protocols.sql import Quoting, SqlSession, SqlStatement, parse_statements
+from weaklink.harness.protocols.sql import (
+    DEADLOCK,
+    READ_ONLY,
+    SERIALIZATION_FAILURE,
+    UNKNOWN_STATEMENTS,
+    Isolation,
+    Quoting,
+    SqlSession,
+    SqlStatement,
+    parse_statements,
+)
 
 _HEADER, _NUMERIC_HEADER = struct.Struct("!cI"), struct.Struct("!BI")
 _VERSION_3, _CANCEL_REQUEST = b"\0\3\0", b"\x04\xd2\x16\x2e"
@@ -33,7 +49,13 @@ _MALFORMED = "a PostgreSQL message is malformed"
 # A function that returns a table's row, such as the next job, returns only NULLs if there is none.
 _NULL_ROW = re.compile(rb"..(?:\xff{4}){2,}+", re.DOTALL)
 _SQLSTATE = re.compile(rb"(?:^|\0)C([0-9A-Z]{5})\0")
-_UNKNOWN_STATEMENT = (SqlStatement("EXECUTE", "EXECUTE", StepKind.WRITE),)
+_MISSING_PORTAL = re.compile(rb"\0C34000\0.*Weaklink injects ([a-z-]+)")
+_ERROR_FIELDS = {
+    DEADLOCK: b"C40P01\0Mdeadlock detected\0",
+    SERIALIZATION_FAILURE: b"C40001\0Mcould not serialize access due to concurrent update\0",
+}
+# This ends with the transaction, so that PgBouncer cannot pass it to other clients.
+_SET_READ_ONLY = b"SET transaction_read_only = on;"
 
 # Receives a message's start and end in the buffer. Returns how much it removed from the buffer,
 # or a negative number to skip that many bytes after the message.
@@ -44,34 +66,47 @@ class _PendingReply(Struct):
     """A message that the server has yet to answer in full.
 
     Attributes:
-        request: None for a Sync, and once the reply is reported.
+        request: None if the reply is not to be reported, or has been.
         ends_with_ready: Whether the reply lasts until ReadyForQuery. That of an Execute does not.
+        is_hidden: Whether the decoder sent the message, so the client must not see the reply.
         completed: The number of statements that have finished.
     """
 
     request: Request | None
     statements: Sequence[SqlStatement] = ()
     ends_with_ready: bool = True
+    is_hidden: bool = False
     completed: int = 0
 
 
 _SYNC, _SYNC_AFTER_COPY = _PendingReply(None), _PendingReply(None)
+_ACKNOWLEDGMENT = _PendingReply(None, ends_with_ready=False)  # Of Parse, Bind or Close.
+_HIDDEN = _PendingReply(None, ends_with_ready=False, is_hidden=True)
+_HIDDEN_SYNC = _PendingReply(None, is_hidden=True)
 
 
 class PostgresDecoder(Decoder):
     """Decodes the simple and the extended query protocol, with pipelining and COPY."""
 
     name = "postgres"
+    errors: ClassVar[Mapping[str, ErrorScope]] = {
+        DEADLOCK: ErrorScope.REQUEST,
+        SERIALIZATION_FAILURE: ErrorScope.REQUEST,
+        READ_ONLY: ErrorScope.CONNECTION,
+    }
     is_datastore = True
 
     def __init__(self, client: Stream, server: Stream, observer: RequestObserver) -> None:
         super().__init__(client, server, observer)
-        self._session, self._quoting = SqlSession(), Quoting.POSTGRES
+        self._session, self._quoting = SqlSession(is_mysql=False), Quoting.POSTGRES
         self._statements: dict[bytes, Sequence[SqlStatement]] = {}
         self._portals: dict[bytes, Sequence[SqlStatement]] = {}
         self._pending = deque[_PendingReply]()
         self._replying: list[Request] = []
         self._is_negotiating = self._has_null_row = self._has_ended_copy = False
+        self._is_idle = False  # Whether no transaction or pipeline is open.
+        self._has_settings = False  # A minimal imitation of a server reports none.
+        self._unstarted_portal: bytes | None = None
 
     @staticmethod
     def detect(from_client: bytes, from_server: bytes) -> bool | None:
@@ -124,7 +159,8 @@ class PostgresDecoder(Decoder):
             b"S": self._on_parameter,
             b"G": self._on_copy_start,
             **dict.fromkeys((b"C", b"I", b"s"), self._on_completion),
-            **dict.fromkeys(kind.encode() for kind in "123AHKNRTVWcdntv"),
+            **dict.fromkeys((b"1", b"2", b"3"), self._on_acknowledgment),
+            **dict.fromkeys(kind.encode() for kind in "AHKNRTVWcdntv"),
         }
         yield from _read_messages(self.server, handlers)
 
@@ -132,55 +168,153 @@ class PostgresDecoder(Decoder):
 
     def _on_query(self, start: int, end: int) -> int:
         statements = parse_statements(_read_strings(self.client, start, end)[0], self._quoting)
-        return self._start_request(statements, start, end, is_query=True)
+        if start:
+            self.client.forward(start)
+        self._query_isolation(0)
+        size, request = end - start, self._session.describe(statements)
+        error = self.observer.on_request(request)
+        self._session.is_demoted |= error == READ_ONLY
+        if error in _ERROR_FIELDS:
+            sql = b'CLOSE "Weaklink injects %b"\0' % error.encode()
+            if _ends_transaction(statements[0]):
+                sql = b"ROLLBACK;" + sql
+                self._expect(_HIDDEN)
+            self.client.inject(_encode(b"Q", sql))
+            self.client.drop(size)
+        elif self._session.is_demoted and self._check_demoted_request(statements):
+            self._expect(_HIDDEN)
+            self.client.drop(_HEADER.size)
+            self.client.inject(_HEADER.pack(b"Q", size - 1 + len(_SET_READ_ONLY)) + _SET_READ_ONLY)
+            self.client.forward(size - _HEADER.size)
+        else:
+            self.client.forward(size)
+        self._expect(_PendingReply(None if error else request, statements))
+        return end
 
-    def _on_parse(self, start: int, end: int) -> None:
+    def _on_parse(self, start: int, end: int) -> int:
         name, sql, *_ = _read_strings(self.client, start, end)
         _store(self._statements, name, parse_statements(sql, self._quoting)[:1])
+        forwarded = self._query_isolation(start)
+        self._expect(_ACKNOWLEDGMENT)
+        return forwarded
 
-    def _on_bind(self, start: int, end: int) -> None:
+    def _on_bind(self, start: int, end: int) -> int:
         portal, name, _ = _read_strings(self.client, start, end)
-        statements = self._statements.get(name[:_MAX_NAME_BYTES], _UNKNOWN_STATEMENT)
+        statements = self._statements.get(name[:_MAX_NAME_BYTES], UNKNOWN_STATEMENTS)
         _store(self._portals, portal, statements)
+        self._unstarted_portal = portal
+        if self._session.is_demoted and self._check_demoted_request(statements):
+            self.client.forward(forwarded := start)
+            self._execute_hidden(_SET_READ_ONLY)
+        else:
+            forwarded = self._query_isolation(start)
+        self._expect(_ACKNOWLEDGMENT)
+        return forwarded
 
     def _on_execute(self, start: int, end: int) -> int:
-        portal = _read_strings(self.client, start, end)[0][:_MAX_NAME_BYTES]
-        statements = self._portals.get(portal, _UNKNOWN_STATEMENT)
-        return self._start_request(statements, start, end, is_query=False)
+        portal = _read_strings(self.client, start, end)[0]
+        statements = self._portals.get(portal[:_MAX_NAME_BYTES], UNKNOWN_STATEMENTS)
+        request = self._session.describe(statements)
+        if portal != self._unstarted_portal:  # The client may only be fetching more rows.
+            request.errors = ()
+        elif request.errors and not statements[0].modifies:  # Bind has checked a SELECT already.
+            request.errors = [it for it in request.errors if it != READ_ONLY]
+        self._unstarted_portal = None
+        if error := self.observer.on_request(request):
+            self.client.forward(start)
+            self._fail_execution(error, statements[0], end - start)
+        else:
+            self.client.forward(end)
+        self._expect(_PendingReply(None if error else request, statements, ends_with_ready=False))
+        return end
 
     def _on_close(self, start: int, end: int) -> None:
         target = _read_strings(self.client, start, end)[0]
         (self._statements if target.startswith(b"S") else self._portals).pop(target[1:], None)
+        self._expect(_ACKNOWLEDGMENT)
 
     def _on_sync(self, start: int, end: int) -> None:
         self._expect(_SYNC_AFTER_COPY if self._has_ended_copy else _SYNC)
 
-    def _on_function_call(self, start: int, end: int) -> int:
-        return self._start_request(_UNKNOWN_STATEMENT, start, end, is_query=True)
+    def _on_function_call(self, start: int, end: int) -> None:
+        self.observer.on_request(request := self._session.describe(UNKNOWN_STATEMENTS))
+        self._expect(_PendingReply(request))
 
     def _on_copy_end(self, start: int, end: int) -> None:
         self._has_ended_copy = True
-
-    def _start_request(
-        self, statements: Sequence[SqlStatement], start: int, end: int, *, is_query: bool
-    ) -> int:
-        request = self._session.describe(statements)
-        self.observer.on_request(request)
-        self._expect(_PendingReply(request, statements, is_query))
-        self.client.forward(end)
-        return end
 
     def _expect(self, reply: _PendingReply) -> None:
         if len(self._pending) >= MAX_TABLE_SIZE:
             raise UndecodableError("too many PostgreSQL requests await a reply")
         self._pending.append(reply)
-        self._has_ended_copy = False
+        self._has_ended_copy = self._is_idle = False
+
+    # Messages from the decoder
+
+    def _fail_execution(self, error: str, statement: SqlStatement, size: int) -> None:
+        if error == READ_ONLY:
+            self._session.is_demoted = True
+            self._execute_hidden(_SET_READ_ONLY)
+            self.client.forward(size)
+            return
+        if _ends_transaction(statement):
+            self._execute_hidden(b"ROLLBACK")
+        self.client.inject(_encode(b"E", b"Weaklink injects " + error.encode() + bytes(5)))
+        self.client.drop(size)
+
+    def _check_demoted_request(self, statements: Sequence[SqlStatement]) -> bool:
+        """Return whether to make a request read-only. Disconnect if its reply would mislead."""
+        if any(it.asks_role for it in statements):
+            self.observer.close()
+        matters = any(
+            it.kind is not StepKind.SETUP or it.verb in ("SHOW", "SELECT") for it in statements
+        )
+        return matters and not _ends_transaction(statements[0])
+
+    def _query_isolation(self, start: int) -> int:
+        """Ask for the default isolation level if needed, and return how many bytes were forwarded.
+
+        A configuration file, a database or a role can set it, and the server does not announce it.
+        """
+        is_due = self._is_idle and self._has_settings and not self._session.default_isolation
+        if not (is_due and self.observer.allows_queries):
+            return 0
+        self._session.default_isolation = Isolation.READ_COMMITTED  # Until the server replies.
+        self.client.forward(start)
+        self._execute_hidden(b"SHOW default_transaction_isolation")
+        self.client.inject(_encode(b"S", b""))
+        self._expect(_HIDDEN_SYNC)
+        return start
+
+    def _execute_hidden(self, sql: bytes) -> None:
+        """Execute a statement without replacing the client's unnamed statement and portal."""
+        name = b"weaklink\0"
+        for kind, body in (
+            (b"C", b"S" + name),  # An error may have left the statement behind.
+            (b"P", name + sql + bytes(3)),
+            (b"B", name + name + bytes(6)),
+            (b"E", name + bytes(4)),
+            (b"C", b"P" + name),
+            (b"C", b"S" + name),
+        ):
+            self.client.inject(_encode(kind, body))
+            self._expect(_HIDDEN)
 
     # Messages from the server
 
+    def _on_acknowledgment(self, start: int, end: int) -> int:
+        if self._pending.popleft().is_hidden:
+            return self._hide(start, end)
+        return self._end_replies(end) if self._replying and not self._pending else 0
+
     def _on_row(self, start: int, end: int) -> int:
-        buffer = self.server.buffer
-        if self._pending[0].request:
+        reply, buffer = self._pending[0], self.server.buffer
+        if reply.is_hidden:
+            if self._session.default_isolation:  # Otherwise, the client has changed it meanwhile.
+                level = buffer[start:end].decode("latin-1")
+                self._session.default_isolation = Isolation.find(level.upper())
+            return self._hide(start, end)
+        if reply.request:
             prefix_end = min(end, start + MAX_PREFIX_BYTES)
             self._has_null_row = bool(_NULL_ROW.fullmatch(buffer, start + 5, prefix_end))
             if self._has_null_row:
@@ -189,6 +323,8 @@ class PostgresDecoder(Decoder):
         return end - _skip_rows(buffer, end)
 
     def _on_completion(self, start: int, end: int) -> int:
+        if self._pending[0].is_hidden:
+            return self._on_acknowledgment(start, end)
         reply, tag = self._pending[0], self.server.buffer[start + 5 : end]
         is_empty = tag.endswith(b" 0\0") or (self._has_null_row and tag == b"SELECT 1\0")
         self._has_null_row = False
@@ -205,25 +341,38 @@ class PostgresDecoder(Decoder):
             self._pending.popleft()
         return 0 if self._pending else self._end_replies(end)
 
-    def _on_error(self, start: int, end: int) -> None:
-        if self._pending:
-            code = _SQLSTATE.search(self.server.buffer[start + 5 : end])
-            self._report_reply(code[1].decode() if code else "error")
+    def _on_error(self, start: int, end: int) -> int:
+        fields, pending = self.server.buffer[start + 5 : end], self._pending
+        while pending and (pending[0] is _ACKNOWLEDGMENT or pending[0] is _HIDDEN):
+            pending.popleft()
+        if not pending:
+            return 0
+        if pending[0] is _HIDDEN_SYNC and b"FATAL\0" not in fields:
+            return self._hide(start, end)
+        if not pending[0].request and (injected := _MISSING_PORTAL.search(fields)):
+            body = b"SERROR\0VERROR\0%b\0" % _ERROR_FIELDS[injected[1].decode()]
+            self._hide(start, end)
+            self.server.inject(_encode(b"E", body))
+            return end
+        code = _SQLSTATE.search(fields)
+        self._report_reply(code[1].decode() if code else "error")
+        return 0 if pending[-1].ends_with_ready else self._end_replies(end)
 
     def _on_ready(self, start: int, end: int) -> int:
         while not self._pending[0].ends_with_ready:  # The server skipped them after an error.
             self._pending.popleft()
         self._report_reply()
-        self._pending.popleft()
+        if self._pending.popleft().is_hidden:
+            return self._hide(start, end)
         if not self._pending:
-            if self.server.buffer.startswith(b"I", start + 5):
-                self._session.end_transaction()
-            else:
-                self._session.is_in_transaction = True
+            status = self.server.buffer[start + 5 : end]
+            self._is_idle = status == b"I"
+            self._session.synchronize(is_in_transaction=status != b"I", is_aborted=status == b"E")
         return self._end_replies(end)
 
     def _on_parameter(self, start: int, end: int) -> None:
         name, value, _ = _read_strings(self.server, start, end)
+        self._has_settings = True
         if name == b"standard_conforming_strings":
             is_on = value == b"on"
             self._quoting = Quoting.POSTGRES if is_on else Quoting.POSTGRES_WITH_BACKSLASHES
@@ -239,12 +388,25 @@ class PostgresDecoder(Decoder):
             self._replying.append(request)
             self.observer.on_reply(request, status=status, is_empty=is_empty)
 
+    def _hide(self, start: int, end: int) -> int:
+        self.server.forward(start)
+        self.server.drop(end - start)
+        return end
+
     def _end_replies(self, end: int) -> int:
         self.server.forward(end)
         for request in self._replying:
             self.observer.on_reply_end(request)
         self._replying.clear()
         return end
+
+
+def _encode(kind: bytes, body: bytes) -> bytes:
+    return _HEADER.pack(kind, 4 + len(body)) + body
+
+
+def _ends_transaction(statement: SqlStatement) -> bool:
+    return statement.verb in ("COMMIT", "END", "ROLLBACK", "ABORT")
 
 
 def _read_messages(stream: Stream, handlers: Mapping[bytes, _Handler | None]) -> Reader:

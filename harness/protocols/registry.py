@@ -6,6 +6,7 @@ from weaklink.harness.protocols.amqp import AmqpDecoder
 from weaklink.harness.protocols.decoder import Decoder
 from weaklink.harness.protocols.http1 import Http1Decoder
 from weaklink.harness.protocols.http2 import Http2Decoder
+from weaklink.harness.protocols.mysql import MysqlDecoder
 from weaklink.harness.protocols.nats import NatsDecoder
 from weaklink.harness.protocols.postgres import PostgresDecoder
 from weaklink.harness.protocols.redis import RedisDecoder
@@ -14,6 +15,7 @@ DECODERS: tuple[type[Decoder], ...] = (
     Http1Decoder,
     Http2Decoder,
     PostgresDecoder,
+    MysqlDecoder,
     RedisDecoder,
     AmqpDecoder,
     NatsDecoder,

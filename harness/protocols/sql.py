@@ -1,4 +1,4 @@
-"""Label SQL statements, and follow the transactions of a session.
+"""Label SQL statements, follow transactions, and decide which errors a statement could cause.
 
 Patterns are used rather than a parser such as sqlglot, which takes many times as long as all the
 rest of interception, and rejects the prefix of a long statement.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import re
 from collections.abc import Sequence
-from enum import IntEnum
+from enum import Enum, IntEnum, auto
 
 from msgspec import Struct
 
@@ -17,6 +17,7 @@ from weaklink.harness.contracts.steps import StepKind
 from weaklink.harness.protocols.decoder import Request
 from weaklink.harness.protocols.labels import mask_identifiers
 
+DEADLOCK, SERIALIZATION_FAILURE, READ_ONLY = "deadlock", "serialization-failure", "read-only"
 _MAX_COMBINED_LABELS, _MAX_TRACKED_WRITES, _MAX_CACHED_BYTES, _MAX_COMMENT_DEPTH = 3, 16, 8192, 8
 _NAME = r'([\w.$"]+|\?)'
 _VERB = re.compile(r"[( ]*([A-Za-z]*)")
@@ -37,7 +38,7 @@ _SOURCE = re.compile(  # The first two alternatives skip the other meanings of F
 _FUNCTION = re.compile(r'SELECT ([\w."]+) ?\(', re.IGNORECASE)
 _SETUP_FUNCTION = re.compile(  # Drivers and pools call these.
     r"(^|\.)(version|now|current_\w+|set_config|pg_advisory_unlock_all|database|schema|user"
-    r"|connection_id|last_insert_id|found_rows|row_count|convert_tz|cast)$",
+    r"|connection_id|last_insert_id|found_rows|row_count|convert_tz|cast|pg_is_in_recovery)$",
     re.IGNORECASE,
 )
 _SETUP_VERBS = frozenset(
@@ -45,6 +46,14 @@ _SETUP_VERBS = frozenset(
      "DISCARD", "PREPARE", "DEALLOCATE", "LISTEN", "UNLISTEN", "CLOSE", "SELECT", "COMMIT", "END",
      "USE", "DESCRIBE", "DESC")
 )  # fmt: skip
+_DDL_VERBS = frozenset(("CREATE", "ALTER", "DROP", "TRUNCATE", "RENAME", "GRANT", "REVOKE"))
+_TWO_PHASE_COMMIT = re.compile(r"(PREPARE TRANSACTION|COMMIT PREPARED)\b", re.IGNORECASE)
+_LONG_NUMBER = re.compile(r"[0-9](?<!\w.)[0-9]+")
+_SETTING_STRING = re.compile(r".(serializable|repeatable read|\w*(_isolation|read_only)).", re.I)
+# The following patterns apply to text in upper case.
+_LOCKING_CLAUSE = re.compile(r" FOR (NO KEY |KEY )?(UPDATE|SHARE)\b| LOCK IN SHARE MODE")
+_EXPLICIT_LOCK = re.compile(r"LOCK |SELECT PG_ADVISORY_(XACT_)?LOCK")
+_ROLE_QUERY = re.compile(r"\b(PG_IS_IN_RECOVERY|IN_HOT_STANDBY|(INNODB_|SUPER_)?READ_ONLY)\b")
 
 
 class Quoting(IntEnum):
@@ -56,17 +65,65 @@ class Quoting(IntEnum):
     MYSQL_WITHOUT_BACKSLASHES = 3  # The SQL mode is NO_BACKSLASH_ESCAPES.
 
 
+class Isolation(IntEnum):
+    """PostgreSQL's isolation levels."""
+
+    READ_COMMITTED = 1
+    REPEATABLE_READ = 2
+    SERIALIZABLE = 3
+
+    @classmethod
+    def find(cls, text: str) -> Isolation:
+        """Return the level that a text in upper case names, or the weakest one."""
+        return next((it for it in cls if it.name.replace("_", " ") in text), cls.READ_COMMITTED)
+
+
+class _SessionChange(Enum):
+    BEGIN = auto()
+    COMMIT = auto()
+    ROLLBACK = auto()
+    ENABLE_AUTOCOMMIT = auto()
+    SET_TRANSACTION = auto()
+    SET_DEFAULT_ISOLATION = auto()
+    RESET = auto()
+
+
+_SESSION_CHANGE = re.compile(
+    r"(?P<BEGIN>BEGIN|START TRANSACTION)"
+    r"|(?P<COMMIT>COMMIT|END)"
+    r"|(?P<ROLLBACK>(ROLLBACK|ABORT)(?!.* TO\b))"
+    r"|(?P<ENABLE_AUTOCOMMIT>SET .*\bAUTOCOMMIT ?= ?(1|ON|TRUE)\b)"
+    r'|(?P<SET_TRANSACTION>(RE)?SET (LOCAL |SESSION )?"?TRANSACTION)'
+    r"|(?P<SET_DEFAULT_ISOLATION>(RE)?SET .*ISOLATION|.*SET_CONFIG ?\( ?(\$|\?\w*ISOLATION))"
+    r"|(?P<RESET>(RESET|DISCARD) ALL)"
+)
+
+
 class SqlStatement(Struct, frozen=True):
     """What a statement does, regardless of the session's state.
 
     Attributes:
-        text: The statement in upper case, without comments, and with `?` for each string.
+        modifies: Whether it is certain to write rows if it finds any, unlike a function call.
+        locks_rows: Whether it locks existing rows, unlike a plain INSERT.
+        can_wait: Whether it waits for the locks of other transactions.
+        needs_primary: Whether a read-only server is certain to reject it.
+        asks_role: Whether it asks if the server is a replica.
+        modes: The text of a statement with a `change`, in upper case and without values.
     """
 
     verb: str
     label: str
     kind: StepKind
-    text: str = ""
+    modifies: bool = False
+    locks_rows: bool = False
+    can_wait: bool = False
+    needs_primary: bool = False
+    asks_role: bool = False
+    change: _SessionChange | None = None
+    modes: str = ""
+
+
+UNKNOWN_STATEMENTS = (SqlStatement("EXECUTE", "EXECUTE", StepKind.WRITE),)
 
 
 def parse_statements(sql: bytes, quoting: Quoting) -> tuple[SqlStatement, ...]:
@@ -76,6 +133,7 @@ def parse_statements(sql: bytes, quoting: Quoting) -> tuple[SqlStatement, ...]:
 
 def _parse(sql: bytes, quoting: Quoting) -> tuple[SqlStatement, ...]:
     text = _compile_lexer(quoting).sub(_replace_token, sql.decode(errors="replace"))
+    text = _LONG_NUMBER.sub("9", text)  # Statements that differ in IDs share a cache entry.
     return (_split if len(text) > _MAX_CACHED_BYTES else _split_cached)(text)
 
 
@@ -111,14 +169,39 @@ def _compile_lexer(quoting: Quoting) -> re.Pattern[str]:
 def _replace_token(token: re.Match[str]) -> str:
     if (name := token["name"]) is not None:  # It keeps one quote, to differ from a keyword.
         return '"' + (name if name.isidentifier() else re.sub(r"\W", "_", name))
-    return " ? " if token[0][0] in "'\"$" else " "
+    if (text := token[0])[0] not in "'\"$":
+        return " "
+    return f" ?{text[1:-1]} " if _SETTING_STRING.fullmatch(text) else " ? "
 
 
 def _describe_statement(sql: str) -> SqlStatement:
     start = _VERB.match(sql)
     assert start is not None
     verb = mask_identifiers(start[1]).upper() or "SQL"
-    return SqlStatement(verb, *_label_statement(verb, sql), sql.upper())
+    label, kind = _label_statement(verb, sql)
+    text, action = sql.upper(), label.partition(" ")[0]
+    modifies = action in _PREPOSITIONS
+    if action == "INSERT":
+        locks_rows = " ON CONFLICT" in text or " ON DUPLICATE KEY" in text
+    else:
+        locks_rows = modifies or (kind is StepKind.READ and bool(_LOCKING_CLAUSE.search(text)))
+    takes_locks = modifies or locks_rows or bool(_EXPLICIT_LOCK.match(text))
+    is_ddl = verb in _DDL_VERBS and " TEMPORARY " not in text
+    change = _SESSION_CHANGE.match(text)
+    return SqlStatement(
+        verb,
+        label,
+        kind,
+        modifies=modifies,
+        locks_rows=locks_rows,
+        can_wait=takes_locks and " NOWAIT" not in text and " SKIP LOCKED" not in text,
+        needs_primary=modifies or is_ddl or verb == "LOAD" or (locks_rows and "FOR UPDATE" in text),
+        asks_role=(" FROM " not in text or "@@" in text)
+        and not modifies
+        and bool(_ROLE_QUERY.search(text)),
+        change=_SessionChange[str(change.lastgroup)] if change else None,
+        modes=text[:200] if change else "",
+    )
 
 
 def _label_statement(verb: str, sql: str) -> tuple[str, StepKind]:
@@ -134,6 +217,8 @@ def _label_statement(verb: str, sql: str) -> tuple[str, StepKind]:
             name = _mask_name(function[1])
             kind = StepKind.SETUP if _SETUP_FUNCTION.search(name) else StepKind.WRITE
             return f"SELECT {name}()", kind
+    if two_phase := _TWO_PHASE_COMMIT.match(sql):
+        return two_phase[0].upper(), StepKind.WRITE
     return verb, StepKind.SETUP if verb in _SETUP_VERBS else StepKind.WRITE
 
 
@@ -141,49 +226,136 @@ def _mask_name(name: str) -> str:
     return mask_identifiers(name.replace('"', "").replace("?", "*"))
 
 
+class _OpenTransaction(Struct):
+    isolation: Isolation | None = None  # None stands for the session's default.
+    is_read_only: bool = False
+    is_aborted: bool = False
+    holds_locks: bool = False
+    writes: dict[str, int] = {}  # How often each label may have changed something.
+
+
 class SqlSession:
-    """Follows the transactions of a connection, to label a COMMIT by what it commits.
+    """Follows the transactions of a connection.
 
     A client may send statements before it has the earlier replies. The state therefore assumes
     that each statement succeeds, until the server reports otherwise.
+
+    Attributes:
+        autocommits: Whether a statement outside BEGIN and COMMIT is its own transaction.
+        default_isolation: The level that the server has reported, unless it may have changed.
+        is_demoted: Whether the error `read-only` has been injected.
     """
 
-    def __init__(self) -> None:
-        self.is_in_transaction = False
-        self._writes: dict[str, int] = {}  # How often each may have changed something.
+    def __init__(self, *, is_mysql: bool) -> None:
+        self.autocommits, self.is_demoted = True, False
+        self.default_isolation: Isolation | None = None
+        self._is_mysql, self._has_set_isolation = is_mysql, False
+        self._transaction: _OpenTransaction | None = None
 
     def describe(self, statements: Sequence[SqlStatement]) -> Request:
         """Apply the statements of one request, and name it after the most important ones."""
         if len(statements) == 1:
-            return self._apply(statements[0])
-        parts = [*map(self._apply, statements)] or [Request("ping", StepKind.SETUP)]
-        kind = min((part.kind for part in parts), key=[*StepKind].index)
-        labels = [*dict.fromkeys(part.label for part in parts if part.kind is kind)]
+            errors = self._list_errors(statements[0])
+            return Request(*self._apply(statements[0]), errors)
+        parts = [*map(self._apply, statements)] or [("ping", StepKind.SETUP)]
+        kind = min((kind for _, kind in parts), key=[*StepKind].index)
+        labels = [*dict.fromkeys(label for label, other in parts if other is kind)]
         return Request(", ".join(labels[:_MAX_COMBINED_LABELS]), kind)
 
     def discount_write(self, statement: SqlStatement) -> None:
         """Record that a statement has changed nothing."""
-        if (count := self._writes.get(statement.label, 0)) > 1:
-            self._writes[statement.label] -= 1
+        writes = self._transaction.writes if self._transaction else {}
+        if (count := writes.get(statement.label, 0)) > 1:
+            writes[statement.label] -= 1
         elif count:
-            del self._writes[statement.label]
+            del writes[statement.label]
 
-    def end_transaction(self) -> None:
-        """Record that no transaction is open."""
-        self.is_in_transaction, self._writes = False, {}
+    def synchronize(self, *, is_in_transaction: bool, is_aborted: bool = False) -> None:
+        """Adopt the state that the server reports when it has answered all requests."""
+        if is_in_transaction:
+            self._transaction = self._transaction or _OpenTransaction(Isolation.READ_COMMITTED)
+            self._transaction.is_aborted = is_aborted
+        else:
+            self._transaction = None
 
-    def _apply(self, statement: SqlStatement) -> Request:
-        verb, label = statement.verb, statement.label
-        if statement.kind is StepKind.WRITE and self.is_in_transaction:
-            if label in self._writes or len(self._writes) < _MAX_TRACKED_WRITES:
-                self._writes[label] = self._writes.get(label, 0) + 1
-            return Request(label, StepKind.UNCOMMITTED_WRITE)
-        if verb in ("BEGIN", "START"):
-            self.is_in_transaction = True
-        elif verb in ("COMMIT", "END", "ROLLBACK", "ABORT") and " TO " not in statement.text:
-            # A function call may only take a lock, so a write to a table is the better name.
-            written = min(self._writes, key=lambda it: it.startswith("SELECT "), default="")
-            self.end_transaction()
-            if written and verb in ("COMMIT", "END"):
-                return Request(f"COMMIT of {written}", StepKind.WRITE)
-        return Request(label, statement.kind)
+    def _list_errors(self, statement: SqlStatement) -> Sequence[str]:
+        transaction = self._transaction or _OpenTransaction()
+        if self.is_demoted or transaction.is_aborted or transaction.is_read_only:
+            return ()
+        errors = []
+        # A victim holds one lock and waits for another. One statement can lock several rows.
+        if statement.can_wait and (transaction.holds_locks or statement.locks_rows):
+            errors.append(DEADLOCK)
+        if not self._is_mysql and self._can_fail_to_serialize(statement, transaction):
+            errors.append(SERIALIZATION_FAILURE)
+        is_row_write = statement.needs_primary and (statement.modifies or statement.locks_rows)
+        if is_row_write and not (transaction.writes or transaction.holds_locks):
+            errors.append(READ_ONLY)
+        return errors
+
+    def _can_fail_to_serialize(
+        self, statement: SqlStatement, transaction: _OpenTransaction
+    ) -> bool:
+        level = transaction.isolation or self.default_isolation
+        if level is not Isolation.SERIALIZABLE:
+            return statement.locks_rows and level is Isolation.REPEATABLE_READ
+        if statement.modifies or statement.locks_rows:
+            return True
+        has_written = any(it.partition(" ")[0] in _PREPOSITIONS for it in transaction.writes)
+        is_commit = statement.change is _SessionChange.COMMIT
+        return has_written and (is_commit or statement.kind is StepKind.READ)
+
+    def _apply(self, statement: SqlStatement) -> tuple[str, StepKind]:
+        label, kind = statement.label, statement.kind
+        if statement.change and (written := self._apply_change(statement)):
+            return f"COMMIT of {written}", StepKind.WRITE
+        if self._is_mysql and statement.verb in _DDL_VERBS and statement.needs_primary:
+            self._end_transaction()
+        elif kind is not StepKind.SETUP and (self._transaction or not self.autocommits):
+            transaction = self._transaction = self._transaction or _OpenTransaction()
+            transaction.holds_locks |= statement.can_wait or statement.locks_rows
+            if kind is StepKind.WRITE:
+                if label in transaction.writes or len(transaction.writes) < _MAX_TRACKED_WRITES:
+                    transaction.writes[label] = transaction.writes.get(label, 0) + 1
+                return label, StepKind.UNCOMMITTED_WRITE
+        return label, kind
+
+    def _apply_change(self, statement: SqlStatement) -> str:
+        """Change the session's state, and return the label of the write that this commits."""
+        written, transaction = "", self._transaction
+        match statement.change:
+            case _SessionChange.BEGIN:
+                written = self._end_transaction() if self._is_mysql else ""
+                self._transaction = self._transaction or _OpenTransaction()
+                _set_modes(self._transaction, statement.modes)
+            case _SessionChange.COMMIT | _SessionChange.ROLLBACK:
+                written = self._end_transaction()
+                if transaction and "AND CHAIN" in statement.modes:
+                    self._transaction = _OpenTransaction(
+                        transaction.isolation, transaction.is_read_only
+                    )
+            case _SessionChange.ENABLE_AUTOCOMMIT if not self.autocommits:
+                written, self.autocommits = self._end_transaction(), True
+            case _SessionChange.SET_TRANSACTION if transaction:
+                _set_modes(transaction, statement.modes)
+            case _SessionChange.SET_DEFAULT_ISOLATION:
+                self.default_isolation, self._has_set_isolation = None, True
+            case _SessionChange.RESET if self._has_set_isolation:
+                self.default_isolation = None
+        return "" if statement.change is _SessionChange.ROLLBACK else written
+
+    def _end_transaction(self) -> str:
+        """End the transaction, and return the write that names it, if a COMMIT would apply any."""
+        transaction, self._transaction = self._transaction, None
+        if not transaction or transaction.is_aborted:
+            return ""
+        # A function call may only take a lock, so a write to a table is the better name.
+        return min(
+            transaction.writes, key=lambda it: it.startswith(("SELECT ", "LOCK")), default=""
+        )
+
+
+def _set_modes(transaction: _OpenTransaction, modes: str) -> None:
+    transaction.is_read_only |= "READ ONLY" in modes
+    if "ISOLATION" in modes:
+        transaction.isolation = Isolation.find(modes)

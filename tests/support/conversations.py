@@ -26,7 +26,7 @@ class Transcript:
         events: ("request", label, kind), ("reply", label, status, is_empty) and ("end", label).
     """
 
-    is_from_clients = False
+    is_from_clients = allows_queries = False
 
     def __init__(self, choose_error: ErrorChooser = lambda request: "") -> None:
         self.chunks: list[Chunk] = []

@@ -637,7 +637,9 @@ class _ControllerSession:
         from weaklink.harness.injection.step_tracker import StepTracker
 
         simulator = self._simulator
-        tracker = simulator.network.steps = StepTracker(services, self._report_interception)
+        tracker = simulator.network.steps = StepTracker(
+            services, self._report_interception, has_real_servers=True
+        )
         for name, host in simulator.hosts.items():
             host.tracks_steps = tracks_code and name != CLIENTS
         simulator.extra_handlers |= {

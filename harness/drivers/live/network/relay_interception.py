@@ -110,7 +110,7 @@ class RelayInterception:
     ) -> None:
         from weaklink.harness.injection.step_tracker import StepTracker
 
-        self._tracker = StepTracker(services, on_report)
+        self._tracker = StepTracker(services, on_report, has_real_servers=True)
 
     def start_recording(self, rules: Sequence[RequestRule]) -> None:
         assert self._tracker is not None

@@ -6,6 +6,7 @@ from tests.support.conversations import Transcript
 
 STARTUP, SSL_REQUEST = b"\0\0\0\x08\0\x03\0\0", b"\0\0\0\x08\x04\xd2\x16\x2f"
 IDLE, IN_TRANSACTION, NULL = b"Z\0\0\0\5I", b"Z\0\0\0\5T", b"\xff" * 4
+BOUND = b"1\0\0\0\x042\0\0\0\x04"  # ParseComplete and BindComplete.
 
 
 def message(kind: str, *parts: str) -> bytes:
@@ -72,7 +73,7 @@ def test_query_is_named_after_its_most_important_statements() -> None:
 def test_commit_is_labeled_by_its_first_effective_write(
     sql: str, rows: bytes, tag: str, expected: str
 ) -> None:
-    reply = message("C", "BEGIN") + rows + message("C", tag) + IN_TRANSACTION
+    reply = BOUND + message("C", "BEGIN") + BOUND + rows + message("C", tag) + IN_TRANSACTION
     labels = label(execute("begin") + execute(sql) + message("S"), reply, message("Q", "commit"))
     assert labels[1].startswith("uncommitted-write")
     assert labels[2] == expected
@@ -80,7 +81,7 @@ def test_commit_is_labeled_by_its_first_effective_write(
 
 def test_replies_are_matched_after_an_error_in_a_pipeline() -> None:
     a, b, c = (execute(f"delete from {table}") for table in "abc")
-    replies = message("E", "SERROR", "C23503", "") + IDLE + message("C", "DELETE 0") + IDLE
+    replies = message("E", "SERROR", "C23503", "") + IDLE + BOUND + message("C", "DELETE 0") + IDLE
     events = converse(a + b + message("S") + c + message("S"), replies).events
     assert [event[1:] for event in events if event[0] == "reply"] == [
         ("DELETE FROM a", "23503", False),

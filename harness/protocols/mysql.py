@@ -1,0 +1,474 @@
+"""Decode the client/server protocol of MySQL and MariaDB.
+
+To inject an error, the decoder replaces the command by one with the error's consequences, such as
+ROLLBACK, and replaces the reply to that by the error.
+
+See https://dev.mysql.com/doc/dev/mysql-server/latest/PAGE_PROTOCOL.html and
+https://mariadb.com/kb/en/clientserver-protocol/.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import deque
+from collections.abc import Callable, Generator, Mapping, Sequence
+from enum import IntEnum
+from typing import ClassVar
+
+from msgspec import Struct
+
+from weaklink.harness.contracts.steps import StepKind
+from weaklink.harness.protocols.decoder import (
+    MAX_PREFIX_BYTES,
+    MAX_TABLE_SIZE,
+    Decoder,
+    ErrorScope,
+    Reader,
+    Request,
+    RequestObserver,
+    Stream,
+    UndecodableError,
+)
+from weaklink.harness.protocols.sql import (
+    DEADLOCK,
+    READ_ONLY,
+    UNKNOWN_STATEMENTS,
+    Quoting,
+    SqlSession,
+    SqlStatement,
+    parse_statements,
+)
+
+_MAX_PAYLOAD = 0xFFFFFF  # A packet of this size is continued by the next.
+_REPLY_PREFIX_BYTES = 24  # This includes the status of any OK packet.
+_OK, _LOCAL_FILE, _EOF, _ERROR = 0, 0xFB, 0xFE, 0xFF
+_PROGRESS_REPORT, _LATEST_STATEMENT = b"\xff" * 3, b"\xff" * 4  # MariaDB's extensions.
+# Capabilities.
+_COMPRESSION, _PROTOCOL_41, _TLS = 1 << 5 | 1 << 26, 1 << 9, 1 << 11
+_DEPRECATE_EOF, _QUERY_ATTRIBUTES = 1 << 24, 1 << 27
+# Status flags.
+_IN_TRANSACTION, _AUTOCOMMIT, _MORE_RESULTS, _HAS_CURSOR, _NO_BACKSLASHES = 1, 2, 8, 64, 512
+_VALUE_SIZES = {1: 1, 2: 2, 3: 4, 4: 4, 5: 8, 6: 0, 8: 8, 9: 4, 13: 2}  # Other types have a length.
+_ERROR_PACKETS = {
+    DEADLOCK: struct.pack("<BH", _ERROR, 1213)
+    + b"#40001Deadlock found when trying to get lock; try restarting transaction",
+    READ_ONLY: struct.pack("<BH", _ERROR, 1290)
+    + b"#HY000The MySQL server is running with the --read-only option"
+    + b" so it cannot execute this statement",
+}
+
+# Receives the start of each packet of a reply, and returns after the last.
+_ReplyParser = Generator[None, bytearray, None]
+
+
+class _Com(IntEnum):
+    """The commands, which the protocol's documentation calls COM_QUIT and so on."""
+
+    QUIT = 0x01
+    INIT_DB = 0x02
+    QUERY = 0x03
+    FIELD_LIST = 0x04
+    STATISTICS = 0x09
+    PING = 0x0E
+    CHANGE_USER = 0x11
+    BINLOG_DUMP = 0x12
+    STMT_PREPARE = 0x16
+    STMT_EXECUTE = 0x17
+    STMT_SEND_LONG_DATA = 0x18
+    STMT_CLOSE = 0x19
+    STMT_RESET = 0x1A
+    SET_OPTION = 0x1B
+    STMT_FETCH = 0x1C
+    BINLOG_DUMP_GTID = 0x1E
+    RESET_CONNECTION = 0x1F
+    STMT_BULK_EXECUTE = 0xFA
+
+
+_SETUP_LABELS: Mapping[int, str] = {
+    _Com.INIT_DB: "USE",
+    _Com.PING: "ping",
+    _Com.CHANGE_USER: "connect",
+    _Com.RESET_CONNECTION: "RESET",
+}
+
+
+class _PreparedStatement(Struct):
+    """A statement on the server.
+
+    Attributes:
+        rejected: An execution that the server has not seen, with the types of the parameters.
+    """
+
+    statements: Sequence[SqlStatement]
+    parameter_count: int = 0
+    has_long_data: bool = False
+    rejected: bytes = b""
+
+
+class _PendingCommand(Struct):
+    """A command that the server has yet to answer in full.
+
+    Attributes:
+        replacement: What the client receives in place of the reply, which is a single packet.
+    """
+
+    parse: Callable[[], _ReplyParser]
+    request: Request | None = None
+    statements: Sequence[SqlStatement] = ()
+    replacement: bytes | None = None
+    is_reported: bool = False
+
+
+class MysqlDecoder(Decoder):
+    """Decodes queries and prepared statements, with pipelining, cursors and LOAD DATA LOCAL."""
+
+    name = "mysql"
+    errors: ClassVar[Mapping[str, ErrorScope]] = {
+        DEADLOCK: ErrorScope.REQUEST,
+        READ_ONLY: ErrorScope.CONNECTION,
+    }
+    is_datastore = True
+
+    def __init__(self, client: Stream, server: Stream, observer: RequestObserver) -> None:
+        super().__init__(client, server, observer)
+        self._session, self._quoting = SqlSession(is_mysql=True), Quoting.MYSQL
+        self._capabilities = 0
+        self._prepared: dict[bytes, _PreparedStatement] = {}
+        self._pending = deque[_PendingCommand]()
+        self._is_sending_file = self._controls_locks = False
+
+    @staticmethod
+    def detect(from_client: bytes, from_server: bytes) -> bool | None:
+        """Recognize the greeting: a short packet 0, with protocol 10 and the server's version."""
+        if from_client or not b"\0\0\0\x0a".startswith(from_server[1:5]):
+            return False
+        return from_server[5:6].isdigit() if len(from_server) > 5 else None
+
+    def read_client(self) -> Reader:
+        """Decode the handshake response, and then the commands."""
+        buffer = self.client.buffer
+        yield 8
+        self._negotiate(int.from_bytes(buffer[4:8], "little"))
+        self._expect_setup(_Com.CHANGE_USER, self._parse_authentication)
+        while True:
+            yield 4
+            size, error = int.from_bytes(buffer[:3], "little"), ""
+            if buffer[3] or self._is_sending_file:  # Only packet 0 starts a command.
+                self._is_sending_file &= size > 0
+            else:
+                yield (end := 4 + min(size, MAX_PREFIX_BYTES))
+                error = self._on_command(bytes(buffer[4:end]))
+            consume = self.client.drop if error else self.client.forward
+            while (size := int.from_bytes(buffer[:3], "little")) == _MAX_PAYLOAD:
+                consume(4 + size)
+                yield 4
+            sequence = buffer[3]
+            consume(4 + size)
+            if error:
+                yield 0
+                self._inject_error(error, sequence + 1)
+
+    def read_server(self) -> Reader:
+        """Decode the greeting, and then the replies."""
+        buffer = self.server.buffer
+        yield (end := 4 + buffer[0])
+        low, high = struct.unpack_from("<H3xH", buffer, buffer.index(0, 5) + 14)
+        self._capabilities = high << 16 | low
+        self.server.forward(end)
+        while True:
+            yield 4
+            end = 4 + int.from_bytes(buffer[:3], "little")
+            if not self._pending:  # The server explains why it closes the connection.
+                self.server.forward(end)
+                continue
+            command = self._pending[0]
+            if command.replacement is None:
+                yield from self._forward_reply(command.parse())
+            else:
+                self.server.inject(command.replacement)
+                self.server.drop(end)
+            yield 0
+            self._pending.popleft()
+            if command.request:
+                self.observer.on_reply_end(command.request)
+
+    # Commands
+
+    def _negotiate(self, requested: int) -> None:
+        self._capabilities &= requested
+        if requested & _TLS:
+            raise UndecodableError("MySQL is encrypted; connect with ssl-mode=DISABLED")
+        if self._capabilities & _COMPRESSION:
+            raise UndecodableError("MySQL is compressed; disable compression in the client")
+        if not self._capabilities & _PROTOCOL_41:
+            raise UndecodableError("the MySQL protocol is older than version 4.1")
+
+    def _on_command(self, payload: bytes) -> str:
+        """Observe a command, and return the error with which it must fail, if any."""
+        if max(len(self._pending), len(self._prepared)) >= MAX_TABLE_SIZE:
+            raise UndecodableError("too many MySQL commands or statements are open")
+        match payload[0]:
+            case _Com.QUERY:
+                start = _skip_attributes(payload) if self._capabilities & _QUERY_ATTRIBUTES else 1
+                return self._start_request(parse_statements(payload[start:], self._quoting))
+            case _Com.STMT_EXECUTE | _Com.STMT_BULK_EXECUTE:
+                return self._on_execute(payload)
+            case _Com.STMT_PREPARE:
+                prepared = _PreparedStatement(parse_statements(payload[1:], self._quoting)[:1])
+                self._prepared[_LATEST_STATEMENT] = prepared
+                self._expect_setup(payload[0], lambda: self._parse_preparation(prepared))
+            case _Com.STMT_SEND_LONG_DATA:
+                self._find_prepared(payload).has_long_data = True
+            case _Com.STMT_CLOSE:
+                self._prepared.pop(payload[1:5], None)
+            case code:
+                self._on_other_command(code)
+        return ""
+
+    def _on_other_command(self, code: int) -> None:
+        if code in (_Com.BINLOG_DUMP, _Com.BINLOG_DUMP_GTID):
+            raise UndecodableError("MySQL's replication is not decoded")
+        if code in (_Com.CHANGE_USER, _Com.RESET_CONNECTION):
+            self._prepared.clear()
+            self._expect_setup(code, self._parse_authentication)
+        elif code in (_Com.STMT_FETCH, _Com.FIELD_LIST):
+            self._expect_setup(code, self._parse_list)
+        elif code in (*_SETUP_LABELS, _Com.STATISTICS, _Com.STMT_RESET, _Com.SET_OPTION):
+            self._expect_setup(code, self._parse_single_packet)
+        elif code != _Com.QUIT:
+            self._start_request([SqlStatement("", f"command {code}", StepKind.WRITE)])
+
+    def _expect_setup(self, code: int, parse: Callable[[], _ReplyParser]) -> None:
+        request = Request(_SETUP_LABELS[code], StepKind.SETUP) if code in _SETUP_LABELS else None
+        if request:
+            self.observer.on_request(request)
+        self._pending.append(_PendingCommand(parse, request))
+
+    def _find_prepared(self, payload: bytes) -> _PreparedStatement:
+        return self._prepared.get(payload[1:5]) or _PreparedStatement(UNKNOWN_STATEMENTS)
+
+    def _on_execute(self, payload: bytes) -> str:
+        prepared = self._find_prepared(payload)
+        if error := self._start_request(prepared.statements):
+            if not prepared.rejected or self._locate_types(payload, prepared).types:
+                prepared.rejected = payload
+            if prepared.has_long_data:  # A failed execution consumes it too.
+                self._send_hidden(_Com.STMT_RESET, payload[1:5], b"")
+        elif prepared.rejected:
+            self._restore_types(payload, prepared)
+        prepared.has_long_data = False
+        return error
+
+    def _start_request(self, statements: Sequence[SqlStatement]) -> str:
+        session = self._session
+        request = session.describe(statements)
+        for statement in statements:
+            if statement.verb in ("XA", "LOCK", "UNLOCK"):
+                self._controls_locks = statement.verb != "UNLOCK"
+        if self._controls_locks:  # XA forbids ROLLBACK, and LOCK TABLES prevents both errors.
+            request.errors = ()
+        error = self.observer.on_request(request)
+        session.is_demoted |= error == READ_ONLY
+        if session.is_demoted:
+            if any(it.needs_primary for it in statements):
+                error = READ_ONLY
+                for statement in statements:
+                    session.discount_write(statement)
+            elif any(it.asks_role for it in statements):  # The server would claim to be writable.
+                self.observer.close()
+        if not error:
+            self._pending.append(_PendingCommand(self._parse_results, request, statements))
+        return error
+
+    # Injected errors
+
+    def _inject_error(self, error: str, sequence: int) -> None:
+        reply = _encode(_ERROR_PACKETS[error], sequence)
+        if error == DEADLOCK:
+            attributes = b"\0\1" if self._capabilities & _QUERY_ATTRIBUTES else b""
+            self._send_hidden(_Com.QUERY, attributes + b"ROLLBACK AND NO CHAIN NO RELEASE", reply)
+            self._session.synchronize(is_in_transaction=False)
+        else:
+            self._send_hidden(_Com.PING, b"", reply)
+
+    def _send_hidden(self, code: _Com, body: bytes, reply: bytes) -> None:
+        self.client.inject(_encode(bytes([code]) + body, 0))
+        self._pending.append(_PendingCommand(self._parse_single_packet, replacement=reply))
+
+    def _restore_types(self, payload: bytes, prepared: _PreparedStatement) -> None:
+        """Add the types from a rejected execution, since a client may send them only once."""
+        types, prepared.rejected = self._locate_types(prepared.rejected, prepared).types, b""
+        buffer, place = self.client.buffer, self._locate_types(payload, prepared)
+        size = int.from_bytes(buffer[:3], "little") + len(types)
+        if not types or place.types:
+            return
+        if size >= _MAX_PAYLOAD:  # All later packets of the command would have to be split anew.
+            self.observer.close()
+            return
+        buffer[:3] = size.to_bytes(3, "little")
+        buffer[4 + place.flag_offset] |= place.flag
+        buffer[4 + place.offset : 4 + place.offset] = types
+
+    def _locate_types(self, payload: bytes, prepared: _PreparedStatement) -> _ParameterTypes:
+        count, offset = prepared.parameter_count, 10
+        if has_names := bool(count and self._capabilities & _QUERY_ATTRIBUTES):
+            count, offset = _read_integer(payload, offset)
+        offset += (count + 7) // 8  # The bitmap of NULLs.
+        is_bulk = payload[0] == _Com.STMT_BULK_EXECUTE
+        place = _ParameterTypes(5, 128, 7) if is_bulk else _ParameterTypes(offset, 1, offset + 1)
+        if count and payload[place.flag_offset] & place.flag:
+            end = place.offset
+            for _ in range(count):
+                end = _skip_string(payload, end + 2) if has_names else end + 2
+            place.types = payload[place.offset : end]
+        return place
+
+    # Replies
+
+    def _forward_reply(self, parser: _ReplyParser) -> Reader:
+        buffer, start, is_continued = self.server.buffer, 0, False
+        next(parser)
+        while True:
+            size = int.from_bytes(buffer[start : start + 3], "little")
+            end = start + 4 + min(size, _REPLY_PREFIX_BYTES)
+            if len(buffer) < end:
+                needed = end - start if len(buffer) >= start + 4 else 4
+                self.server.forward(start)
+                start = 0
+                yield needed
+                continue
+            packet = buffer[start + 4 : end]
+            start += 4 + size
+            if size == _MAX_PAYLOAD:
+                packet[0] = 0  # A row this long can start like an EOF packet.
+            try:
+                if not (is_continued or packet.startswith(_PROGRESS_REPORT)):
+                    if packet[0] == _ERROR:
+                        self._on_error(packet)
+                        break
+                    parser.send(packet)
+            except StopIteration:
+                self._report_reply()
+                break
+            is_continued = size == _MAX_PAYLOAD
+        self.server.forward(start)
+
+    def _on_error(self, packet: bytearray) -> None:
+        for statement in self._pending[0].statements[-1:]:
+            self._session.discount_write(statement)
+        if packet[:3] == _ERROR_PACKETS[DEADLOCK][:3] and len(self._pending) == 1:
+            self._session.synchronize(is_in_transaction=False)
+        self._report_reply(str(int.from_bytes(packet[1:3], "little")))
+
+    def _parse_single_packet(self) -> _ReplyParser:
+        yield
+
+    def _parse_authentication(self) -> _ReplyParser:
+        while (packet := (yield))[0] != _OK:
+            pass
+        self._read_status(packet)
+
+    def _parse_list(self) -> _ReplyParser:
+        while (yield)[0] != _EOF:
+            pass
+
+    def _parse_preparation(self, prepared: _PreparedStatement) -> _ReplyParser:
+        packet = yield
+        key, columns, prepared.parameter_count = struct.unpack_from("<x4sHH", packet)
+        self._prepared[key] = prepared
+        has_metadata, has_eof = packet[12:] != b"\0", not self._capabilities & _DEPRECATE_EOF
+        for count in filter(None, (prepared.parameter_count, columns)):
+            for _ in range(count * has_metadata + has_eof):
+                yield
+
+    def _parse_results(self) -> _ReplyParser:
+        statements, status = iter(self._pending[0].statements), _MORE_RESULTS
+        while status & _MORE_RESULTS:
+            statement, packet = next(statements, UNKNOWN_STATEMENTS[0]), (yield)
+            if packet[0] == _LOCAL_FILE:
+                self._is_sending_file = True
+                packet = yield
+            if packet[0] in (_OK, _EOF):
+                status, is_empty = self._read_status(packet), statement.modifies and not packet[1]
+            else:
+                status, is_empty = yield from self._parse_result_set(packet)
+            if is_empty and statement.verb != "CALL":
+                self._session.discount_write(statement)
+            else:
+                self._report_reply()
+        self._report_reply(is_empty=True)
+
+    def _parse_result_set(self, header: bytearray) -> Generator[None, bytearray, tuple[int, bool]]:
+        """Return the status after a result set, and whether the set is empty."""
+        columns, offset = _read_integer(header, 0)
+        for _ in range(0 if header[offset:] == b"\0" else columns):  # The client may cache them.
+            yield
+        if not self._capabilities & _DEPRECATE_EOF and (packet := (yield))[3] & _HAS_CURSOR:
+            return self._read_status(packet), False
+        if has_rows := (packet := (yield))[0] != _EOF:
+            self._report_reply()
+        while packet[0] != _EOF:
+            packet = yield
+        status = self._read_status(packet)
+        return status, not (has_rows or status & _HAS_CURSOR)
+
+    def _read_status(self, packet: bytearray) -> int:
+        """Return the status flags of an OK or EOF packet, and update the session from them."""
+        is_eof = packet[0] == _EOF and len(packet) == 5
+        offset = 3 if is_eof else _read_integer(packet, _read_integer(packet, 1)[1])[1]
+        status = int.from_bytes(packet[offset : offset + 2], "little")
+        self._quoting = (
+            Quoting.MYSQL_WITHOUT_BACKSLASHES if status & _NO_BACKSLASHES else Quoting.MYSQL
+        )
+        if len(self._pending) == 1 and not status & _MORE_RESULTS:
+            self._session.autocommits = bool(status & _AUTOCOMMIT)
+            self._session.synchronize(is_in_transaction=bool(status & _IN_TRANSACTION))
+        return status
+
+    def _report_reply(self, status: str = "", *, is_empty: bool = False) -> None:
+        command = self._pending[0]
+        if command.request and not command.is_reported:
+            command.is_reported = True
+            self.observer.on_reply(command.request, status=status, is_empty=is_empty)
+
+
+class _ParameterTypes(Struct):
+    """Where an execution has the types of its parameters, and the flag that announces them."""
+
+    flag_offset: int
+    flag: int
+    offset: int
+    types: bytes = b""
+
+
+def _encode(payload: bytes, sequence: int) -> bytes:
+    return len(payload).to_bytes(3, "little") + bytes([sequence % 256]) + payload
+
+
+def _read_integer(data: bytes | bytearray, offset: int) -> tuple[int, int]:
+    """Return a length-encoded integer, and the offset after it."""
+    if data[offset] < 0xFB:
+        return data[offset], offset + 1
+    end = offset + 1 + {0xFC: 2, 0xFD: 3, 0xFE: 8}[data[offset]]
+    return int.from_bytes(data[offset + 1 : end], "little"), end
+
+
+def _skip_string(data: bytes, offset: int) -> int:
+    size, start = _read_integer(data, offset)
+    return start + size
+
+
+def _skip_attributes(query: bytes) -> int:
+    """Return the offset of the SQL in a query that starts with attributes, such as a trace ID."""
+    count, offset = _read_integer(query, 1)
+    nulls, types = offset + 1, []
+    offset = nulls + (count + 7) // 8 + bool(count)
+    for index in range(count):
+        if not query[nulls + index // 8] >> index % 8 & 1:
+            types.append(query[offset])
+        offset = _skip_string(query, offset + 2)
+    for code in types:
+        offset = (
+            offset + _VALUE_SIZES[code] if code in _VALUE_SIZES else _skip_string(query, offset)
+        )
+    return offset
