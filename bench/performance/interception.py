@@ -74,7 +74,7 @@ def encode_result(tag: str) -> bytes:
     count = int(tag.split()[1]) if tag.startswith("SELECT") else 0
     description = encode_message("T", "\0\5" + "".join(name + "\0" * 19 for name in COLUMNS))
     rows = (
-        encode_values(n, uuid.UUID(int=n), "paid", 7 ** (n % 5), "2026-01-01 00:00:00.123456+00")
+        encode_values(n, uuid.UUID(int=n), "x" * (n % 30), n % 997, "2026-01-01 00:00:00.123456+00")
         for n in range(count)
     )
     data = description + b"".join(encode_message("D", row) for row in rows) if count else b""
