@@ -12,6 +12,7 @@ from typing import Any
 from weaklink.nemesis import (
     backup_restore,
     clock,
+    connection_reset,
     disk,
     exec_command,
     file_corruption,
@@ -33,6 +34,7 @@ REGISTRY: dict[str, Callable[[Any], FaultDefinition]] = {
     "packet": network.packet_fault,
     "slow": network.packet_fault,  # A delay is the default of `packet`.
     "http": http_requests.http_fault,
+    "reset": connection_reset.reset_fault,
     "step": steps.step_fault,
     "kill": membership.kill_fault,
     "pause": process.pause_fault,

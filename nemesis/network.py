@@ -264,7 +264,7 @@ class LinkFaultOptions(FaultOptions):
         links: The links to affect, in both directions, as pairs of nodes, services or `clients`.
             Cannot be combined with `targets` or `clients`.
         clients: Whether the links between the targets and the clients are affected too. The
-            default is false for `partition`, and true for `packet` and `http`.
+            default is false for `partition`, and true for the other faults.
     """
 
     links: Annotated[list[tuple[str, str]], Meta(min_length=1)] | UnsetType = UNSET

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Annotated, Any
@@ -40,7 +41,7 @@ from weaklink.nemesis import fault_report
 from weaklink.nemesis.http_requests import DEFAULT_STATUS, TRANSIENT_STATUSES
 from weaklink.nemesis.options import FaultDefinition, FaultOptions
 
-DEFAULT_DURATION = SECOND
+DEFAULT_DURATION, LASTING_DURATION = SECOND, 35 * SECOND
 _NonEmpty = Annotated[str, Meta(min_length=1)]
 
 
@@ -144,6 +145,9 @@ class StepOptions(FaultOptions, kw_only=True):
             if getattr(self, key) is not UNSET and not applies:
                 message = f"does not apply to the effect `{self.effect}`"
                 yield OptionError((key,), message, OptionCode.CONFLICT)
+        if self.effect is StepEffect.SILENCE and sys.platform != "linux":
+            message = "only Linux can drop the packets of one connection"
+            yield OptionError(("effect",), message, OptionCode.UNSUPPORTED)
         if self.error is not UNSET:
             yield from self._check_error(str(self.error))
 
@@ -179,7 +183,9 @@ class StepOptions(FaultOptions, kw_only=True):
 
     def effective_schedule(self) -> ScheduleOptions:
         """Return a schedule that starts the fault once, when the driver reports its step."""
-        duration = self.duration or DEFAULT_DURATION
+        duration = self.duration or (
+            LASTING_DURATION if self.effect.is_lasting else DEFAULT_DURATION
+        )
         return ScheduleOptions(trigger=self.to_fault().trigger, not_before=0, duration=duration)
 
 

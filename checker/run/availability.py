@@ -33,7 +33,10 @@ from weaklink.harness.base.durations import SECOND, Nanos, format_duration, pars
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.request_faults import find_affected_requests
+from weaklink.harness.contracts.steps import StepEffect
 from weaklink.harness.history.history import History
+from weaklink.harness.properties.watch_periods import SIMULATED_MAX_DELAY
 
 MIN_RECOVERY_TIME = 5 * SECOND  # Lower bound on the time that a system gets to recover.
 _MORE_REQUESTS_REMEDY = (
@@ -66,6 +69,8 @@ class AvailabilityChecker:
             Otherwise that is a gap.
         has_custom_operations: Whether the user defines the operations.
         is_python: Whether they are written in Python. This selects the remedies.
+        has_lasting_faults: Whether a fault may cause a long backoff or timeout. If late recovery is
+            allowed, a disruption is then permanent only after ten minutes.
     """
 
     name = "availability"
@@ -80,6 +85,7 @@ class AvailabilityChecker:
         may_end_early: bool = False,
         has_custom_operations: bool = False,
         is_python: bool = False,
+        has_lasting_faults: bool = False,
     ) -> None:
         self._max_outage = None if max_outage is None else parse_duration(max_outage)
         self._recovery_time = (
@@ -88,6 +94,7 @@ class AvailabilityChecker:
         self._placement = placement
         self._allow_late_recovery = allow_late_recovery
         self._may_end_early = may_end_early
+        self._has_lasting_faults = has_lasting_faults
         self._has_custom_operations, self._is_python = has_custom_operations, is_python
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
@@ -177,7 +184,12 @@ class AvailabilityChecker:
         if ongoing and (refusing := analysis.list_refusing_nodes()):
             return _explain_outage_after_corruption(_describe_disruption(ongoing[0]), refusing)
         if overdue := [found for found in ongoing if found.is_overdue]:
-            return _explain_permanent_disruption(overdue, analysis.faults_end)
+            watched = max(call.end_time for call in history.calls) - analysis.faults_end
+            if not (self._has_lasting_faults and faults):
+                return _explain_permanent_disruption(overdue, analysis.faults_end)
+            if self._allow_late_recovery and watched < SIMULATED_MAX_DELAY:
+                return _explain_hang(overdue[0], watched)
+            return _explain_permanent_disruption(overdue, analysis.faults_end, watched)
         if ongoing:
             return _explain_undecided_disruption(ongoing[0])
         recovery_ns = analysis.time_to_recover()
@@ -201,6 +213,8 @@ class AvailabilityChecker:
         data["evidence"] = (
             f"recovered {'at most ' * analysis.is_upper_bound()}{duration} after the last fault"
         )
+        if self._has_lasting_faults:
+            data["evidence"] += _describe_silence(history)
         if not is_late:
             return None
         message = f"recovered after {duration}, over the limit of {format_duration(limit)}"
@@ -299,13 +313,13 @@ def _describe_old_values(group: RequestGroup) -> str:
 
 
 def _explain_permanent_disruption(
-    disruptions: Sequence[Disruption], faults_end: Nanos
+    disruptions: Sequence[Disruption], faults_end: Nanos, watched: Nanos = 0
 ) -> Violation:
     """Return the violation to report when the system permanently stopped serving.
 
     Each of `disruptions` describes a group of requests that was never served normally again. The
     violation reports the most severe one. `faults_end` is when the last fault ended, or 0 if there
-    were no faults.
+    were no faults. `watched` is how long clients continued after that, or 0 to omit it.
     """
     found = min(disruptions, key=lambda d: 1 if d.served else 2 if d.group.key else 0)
     group = found.group
@@ -340,8 +354,26 @@ def _explain_permanent_disruption(
         if faults_end
         else "there was no fault"
     )
+    if watched:
+        message += f" (watched for {watched // SECOND} s)"
     rule = ConsistencyRule(code, name, f"the system {name}: {message}")
     return Violation(rule, f"{message}, though {context}", fields=fields)
+
+
+def _explain_hang(found: Disruption, watched: Nanos) -> Finding:
+    return FindingCode.HANG_WITHOUT_LIMIT.finding(
+        f"{_describe_disruption(found)}; the run watched for {watched // SECOND} s after the "
+        "fault, but a backoff or timeout may be longer",
+        remedy="To make this a violation, declare the longest acceptable time, as in "
+        "`recovery_time: 60s` in the plan.",
+    )
+
+
+def _describe_silence(history: History) -> str:
+    affected = find_affected_requests(history.ops)
+    if not (times := [it.time for it in affected if it.effect is StepEffect.SILENCE]):
+        return ""
+    return f"; watched a silent connection for {(history.end_time - times[-1]) // SECOND} s"
 
 
 def _explain_undecided_disruption(found: Disruption) -> Finding:

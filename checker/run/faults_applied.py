@@ -38,6 +38,7 @@ REQUIRED_EVIDENCE: dict[str, tuple[str, ...]] = {
     "partition": ("dropped no message", "dropped", "unused"),
     "packet": (_NO_PACKET_EFFECT, "delayed", "lost", "duplicated", "reordered", "unused"),
     "http": (_NO_REQUEST_EFFECT, "requests"),
+    "reset": ("found no open connection", "connections"),
     "restore": ("restored no node", "restored"),
     "bump-clock": ("moved no clock", "moved_ms"),
     "strobe-clock": ("moved no clock", "moved_ms"),
@@ -114,7 +115,8 @@ class FaultsAppliedChecker:
 
 def _check_overlap(history: History, faults: Sequence[FaultInterval]) -> Finding | None:
     """Return a finding if there were faults, but no operation was in progress during any."""
-    if not faults or any(
+    # A reset takes no time. It affects the operations that use the connections later.
+    if all(fault.kind == "reset" for fault in faults) or any(
         counts.attempted_during_faults for counts in count_operations(history, faults).values()
     ):
         return None

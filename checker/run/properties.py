@@ -39,7 +39,7 @@ from weaklink.harness.properties.syntax import (
 )
 from weaklink.harness.properties.timing import AlwaysMonitor, EventuallyMonitor, PropertyMonitor
 from weaklink.harness.properties.values import MAX_LISTED_VALUES, equality_key
-from weaklink.harness.properties.watch_periods import may_be_late, progress_timeout
+from weaklink.harness.properties.watch_periods import may_be_late, may_be_waiting, progress_timeout
 from weaklink.harness.store.signature import normalize_message, normalize_summary
 
 MAX_OPS_PER_ID = 3  # A value shared by more operations than this does not identify them.
@@ -103,6 +103,8 @@ class PropertyChecker:
             if assessment.is_shortfall or assessment.code is FindingCode.PROPERTY_ITEMS_MISSING:
                 question = question or self._question_expiry(history, timeline, assessment)
                 question = question or self._question_user(log, last, assessment)
+            if not question and may_be_waiting(prop, assessment):
+                question = _question_hang(prop, assessment)
             if question:
                 return CheckResult.unknown(question, data)
             return self._explain_violation(history, last, assessment, data)
@@ -278,6 +280,16 @@ class PropertyChecker:
             rule, cause + hint, first, others, lost_write=lost, similar_ops=similar, fields=fields
         )
         return result_from_violations(history, [violation], data)
+
+
+def _question_hang(prop: Property, failure: Assessment) -> Finding:
+    setting = format_duration_setting(prop, "within", prop.max_delay)
+    return FindingCode.HANG_WITHOUT_LIMIT.finding(
+        f"{failure.message}; the run watched for {format_duration(prop.max_delay)} without "
+        "progress, but a backoff or timeout may be longer",
+        remedy=f"To make this a violation, declare the longest acceptable delay, as in `{setting}` "
+        "in `eventually`.",
+    )
 
 
 def _suggest_longer_wait(prop: Property) -> str:

@@ -163,6 +163,34 @@ class Cluster(FaultInjector):
             raise UserError(f"unknown stub service {service!r}; {hint}")
         return StubCalls(lambda: self._call("stub_calls", service))
 
+    def reset(self, *sides: Side, require_effect: bool = True) -> InjectedFault:
+        """Reset the established TCP connections between the given sides, including idle ones.
+
+        Args:
+            *sides: As for `partition`.
+            require_effect: Whether to raise FaultError if there is no such connection.
+
+        Returns:
+            The fault, which has already ended. Its evidence counts the "connections".
+
+        Raises:
+            FaultError: If a name is unknown, or the cluster cannot intercept connections.
+        """
+        __tracebackhide__ = True
+        from weaklink.nemesis.connection_reset import build_reset_action
+
+        description, tag = describe_call("reset", sides), next(self._tags)
+        action = build_reset_action(tag, self._links_between(description, sides))
+        fault = self._inject(description, {action: HealLinks(tag)})
+        fault.heal()
+        if require_effect and not fault.evidence:
+            raise FaultError(
+                f"{description} had no effect, because there was no open connection",
+                code=ErrorCode.FAULT_WITHOUT_EFFECT,
+                hint="Send a request first, or pass require_effect=False",
+            )
+        return fault
+
     def http_fault(
         self, *sides: Side, require_effect: bool = True, **options: str | float
     ) -> InjectedFault:

@@ -132,6 +132,7 @@ class FindingCode(StrEnum):
     SUCCESS_RATE_COLLAPSED = "success-rate-collapsed"
     RECOVERED_LATE = "recovered-late"
     RECOVERED_PARTLY = "recovered-partly"
+    HANG_WITHOUT_LIMIT = "hang-without-limit"
     RECOVERY_NOT_OBSERVED = "recovery-not-observed"
     OUTAGE_AFTER_CORRUPTION = "outage-after-corruption"
     REPLICAS_DIVERGED = "replicas-diverged"

@@ -178,7 +178,7 @@ class ShapeLinks(Struct, frozen=True, tag=True):
 
 
 class DisruptRequests(RequestRule, frozen=True, tag=True):
-    """An action that applies a rule to HTTP requests, until `HealLinks` removes it.
+    """An action that applies a rule to requests or connections, until `HealLinks` removes it.
 
     The nemesis must have `HTTP_REQUESTS` in its attribute `disturbs`.
     """
@@ -379,7 +379,7 @@ class ActionResult(Struct, frozen=True):
     - `PauseNode`: `{"state": "stopped"}`.
     - `WipeNode`: `{"records": n}`, or `{"files": n}` for an external program.
     - `HealLinks`: the nonzero counts "dropped", "delayed", "lost", "duplicated" and "reordered",
-      or "requests" after `DisruptRequests`.
+      or "requests" and "connections" after `DisruptRequests`.
     - `BumpClock` and `StrobeClock`: `{"moved_ms": n}`, as measured on the node's clock.
     - `ResetClock`: `{"off_ms": n}`, the offset before the reset.
     - `PowerFailure`: `{"signal": 9, "lost": records}`, and `{"torn": 1}` for a torn write.
@@ -633,6 +633,7 @@ FAULT_KINDS: tuple[FaultKind, ...] = (
     FaultKind("partition", ("start-partition",), ("stop-partition",)),
     FaultKind("packet", ("start-packet",), ("stop-packet",)),
     FaultKind("http", ("start-http",), ("stop-http",)),
+    FaultKind("reset", ("start-reset",), ("stop-reset",)),
     FaultKind("step", ("start-step",), ("stop-step",)),
     FaultKind("kill", ("kill",), ("start",)),
     FaultKind("pause", ("pause",), ("resume",)),

@@ -53,6 +53,8 @@ class StepEffect(StrEnum):
     PERSISTENT_ERROR = "persistent-error"
     HOLD = "hold"
     LONG_HOLD = "long-hold"
+    OUTAGE = "outage"
+    SILENCE = "silence"
 
     @property
     def is_hold(self) -> bool:
@@ -70,8 +72,14 @@ class StepEffect(StrEnum):
         return self in (StepEffect.ERROR, StepEffect.PERSISTENT_ERROR)
 
     @property
-    def is_at_reply(self) -> bool:
-        """Whether it starts when the receiver replies, rather than when the request is sent."""
+    def is_lasting(self) -> bool:
+        """Whether it is meant to outlast usual retries and timeouts."""
+        return self in (StepEffect.PERSISTENT_ERROR, StepEffect.OUTAGE, StepEffect.SILENCE)
+
+    def is_at_reply(self, step: Step) -> bool:
+        """Return whether it starts when the receiver replies, rather than at the request."""
+        if self in (StepEffect.OUTAGE, StepEffect.SILENCE):
+            return step.request.startswith(DELIVERY_PREFIX)  # A delivery has no request.
         return self not in _REQUEST_EFFECTS
 
     def hits_sender(self, step: Step) -> bool:
@@ -118,6 +126,8 @@ _DESCRIPTIONS = {
     ),
     StepEffect.HOLD: "hold {request} from {sender} to {receiver}",
     StepEffect.LONG_HOLD: "hold {request} from {sender} to {receiver} beyond timeouts and leases",
+    StepEffect.OUTAGE: "start an outage of {receiver} when {sender} sends {request}",
+    StepEffect.SILENCE: "silence the connection on which {sender} sends {request} to {receiver}",
 }
 _DELIVERY_DESCRIPTIONS = _DESCRIPTIONS | {
     StepEffect.CRASH_AFTER: "crash {sender} when {receiver} is about to {request}",
@@ -126,6 +136,8 @@ _DELIVERY_DESCRIPTIONS = _DESCRIPTIONS | {
     StepEffect.LOSE_REPLY: "disconnect {sender} when {receiver} is about to {request}",
     StepEffect.DELAY_REPLY: "let {receiver} {request} to {sender} late",
     StepEffect.FRAGMENT_REPLY: "let {receiver} {request} to {sender} in fragments",
+    StepEffect.OUTAGE: "start an outage of {receiver} when it is about to {request} to {sender}",
+    StepEffect.SILENCE: "silence the connection of {sender} when {receiver} is about to {request}",
 }
 DISK_DESCRIPTIONS = {
     StepEffect.CRASH_BEFORE: "crash {sender} before {request}",
@@ -164,6 +176,7 @@ class RequestRule(Struct, frozen=True):
         occurrence: The number of the first matching request that may be affected, from 1.
         count: How many requests are affected at most, or None for no limit.
         probability: The probability that a matching request is affected.
+        is_immediate: Whether it resets the open connections of `links`, and matches no request.
     """
 
     tag: str
@@ -177,6 +190,7 @@ class RequestRule(Struct, frozen=True):
     occurrence: int = 1
     count: int | None = None
     probability: float = 1.0
+    is_immediate: bool = False
 
 
 class StepFault(Struct, frozen=True):
@@ -200,7 +214,7 @@ class StepFault(Struct, frozen=True):
     @property
     def is_at_reply(self) -> bool:
         """Whether the fault takes effect when the receiver replies."""
-        return self.effect.is_at_reply and self.step.receiver != DISK
+        return self.effect.is_at_reply(self.step) and self.step.receiver != DISK
 
     @property
     def hits_sender(self) -> bool:
@@ -262,6 +276,7 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
         protocol: The name of the connection's decoder.
         repetition: How often this site has performed the step since the last request of a client.
         time: Nanoseconds since the start of the run. It is set by `find_step_events`.
+        is_waiting: Marks an additional event, which says that the sender waits for work here.
         errors: The errors with which the receiver could have replied.
         origin: Where a request came from. The cluster replaces it with `is_from_child`.
         is_from_child: Whether the sender may be a process that the node's program has started.
@@ -275,6 +290,7 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
     protocol: str = OTHER_PROTOCOL
     repetition: int = 1
     time: Nanos = -1
+    is_waiting: bool = False
     errors: tuple[str, ...] = ()
     origin: StepOrigin | None = None
     is_from_child: bool = False

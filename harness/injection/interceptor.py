@@ -31,6 +31,10 @@ from weaklink.harness.protocols.decoder import Request
 # A short message in an unknown protocol can look like the beginning of a known one.
 DETECTION_TIMEOUT = 200 * MS
 FRAGMENT_INTERVAL, MAX_FRAGMENTS, FRAGMENTS_PER_CHUNK = 3 * MS, 64, 8
+# A connection goes silent only after TCP has acknowledged the step, which may take several writes.
+# Otherwise it would depend on timing whether keepalive works: Linux sends no probe while it
+# retransmits.
+SILENCE_DELAY = 250 * MS
 _UTF8_CONTINUATION = re.compile(rb"[\x80-\xbf]")
 
 
@@ -43,6 +47,8 @@ class Forwarding(Struct):
         to_client: Bytes to send to the client.
         eof_to_client: Whether to end the stream to the client.
         reset_client: Whether to reset the client's connection.
+        silence: Whether to drop all further packets from both ends, without acknowledging them.
+        reset_server: Whether to reset the server's connection, even if it is silent.
     """
 
     to_server: bytes = b""
@@ -50,6 +56,8 @@ class Forwarding(Struct):
     to_client: bytes = b""
     eof_to_client: bool = False
     reset_client: bool = False
+    silence: bool = False
+    reset_server: bool = False
 
 
 class InterceptorPort(Protocol):
@@ -130,6 +138,8 @@ class Interceptor:
         self._fragments_left = 0
         self._undecoded: Request | None = None  # Until the server replies.
         self._position = self._client_requests = 0
+        self._asked_at = 0  # The tracker's `client_requests` at the latest request.
+        self._last_empty_reply = 0, ""  # The same, with the label.
 
     def feed(self, data: bytes, *, is_from_client: bool) -> None:
         """Process the bytes that one end sends. Empty `data` means the end of its stream."""
@@ -150,6 +160,14 @@ class Interceptor:
         """Return how many bytes a rule holds back. The driver should slow their sender down."""
         held = (self._to_server if is_from_client else self._to_client).held
         return sum(len(it.data) for it in held) if held else 0
+
+    def abort(self) -> bool:
+        """Reset both ends, and return whether the connection was still open."""
+        if self._to_server.is_discarding:  # Another fault decides what the ends learn.
+            return False
+        self._drop_connection()
+        self._port.forward(Forwarding(reset_client=True, reset_server=True))
+        return not (self._to_server.has_ended or self._to_client.has_ended)
 
     def _end_detection(self) -> None:
         if self._connection.is_detecting:
@@ -181,12 +199,27 @@ class Interceptor:
 
     def on_request(self, request: Request) -> str:
         request.site = self.site
+        self._asked_at = self._tracker.client_requests
         rule = self._observe(request, is_reply=False)
         return rule.error if rule else ""
 
     def on_reply(self, request: Request, *, status: str = "", is_empty: bool = False) -> None:
+        if is_empty or self._asked_at != self._tracker.client_requests:
+            self._detect_wait(request, is_empty=is_empty)
         if not is_empty:
             self._observe(request, is_reply=True, status=status)
+
+    def _detect_wait(self, request: Request, *, is_empty: bool) -> None:
+        """Report a request that was pending when a client's request began, or an idle poll."""
+        if self.is_from_clients or request.kind is StepKind.SETUP:
+            return
+        now = self._tracker.client_requests
+        if self._asked_at != now:
+            self._tracker.count_wait(self._link, request.label, is_conclusive=not self._asked_at)
+        elif self._last_empty_reply == (now, request.label):
+            self._tracker.count_wait(self._link, request.label, is_conclusive=True)
+        if is_empty:
+            self._last_empty_reply = now, request.label
 
     def on_reply_end(self, request: Request) -> None:
         if callback := self._at_reply_end.pop(request, None):
@@ -258,7 +291,26 @@ class Interceptor:
             case StepEffect.FRAGMENT_REPLY:
                 self._fragments_left = MAX_FRAGMENTS
                 self._at_reply_end[occurrence.request] = self._end_fragments
+            case StepEffect.OUTAGE:
+                self._tracker.start_outage(rule, self._link[1])
+            case StepEffect.SILENCE:
+                self._silence(rule)
         report()
+
+    def _silence(self, rule: RequestRule) -> None:
+        self._drop_connection()
+        forward = self._port.forward
+        self._port.call_later(SILENCE_DELAY, partial(forward, Forwarding(silence=True)))
+        # The server must eventually release the session's locks, which no client can do for it.
+        release = partial(forward, Forwarding(silence=True, reset_server=True))
+        self._tracker.call_on_removal(rule, release)
+
+    def _drop_connection(self) -> None:
+        self._flush()
+        self._discard_all()
+        self._is_closed = True
+        self._to_server.held.clear()
+        self._to_client.held.clear()
 
     def _discard_all(self) -> None:
         """Let neither end learn anything more, not even of the end of a stream."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import re
 from collections.abc import Callable, Iterable, Mapping
+from typing import Protocol
 from urllib.parse import unquote
 
 from msgspec import Struct
@@ -54,11 +55,21 @@ class StepOccurrence(Struct):
         return StepOrigin(self.link[0], self.sender_handle)
 
 
+class TrackedConnection(Protocol):
+    """An established connection."""
+
+    def abort(self) -> bool:
+        """Reset both ends, and return whether the connection was still open."""
+        ...
+
+
 class _RuleState(Struct):
     rule: RequestRule
     matched: int = 0
     selected: int = 0
     affected: int = 0
+    connections: int = 0  # Those that it has reset.
+    absent_node: NodeId | None = None
     on_removal: list[Callable[[], object]] = []
 
 
@@ -73,6 +84,8 @@ class _SiteCounts(Struct):
 class _StepCounts(Struct):
     total: int = 0
     sites: dict[str, _SiteCounts] = {}
+    waits: int = 0
+    is_wait_reported: bool = False
 
 
 class StepTracker:
@@ -89,6 +102,7 @@ class StepTracker:
     Attributes:
         traffic: The data that no decoder has understood.
         client_requests: The number of requests that the clients have sent.
+        on_outage_change: Called when the result of `is_refusing` may have changed.
     """
 
     def __init__(
@@ -104,6 +118,9 @@ class StepTracker:
         self._is_recording = False
         self.traffic = TrafficLog(services)
         self.client_requests = 0
+        self.on_outage_change: Callable[[], object] = lambda: None
+        self._connections: dict[TrackedConnection, DirectedLink] = {}
+        self._waiting_steps = set[Step]()
         self._counts: dict[tuple[Step, bool], _StepCounts] = {}
 
     @property
@@ -122,15 +139,56 @@ class StepTracker:
 
     def add_rule(self, rule: RequestRule) -> None:
         """Apply a rule from now on. If several select a step, the oldest applies."""
-        self._rules[rule.tag] = _RuleState(rule)
+        state = self._rules[rule.tag] = _RuleState(rule)
+        if rule.is_immediate:
+            state.connections = self._abort_connections(lambda link: link in rule.links)
 
     def remove_rule(self, tag: str) -> dict[str, int]:
-        """End a rule's effects, and return `{"requests": count}` if it affected any."""
+        """End a rule's effects, and return the nonzero counts of "requests" and "connections"."""
         if (state := self._rules.pop(tag, None)) is None:
             return {}
         for callback in state.on_removal:
             callback()
-        return {"requests": state.affected} if state.affected else {}
+        counts = {"requests": state.affected, "connections": state.connections}
+        return {name: count for name, count in counts.items() if count}
+
+    def add_connection(self, connection: TrackedConnection, link: DirectedLink) -> None:
+        """Register a connection once it is established."""
+        self._connections[connection] = link
+        if self.is_refusing(link[1]):  # A relay accepted it just before the outage.
+            connection.abort()
+
+    def remove_connection(self, connection: TrackedConnection) -> None:
+        """Forget a connection that has ended, or was never established."""
+        self._connections.pop(connection, None)
+
+    def start_outage(self, rule: RequestRule, node: NodeId) -> None:
+        """Reset the connections to a node, and refuse new ones until the rule is removed."""
+        state = self._rules[rule.tag]
+        state.absent_node = node
+        state.on_removal.append(self.on_outage_change)
+        self.on_outage_change()
+        state.connections += self._abort_connections(lambda link: link[1] == node)
+
+    def is_refusing(self, node: NodeId) -> bool:
+        """Return whether the driver must refuse the intercepted connections to a node."""
+        return any(state.absent_node == node for state in self._rules.values())
+
+    def _abort_connections(self, is_selected: Callable[[DirectedLink], bool]) -> int:
+        return sum(it.abort() for it, link in [*self._connections.items()] if is_selected(link))
+
+    def count_wait(self, link: DirectedLink, label: str, *, is_conclusive: bool) -> None:
+        """Count a sign that a request waits for work. This only ranks the cases of a sweep.
+
+        A sign that is not conclusive must occur repeatedly, and at most of the step's requests.
+        """
+        sender, receiver = (self._services.get(node, node) for node in link)
+        step = Step(sender, receiver, label)
+        if counts := self._counts.get((step, False)):
+            counts.waits += 1
+            is_conclusive |= counts.waits > max(MAX_REPETITION, counts.total // 2)
+        if is_conclusive and len(self._waiting_steps) < MAX_DISTINCT_STEPS:
+            self._waiting_steps.add(step)
 
     def call_on_removal(self, rule: RequestRule, callback: Callable[[], object]) -> None:
         """Call `callback` when an active rule is removed."""
@@ -204,6 +262,9 @@ class StepTracker:
             at_site.operation, at_site.in_operation = self.client_requests, 0
         counts.total += 1
         at_site.in_operation += 1
+        if not (is_reply or counts.is_wait_reported) and step in self._waiting_steps:
+            counts.is_wait_reported = True
+            self._on_report(StepEvent(step, request.kind, counts.total, site=site, is_waiting=True))
         # Polls repeat without limit. Counting them as first calls keeps them in the history.
         repetition = at_site.in_operation if at_site.in_operation <= MAX_REPETITION else 1
         at_site.by_repetition[repetition] += 1
@@ -226,11 +287,12 @@ class StepTracker:
 
 def _matches(state: _RuleState, step: Step, occurrence: StepOccurrence) -> bool:
     rule, request = state.rule, occurrence.request
-    if rule.effect.is_at_reply != occurrence.is_reply and step.receiver != DISK:
+    if rule.effect.is_at_reply(step) != occurrence.is_reply and step.receiver != DISK:
         return False
     if rule.step is None:
         return (
             occurrence.link in rule.links
+            and not rule.is_immediate
             and bool(request.method)
             and rule.method in ("", request.method)
             and (not rule.path or bool(_compile_path(rule.path).fullmatch(unquote(request.path))))

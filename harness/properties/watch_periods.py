@@ -19,6 +19,8 @@ from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
 from weaklink.harness.properties.syntax import LIVE_SETTLE, Property, PropertyKind, QueryProperty
 
 SIMULATED_MAX_DELAY = 600 * SECOND
+# A delay that has doubled throughout a fault of 35 s ends within this time after it.
+LIVE_LASTING_FAULT_WATCH = 60 * SECOND
 SIMULATED_SETTLE = 30 * SECOND
 SIMULATED_SETTLE_AFTER_FAULTS = 120 * SECOND
 _SURPLUS_CODES = (
@@ -29,7 +31,12 @@ _SURPLUS_CODES = (
 
 
 def apply_default_periods(
-    prop: Property, plan_settle: Nanos | None, *, is_simulated: bool, has_faults: bool
+    prop: Property,
+    plan_settle: Nanos | None,
+    *,
+    is_simulated: bool,
+    has_faults: bool,
+    has_lasting_faults: bool = False,
 ) -> Property:
     """Return a property with the run's defaults for the periods that it does not set.
 
@@ -38,10 +45,13 @@ def apply_default_periods(
         plan_settle: The plan's top-level `settle` in nanoseconds, or None if it sets none.
         is_simulated: Whether the run is simulated.
         has_faults: Whether the plan injects faults.
+        has_lasting_faults: Whether one of them may cause a long backoff or timeout.
     """
     is_eventual = prop.kind is PropertyKind.EVENTUALLY
     if is_simulated and is_eventual and not prop.sets_within:
         prop = replace(prop, max_delay=SIMULATED_MAX_DELAY)
+    elif has_lasting_faults and is_eventual and not prop.sets_within:
+        prop = replace(prop, max_delay=LIVE_LASTING_FAULT_WATCH)
     if prop.sets_settle:
         return prop
     if plan_settle is not None:
@@ -63,6 +73,11 @@ def may_be_late(prop: Property, assessment: Assessment) -> bool:
     if result.status is AssessmentStatus.UNDECIDED:  # A 404 or a KeyError may mean "not yet".
         return result.code is FindingCode.PROPERTY_QUERY_FAILED
     return result.status is AssessmentStatus.WRONG and not is_permanent
+
+
+def may_be_waiting(prop: Property, assessment: Assessment) -> bool:
+    """Return whether a backoff or timeout that outlasts a live watch could explain a result."""
+    return 0 < prop.max_delay < SIMULATED_MAX_DELAY and assessment.code not in _SURPLUS_CODES
 
 
 def progress_timeout(prop: Property, assessment: Assessment) -> Nanos:

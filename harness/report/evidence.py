@@ -69,7 +69,8 @@ def _count_faults(plan: Plan, faults: Sequence[FaultInterval]) -> tuple[FaultCou
     links = {
         package: " ".join(f"{a}<->{b}" for a, b in spec.options["links"])
         for package, spec in zip(list_package_names(plan), plan.nemesis, strict=True)
-        if spec.name in ("partition", "packet", "slow", "http") and spec.options.get("links")
+        if spec.name in ("partition", "packet", "slow", "http", "reset")
+        and spec.options.get("links")
     }
     services = plan.system.options.get("services", ()) if plan.system.name == SERVICES else ()
 

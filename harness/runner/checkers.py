@@ -22,6 +22,7 @@ from weaklink.harness.contracts.nemesis import CORRUPT_FILE
 from weaklink.harness.contracts.system import is_import_path, short_name
 from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops, is_read
 from weaklink.harness.plan.schema import OPERATIONS, Plan
+from weaklink.harness.runner.lasting_faults import has_lasting_faults
 from weaklink.harness.runner.plan_builder import BuiltPlan, CheckablePlan
 from weaklink.harness.runner.system_config import log_rules
 from weaklink.harness.runner.validation import fault_kind
@@ -94,6 +95,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
         recovery_time=recovery,
         placement=placement,
         allow_late_recovery=plan.recovery_time is None,
+        has_lasting_faults=has_lasting_faults(plan),
         may_end_early=plan.ops is not None and not plan.has_custom_operations,
         has_custom_operations=plan.has_custom_operations,
         is_python=plan.has_user_class,

@@ -38,6 +38,7 @@ from weaklink.harness.properties.python_declarations import PythonDeclarations
 from weaklink.harness.properties.syntax import Property, parse_properties
 from weaklink.harness.properties.watch_periods import apply_default_periods
 from weaklink.harness.runner import components, validation
+from weaklink.harness.runner.lasting_faults import has_lasting_faults
 from weaklink.harness.runner.resolved_plan import ResolvedPlan, try_build
 from weaklink.harness.runner.system_config import (
     locate_errors,
@@ -221,6 +222,7 @@ class PlanBuilder:
                 self.plan.settle,
                 is_simulated=self.plan.driver == DriverMode.SIM,
                 has_faults=bool(self.plan.nemesis),
+                has_lasting_faults=has_lasting_faults(self.plan),
             )
             for prop in ({prop.name: prop for prop in self._properties} | declared).values()
         ]

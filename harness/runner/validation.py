@@ -427,7 +427,7 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
         if kind == "clock" and (reason := system.capabilities.clock_faults_unsupported_reason):
             message = f"the clock of {name!r} cannot be moved: {reason}"
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
-        if kind == "http" and (problem := _explain_no_relays(plan, system)):
+        if kind in ("http", "reset") and (problem := _explain_no_relays(plan, system)):
             message = f"in a live run, this fault needs TCP relays, which {problem}"
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
         if fault.name == "corrupt":

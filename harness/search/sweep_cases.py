@@ -9,6 +9,7 @@ operations. See docs/reference/sweep.md for the rules.
 from __future__ import annotations
 
 import hashlib
+import sys
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Any
@@ -20,6 +21,7 @@ from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.steps import (
+    DELIVERY_PREFIX,
     DISK,
     Step,
     StepEffect,
@@ -40,6 +42,8 @@ DURATIONS = {
     StepEffect.PERSISTENT_ERROR: 35 * SECOND,
     StepEffect.HOLD: 2 * SECOND,
     StepEffect.LONG_HOLD: 35 * SECOND,
+    StepEffect.OUTAGE: 35 * SECOND,
+    StepEffect.SILENCE: 35 * SECOND,
 }
 DEFAULT_DURATION = SECOND
 QUIET_PERIOD = 15 * SECOND  # A step that recurs this long after the workload is background work.
@@ -63,13 +67,17 @@ _EFFECT_COSTS = {
     StepEffect.DELAY_REPLY: 2,
     StepEffect.CRASH_RECEIVER: 3,
     StepEffect.LONG_HOLD: 3,
+    StepEffect.OUTAGE: 3,
+    StepEffect.SILENCE: 4,
 }
 _BACKGROUND_COST, _SINGLE_OCCURRENCE_COST, SECOND_FAULT_COST = 8, 3, 6
 _REPETITION_COST, _ORDINALS = 2, {2: "second", 3: "third"}
 MIN_LABELS_WITH_IDS = 4
+# A worker that misses the loss of the connection on which it waits stops for good.
+_DISCONNECTIONS, _WAITING_COST = (StepEffect.OUTAGE, StepEffect.SILENCE), 1
 _SECOND_EFFECTS = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY)
 # These test how a connection is handled, so they are tried once for each link and kind of step.
-_CONNECTION_EFFECTS = (StepEffect.FRAGMENT_REPLY,)
+_CONNECTION_EFFECTS = (StepEffect.FRAGMENT_REPLY, *_DISCONNECTIONS)
 _DATASTORES = {decoder.name for decoder in DECODERS if decoder.is_datastore}
 _ERROR_SCOPES = {decoder.name: decoder.errors for decoder in DECODERS}
 
@@ -221,6 +229,9 @@ def list_cases(
 ) -> list[SweepCase]:
     """Return a case for each selected fault at each step, in the order in which to run them."""
     cases: list[tuple[SweepCase, Hashable]] = []
+    waiting = {
+        it.step for it in events if it.is_waiting or it.step.request.startswith(DELIVERY_PREFIX)
+    }
     for event, cost in _select_events(events, time_limit):
         for placed in _place_faults(event, _list_effects(event, targets, depth), targets):
             effect = placed.fault.effect
@@ -228,8 +239,12 @@ def list_cases(
             is_race = effect is StepEffect.HOLD and event.kind is StepKind.UNCOMMITTED_WRITE
             discount = _KIND_COSTS[event.kind] if is_race else 0
             case_cost = cost - discount + _EFFECT_COSTS.get(effect, 0)
+            key = _get_equivalence_key(event, placed)
+            if effect in _DISCONNECTIONS and event.step in waiting:
+                step, case_cost = event.step, _WAITING_COST
+                key = step.sender, step.receiver, step.request.partition(" ")[0], effect
             case = SweepCase((placed,), case_cost, _awaits_retries(event, effect))
-            cases.append((case, _get_equivalence_key(event, placed)))
+            cases.append((case, key))
     distinct: dict[Hashable, SweepCase] = {}
     for case, key in sorted(cases, key=lambda it: (it[0].cost, it[0].faults[0].time)):
         if is_selected(case):
@@ -326,7 +341,8 @@ def list_second_faults(
 def _group_events(events: Iterable[StepEvent]) -> dict[tuple[Step, str, bool], list[StepEvent]]:
     groups: dict[tuple[Step, str, bool], list[StepEvent]] = {}
     for event in events:
-        groups.setdefault((event.step, event.site, event.is_reply), []).append(event)
+        if not event.is_waiting:
+            groups.setdefault((event.step, event.site, event.is_reply), []).append(event)
     return groups
 
 
@@ -346,6 +362,7 @@ def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[S
     effects += [StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER]
     effects += [StepEffect.LOSE_REPLY, StepEffect.DELAY_REPLY]
     effects += [StepEffect.ERROR, StepEffect.PERSISTENT_ERROR, StepEffect.FRAGMENT_REPLY]
+    effects += [StepEffect.OUTAGE] + [StepEffect.SILENCE] * (sys.platform == "linux")
     effects += [StepEffect.HOLD] * (depth > 1 and event.kind is not StepKind.SETUP)
     return effects + [StepEffect.LONG_HOLD] * (depth > 1 and event.kind is StepKind.WRITE)
 

@@ -138,12 +138,14 @@ class ReadinessProbe:
         """
         address = self._network.addresses[member.name]
         timeout_s = self._system.service_of(member.name).node_settings.startup_timeout_s
-        deadline = time.monotonic() + timeout_s
+        started = time.monotonic()
+        deadline = started + timeout_s
         while True:
             if self._is_blocked(member):
                 if stop_if_blocked:
                     return False
-                deadline = time.monotonic() + timeout_s
+                # A program that doubles its delays may sleep for as long as it has been blocked.
+                deadline = time.monotonic() + max(timeout_s, 1.5 * (time.monotonic() - started))
             reason = await _failure_reason(check(address))
             # If the node has exited, any response came from another program.
             if member.process is None or member.process.exited.is_set():

@@ -30,6 +30,11 @@ class InterceptedEndpoints:
 
     def send(self, sender: TcpEndpoint, data: bytes) -> None:
         """Intercept data, or b"" for the end of the stream."""
+        if sender.is_silenced:  # TCP retransmits it until the sender gives up.
+            receiver_id = sender.peer.endpoint_id
+            event = ("data", receiver_id, data) if data else ("over", receiver_id, False)
+            self._tcp.send_to(sender.peer, event)
+            return
         self._absorbed[sender] += len(data)
         self.interceptor.feed(data, is_from_client=sender.is_client)
         # The sender must not wait for the receiver to read bytes that may never be forwarded.
@@ -49,7 +54,13 @@ class InterceptedEndpoints:
                 send_to(receiver, ("data", receiver.endpoint_id, data))
             if is_eof:
                 send_to(receiver, ("over", receiver.endpoint_id, not receiver.peer.holders))
-        if output.reset_client:
+        if output.silence:
+            self._tcp.silence(client)
+        if output.reset_server:
+            self._tcp.inject_reset(client.peer)
+            if output.reset_client:
+                self._tcp.inject_reset(client)
+        elif output.reset_client:
             send_to(client, make_reset(client))
 
     def call_later(self, delay: Nanos, callback: Callable[[], None]) -> None:

@@ -313,7 +313,8 @@ class SocketNetwork(LinkFaults):
             when = self._simulator.now + delay
             self._simulator.call_at(when, self._retry_syn, endpoint, elapsed + delay)
             return
-        if bound is None or bound.backlog is None:
+        steps = self.steps if endpoint in self._intercepted else None
+        if bound is None or bound.backlog is None or (steps and steps.is_refusing(target.name)):
             self.tcp.send_to(endpoint, ("fail", endpoint.endpoint_id, errno.ECONNREFUSED))
             return
         if target is not source:
@@ -321,6 +322,9 @@ class SocketNetwork(LinkFaults):
         endpoint.peer.awaits_accept, endpoint.peer.listener = True, bound
         bound.accept_queue.append(endpoint.peer)
         self.tcp.establish(endpoint)
+        if steps:
+            link = source.name, target.name
+            steps.add_connection(self._intercepted[endpoint].interceptor, link)
         for sim_pid in sorted(set(bound.holders)):
             if process := self._simulator.processes.get(sim_pid):
                 self._simulator.deliver(process, [("knock", port)])
@@ -402,7 +406,8 @@ class SocketNetwork(LinkFaults):
         """Forget a connection if no process holds either endpoint."""
         if not (endpoint.holders or endpoint.peer.holders or endpoint.peer.awaits_accept):
             del self._endpoints[endpoint.endpoint_id], self._endpoints[endpoint.peer.endpoint_id]
-            if endpoint in self._intercepted:
+            if self.steps and endpoint in self._intercepted:
+                self.steps.remove_connection(self._intercepted[endpoint].interceptor)
                 del self._intercepted[endpoint], self._intercepted[endpoint.peer]
 
     def close_process_sockets(self, process: GuestProcess) -> None:

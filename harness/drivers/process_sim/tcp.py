@@ -98,6 +98,7 @@ class TcpEndpoint:
         self.unread_bytes = self.unacked_bytes = 0
         self.listener: BoundPort | None = None  # The port that accepted the connection.
         self.is_client = False
+        self.is_silenced = False  # Whether all packets to it are lost.
 
     @property
     def is_orphan(self) -> bool:
@@ -154,6 +155,23 @@ class TcpTransport:
             self.send_to(endpoint.peer, make_reset(endpoint.peer))
         endpoint.is_established = False
 
+    def silence(self, client: TcpEndpoint) -> None:
+        """Lose all further packets of a connection, which has carried data until now."""
+        if not client.is_silenced:
+            for endpoint in (client, client.peer):
+                endpoint.is_silenced, endpoint.last_acked = True, self._simulator.now
+
+    def inject_reset(self, endpoint: TcpEndpoint) -> None:
+        """Reset one end after the segments in flight to it, as a firewall next to it would."""
+        when = max(self._simulator.now, endpoint.last_arrival) + 1
+        self._simulator.call_at(when, self._on_injected_reset, endpoint)
+
+    def _on_injected_reset(self, endpoint: TcpEndpoint) -> None:
+        if endpoint.is_established:
+            endpoint.is_established = False
+            endpoint.received.append(make_reset(endpoint))
+            self.wake_holders(endpoint)
+
     def time_out(self, endpoint: TcpEndpoint) -> None:
         """Fail one end with ETIMEDOUT, without telling the peer."""
         endpoint.is_established = False
@@ -172,7 +190,7 @@ class TcpTransport:
     # Segments
 
     def _is_cut_off(self, receiver: TcpEndpoint) -> bool:
-        return self._links.is_unreachable(receiver.peer.host, receiver.host)
+        return receiver.is_silenced or self._links.is_unreachable(receiver.peer.host, receiver.host)
 
     def _transmit(self, receiver: TcpEndpoint, event: GuestMessage, is_lost: bool = False) -> None:
         now = self._simulator.now

@@ -8,6 +8,7 @@ _FAULT_COLORS = {  # By fault kind; see contracts.nemesis.FAULT_KINDS.
     "partition": "#E9DCA0",
     "packet": "#D1E8A0",
     "http": "#F2CE8F",
+    "reset": "#F2CE8F",
     "step": "#F2CE8F",
     "kill": "#E9A4A0",
     "pause": "#A0B1E9",

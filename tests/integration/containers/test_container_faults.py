@@ -45,6 +45,12 @@ def test_each_fault_is_visible_to_a_client(weaklink):
     with cluster.http_fault("api", "payments", status=503):
         assert order(cluster, 6) == 500
     assert "cannot accept order 6: HTTP Error 503" in cluster.logs("api")
+    with cluster.step_fault("api", "payments", effect="outage"):
+        assert order(cluster, 20) == order(cluster, 21) == 500
+    assert "Connection refused" in cluster.logs("api")
+    with cluster.step_fault("api", "payments", effect="silence"):
+        started = time.monotonic()
+        assert order(cluster, 22) == 201 and time.monotonic() - started > 2  # The retry works.
     with cluster.step_fault("api", "payments", effect="crash-process") as fault:
         with pytest.raises(httpx.TransportError):
             order(cluster, 7)

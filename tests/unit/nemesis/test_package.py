@@ -289,7 +289,7 @@ def test_every_fault_rejects_an_invalid_schedule(fault, options, path, code):
 
 
 @pytest.mark.parametrize(
-    "fault", sorted(SCHEDULED_FAULTS - {"restart", "upgrade", "replace", "exec"})
+    "fault", sorted(SCHEDULED_FAULTS - {"restart", "upgrade", "replace", "exec", "reset"})
 )
 def test_fixed_start_requires_a_duration_unless_the_fault_has_its_own(fault):
     assert option_errors(make_fault_package, fault, at="5s") == [("at", "missing-key")]

@@ -127,7 +127,7 @@ class RequestInterception(Protocol):
         ...
 
     def remove_rule(self, tag: str) -> dict[str, int]:
-        """End a rule's effects, and return `{"requests": count}` if it affected any."""
+        """End a rule's effects, and return the nonzero counts of "requests" and "connections"."""
         ...
 
     def list_undecoded_flows(self) -> list[TrafficFlow]:

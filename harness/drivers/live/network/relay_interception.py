@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+import struct
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
@@ -18,6 +20,22 @@ if TYPE_CHECKING:
     from weaklink.harness.injection.step_tracker import StepTracker
 
 CHUNK_BYTES, MAX_HELD_BYTES = 1 << 16, 1 << 22
+RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # The value of SO_LINGER.
+IP_MINTTL, MAX_TTL = 21, 255
+
+
+def reset_connection(writer: asyncio.StreamWriter) -> None:
+    """Close a connection with a reset."""
+    if not writer.is_closing():
+        sock = writer.get_extra_info("socket")
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
+        writer.transport.abort()
+
+
+def _drop_incoming_packets(writer: asyncio.StreamWriter) -> None:
+    """Make Linux drop a connection's packets before TCP sees them, by requiring the largest TTL."""
+    if not writer.is_closing():
+        writer.get_extra_info("socket").setsockopt(socket.IPPROTO_IP, IP_MINTTL, MAX_TTL)
 
 
 class InjectedResetError(ConnectionResetError):
@@ -44,10 +62,17 @@ class InterceptedStream:
 
 
 class InterceptedConnection:
-    """Feeds both directions of a connection to an interceptor, and is its `InterceptorPort`."""
+    """Feeds both directions of a connection to an interceptor, and is its `InterceptorPort`.
+
+    `writers` are the relay's connections to the client and to the server.
+    """
 
     def __init__(
-        self, link: DirectedLink, tracker: StepTracker, random: Callable[[], float]
+        self,
+        link: DirectedLink,
+        writers: Sequence[asyncio.StreamWriter],
+        tracker: StepTracker,
+        random: Callable[[], float],
     ) -> None:
         from weaklink.harness.injection.interceptor import Interceptor
 
@@ -55,6 +80,8 @@ class InterceptedConnection:
         self.to_server, self.to_client = InterceptedStream(), InterceptedStream()
         self._interceptor = Interceptor(link, tracker, self)
         self._has_output = asyncio.Event()
+        self._writers, self._tracker = writers, tracker
+        tracker.add_connection(self._interceptor, link)
 
     def set_client_port(self, port: int) -> None:
         """Record the port from which the client has connected."""
@@ -72,6 +99,10 @@ class InterceptedConnection:
                 await self._has_output.wait()
         interceptor.feed(b"", is_from_client=is_from_client)
 
+    def unregister(self) -> None:
+        """Tell the tracker that the connection has ended."""
+        self._tracker.remove_connection(self._interceptor)
+
     def forward(self, output: Forwarding) -> None:
         self._has_output.set()
         for stream, data, is_eof in (
@@ -84,6 +115,11 @@ class InterceptedConnection:
                 stream.chunks.put_nowait(b"")
         if output.reset_client:
             self.to_client.chunks.put_nowait(None)
+        if output.silence:
+            for writer in self._writers:
+                _drop_incoming_packets(writer)
+        if output.reset_server:
+            reset_connection(self._writers[1])
 
     def call_later(self, delay: Nanos, callback: Callable[[], None]) -> None:
         asyncio.get_running_loop().call_later(delay / SECOND, callback)
@@ -92,14 +128,24 @@ class InterceptedConnection:
 class RelayInterception:
     """The `RequestInterception` of TCP relays."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_outage_change: Callable[[], object]) -> None:
         self._tracker: StepTracker | None = None
+        self._on_outage_change = on_outage_change
+
+    def is_refusing(self, node: NodeId) -> bool:
+        """Return whether a node has an outage."""
+        return self._tracker is not None and self._tracker.is_refusing(node)
 
     def create_connection(
-        self, link: DirectedLink, random: Callable[[], float]
+        self,
+        link: DirectedLink,
+        writers: Sequence[asyncio.StreamWriter],
+        random: Callable[[], float],
     ) -> InterceptedConnection | None:
         """Return the state of a new connection on `link`, or None if nothing is intercepted."""
-        return InterceptedConnection(link, self._tracker, random) if self._tracker else None
+        return (
+            InterceptedConnection(link, writers, self._tracker, random) if self._tracker else None
+        )
 
     def open(
         self,
@@ -111,6 +157,7 @@ class RelayInterception:
         from weaklink.harness.injection.step_tracker import StepTracker
 
         self._tracker = StepTracker(services, on_report, has_real_servers=True)
+        self._tracker.on_outage_change = self._on_outage_change
 
     def start_recording(self, rules: Sequence[RequestRule]) -> None:
         assert self._tracker is not None

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import struct
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from random import Random
 
@@ -19,10 +18,10 @@ from weaklink.harness.drivers.live.network.relay_interception import (
     InjectedResetError,
     InterceptedStream,
     RelayInterception,
+    reset_connection,
 )
 from weaklink.harness.history.node_state import NodeId
 
-RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # The value of SO_LINGER.
 LISTEN_BACKLOG = 128
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -70,7 +69,8 @@ class TcpRelay:
         """
         self.node, self.sources = node, sources
         self._on_accept, self._bind = on_accept, bind
-        self._is_listening = False
+        self._is_listening = self._should_listen = self._has_outage = False
+        self._blocked_patterns: Collection[peer_identity.SynPattern] | None = ()
         self._listener = bind((address, 0))
         self._blackhole = peer_identity.SynBlackhole(self._listener)
 
@@ -90,6 +90,10 @@ class TcpRelay:
         An attempt is blocked if its SYN packet matches one of `blocked_patterns`. If
         `blocked_patterns` is None, all attempts are blocked.
         """
+        self._should_listen, self._blocked_patterns = True, blocked_patterns
+        if self._has_outage and blocked_patterns is not None:
+            self._stop_listening()
+            return
         if not self._is_listening:
             self._is_listening = True
             self._listener.listen(LISTEN_BACKLOG)
@@ -98,6 +102,16 @@ class TcpRelay:
 
     def refuse_connections(self) -> None:
         """Stop listening, so that connections are refused, but keep the port bound."""
+        self._should_listen = False
+        self._stop_listening()
+
+    def set_outage(self, *, is_active: bool) -> None:
+        """Refuse connections during an outage, and then return to the state that was last set."""
+        self._has_outage = is_active
+        if self._should_listen:
+            self.listen(self._blocked_patterns)
+
+    def _stop_listening(self) -> None:
         if self._is_listening:
             listener = self._bind(self._listener.getsockname())
             self.close()
@@ -130,7 +144,7 @@ class RelayGroup:
         self._rng = Random(seed)
         self._relays: list[TcpRelay] = []
         self._tasks: set[asyncio.Task[None]] = set()
-        self.interception = RelayInterception()
+        self.interception = RelayInterception(self._update_outages)
         self.sources: dict[int, NodeId] = {}
         self.forwarded_chunks = 0
 
@@ -141,6 +155,10 @@ class RelayGroup:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _update_outages(self) -> None:
+        for relay in self._relays:
+            relay.set_outage(is_active=self.interception.is_refusing(relay.node))
 
     def _start_forwarding(self, link: DirectedLink, target: Address, sock: socket.socket) -> None:
         """Forward an accepted connection to `target` in a background task."""
@@ -165,7 +183,7 @@ class RelayGroup:
                 finally:
                     upstream_writer.transport.abort()
             except InjectedResetError:
-                _reset(writer)
+                reset_connection(writer)
             finally:
                 writer.transport.abort()  # The closest equivalent of a refused connection.
 
@@ -178,7 +196,8 @@ class RelayGroup:
         from_client: asyncio.StreamReader | InterceptedStream = client[0]
         from_server: asyncio.StreamReader | InterceptedStream = server[0]
         pumps = []
-        if connection := self.interception.create_connection(link, self._rng.random):
+        writers = client[1], server[1]
+        if connection := self.interception.create_connection(link, writers, self._rng.random):
             pumps += [
                 connection.read(client[0], is_from_client=True),
                 connection.read(server[0], is_from_client=False),
@@ -202,15 +221,18 @@ class RelayGroup:
         except OSError:
             await self._forward_reset(upstream if client[1].is_closing() else downstream)
             raise
-        for _, writer in (client, server):  # Send the data that is still buffered.
+        finally:
+            if connection:
+                connection.unregister()
+        for writer in writers:  # Send the data that is still buffered.
             writer.close()
             await writer.wait_closed()
 
     async def _forward_reset(self, direction: RelayDirection, *, is_lost: bool = False) -> None:
         """Reset a connection whose sender is gone, as soon as the receiver would find out."""
-        _reset(direction.sender)
+        reset_connection(direction.sender)
         await self._wait_while_half_open(direction, is_lost=is_lost)
-        _reset(direction.receiver)
+        reset_connection(direction.receiver)
 
     async def _forward_stream(
         self, direction: RelayDirection, reader: asyncio.StreamReader | InterceptedStream
@@ -254,13 +276,6 @@ async def _run_until_failure(coroutines: Sequence[Coroutine[None, None, None]]) 
     finally:
         for task in tasks:
             task.cancel()
-
-
-def _reset(writer: asyncio.StreamWriter) -> None:
-    if not writer.is_closing():
-        sock = writer.get_extra_info("socket")
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
-        writer.transport.abort()
 
 
 def _write_if_open(writer: asyncio.StreamWriter, data: bytes) -> None:

@@ -322,5 +322,6 @@ def test_idle_polls_are_not_counted_as_replies() -> None:
     connection, poll = FakeConnection(), b"*2\r\n$4\r\nLPOP\r\n$4\r\njobs\r\n"
     connection.faults.start_recording([])
     connection.talk(poll, b"$-1\r\n", poll, b"$-1\r\n", poll, b"$1\r\n7\r\n")
-    assert [it.occurrence for it in connection.affected if not it.is_reply] == [1, 2, 3]
+    requests = [(it.occurrence, it.is_waiting) for it in connection.affected if not it.is_reply]
+    assert requests == [(1, False), (2, False), (3, True), (3, False)]
     assert [it.occurrence for it in connection.affected if it.is_reply] == [1]

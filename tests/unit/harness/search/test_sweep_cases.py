@@ -7,6 +7,7 @@ from collections.abc import Iterable
 import pytest
 from msgspec.structs import replace
 
+from tests.support.fakes.intercepted_connection import FakeConnection
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.steps import (
     Step,
@@ -83,3 +84,30 @@ def test_second_occurrence_is_hit_unless_only_the_first_is_during_the_workload(
     ]
     cases = list_cases(events, SweepTargets({}, has_disks=False), 3 * SECOND, depth=1)
     assert {case.faults[0].fault.occurrence for case in cases} == {occurrence}
+
+
+@pytest.mark.parametrize("waiting", ["BLPOP jobs", "LPOP jobs", "deliver jobs"])
+def test_connection_is_lost_first_where_a_worker_waits_and_once_per_kind(waiting: str) -> None:
+    def encode(text: str) -> bytes:
+        words = text.encode().split()
+        return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(w), w) for w in words)
+
+    connection, nil, one = FakeConnection(), b"$-1\r\n", b":1\r\n"
+    connection.talk(encode("PING"), b"+PONG\r\n")
+    connection.faults.start_recording([])
+    for _ in range(8):
+        connection.talk(encode("INCR a"), one, encode("INCR b"), one, encode("GET c"), nil)
+        if waiting == "LPOP jobs":
+            connection.talk(*[encode(waiting), nil] * 2)
+        elif waiting == "BLPOP jobs":
+            connection.talk(encode(f"{waiting} 0"))
+        connection.faults.client_requests += 1
+        if waiting == "BLPOP jobs":
+            connection.talk(b"", encode("jobs x"))
+        elif waiting == "deliver jobs":
+            connection.talk(b"", b">" + encode("message jobs x")[1:])
+
+    cases = list_cases(connection.affected, SweepTargets({"api": ""}, False), SECOND, depth=1)
+    faults = [case.faults[0].fault for case in cases]
+    outages = [it.step.request for it in faults if it.effect is StepEffect.OUTAGE]
+    assert outages == [waiting, "INCR a", "GET c"]

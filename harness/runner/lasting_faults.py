@@ -1,0 +1,26 @@
+"""Recognize the faults after which a correct program may wait for a long backoff or timeout.
+
+The rules are defined under "Lasting faults" in docs/reference/sweep.md.
+"""
+
+from __future__ import annotations
+
+from weaklink.harness.contracts.steps import StepEffect
+from weaklink.harness.plan.schema import Plan
+
+
+def has_lasting_faults(plan: Plan) -> bool:
+    """Return whether a plan has a lasting effect, or an error that stays with its connection."""
+    if not (steps := [fault.options for fault in plan.nemesis if fault.name == "step"]):
+        return False
+    from weaklink.harness.protocols.decoder import ErrorScope
+    from weaklink.harness.protocols.registry import DECODERS
+
+    effects = [effect for effect in StepEffect if effect.is_lasting]
+    errors = [
+        name
+        for decoder in DECODERS
+        for name, scope in decoder.errors.items()
+        if scope is ErrorScope.CONNECTION
+    ]
+    return any(it.get("effect") in effects or it.get("error") in errors for it in steps)

@@ -1,0 +1,81 @@
+"""The `reset` fault, which resets established connections, as a restarted proxy does."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from random import Random
+from typing import Any
+
+from msgspec import UNSET, UnsetType
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.options import OptionError
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    HTTP_REQUESTS,
+    Action,
+    ClusterView,
+    DirectedLink,
+    DisruptRequests,
+    HealLinks,
+)
+from weaklink.harness.contracts.steps import StepEffect
+from weaklink.harness.history.op import Op
+from weaklink.nemesis import target
+from weaklink.nemesis.network import LinkFaultOptions, LinkNemesis
+from weaklink.nemesis.options import FaultDefinition, NodeTargets
+
+
+def build_reset_action(tag: str, links: Sequence[DirectedLink]) -> DisruptRequests:
+    """Return the action that resets the connections that each link's source has opened."""
+    return DisruptRequests(tag, tuple(links), StepEffect.RESET, is_immediate=True)
+
+
+class ResetNemesis(LinkNemesis):
+    """Resets the connections of given links, or else those from and to the targets."""
+
+    kind = "reset"
+    required_actions: frozenset[type] = frozenset({DisruptRequests, HealLinks})
+    disturbs = frozenset({HTTP_REQUESTS})
+    default_duration = SECOND
+
+    def __init__(self, links: Sequence[DirectedLink], *, clients: bool) -> None:
+        super().__init__()
+        self._links, self._clients = links, clients
+
+    def _plan_start(self, op: Op, tag: str, view: ClusterView, rng: Random) -> Sequence[Action]:
+        if links := self._links:
+            self._description = ", ".join(dict.fromkeys(" - ".join(sorted(it)) for it in links))
+        else:
+            self._targets, _ = target.select_nodes(op, view, rng)
+            self._description = " ".join(self._targets)
+            ends = [*view.nodes, *view.managers, *([CLIENTS] if self._clients else [])]
+            links = [(a, b) for a in ends for b in ends if a != b and {a, b} & {*self._targets}]
+        return [build_reset_action(tag, links)] if links else []
+
+
+class ResetOptions(LinkFaultOptions):
+    """Reset established TCP connections at both ends, including idle ones. New ones work.
+
+    Attributes:
+        targets: The nodes whose connections are reset, as for other faults.
+    """
+
+    targets: NodeTargets | UnsetType = UNSET
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each invalid or conflicting option."""
+        yield from super().find_errors()
+        yield from self._check_links(self.targets)
+        if self.targets is not UNSET:
+            yield from target.find_errors(self.targets)
+
+    def effective_targets(self) -> Any:
+        """Return what the fault targets: its `links` as text, or else its `targets` option."""
+        return self._links_or_targets(self.targets)
+
+
+def reset_fault(options: ResetOptions) -> FaultDefinition:
+    """Define the `reset` fault."""
+    nemesis = ResetNemesis(options.directed_links(), clients=options.clients is not False)
+    return FaultDefinition(nemesis, "start-reset", "stop-reset")

@@ -1,0 +1,67 @@
+"""What sockets observe in an outage, a silence and a reset. The simulator must match the kernel."""
+
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx
+import pytest
+
+import weaklink
+from weaklink.harness.cluster.client import Cluster
+
+PEER = [sys.executable, str(Path(__file__).with_name("socket_peer.py")), "{client}"]
+PLAN = {"system": {"services": {"db": {"command": PEER}, "app": {"command": [*PEER, "{db}"]}}}}
+
+
+@pytest.fixture(params=[pytest.param("live", marks=pytest.mark.live), "sim"])
+def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    with weaklink.start(PLAN, f"driver={request.param}") as cluster:
+        yield cluster
+
+
+def connect(cluster: Cluster, mode: str) -> None:
+    httpx.get(f"{cluster.url('app')}/{mode}", timeout=60, trust_env=False)
+
+
+def wait_for_line(cluster: Cluster, line: str, *services: str) -> None:
+    cluster.run(until=lambda: all(line in cluster.logs(it) for it in services))
+
+
+def test_only_tcp_timers_detect_a_silent_connection(cluster: Cluster) -> None:
+    connect(cluster, "idle")
+    for number in (1, 2, 3):
+        cluster.step_fault("app", "db", "GET /wait", effect="silence", occurrence=number)
+    for mode in ("plain", "keepalive", "user-timeout"):
+        connect(cluster, mode)
+    wait_for_line(cluster, "keepalive: ETIMEDOUT", "app", "db")
+    wait_for_line(cluster, "user-timeout: ETIMEDOUT", "app", "db")
+    assert "plain" not in cluster.logs("db")
+
+    cluster.heal()
+    wait_for_line(cluster, "plain: ECONNRESET", "db")
+    assert cluster.reset("app", "db").evidence == {"connections": 1}
+    wait_for_line(cluster, "idle: ECONNRESET", "app", "db")
+    assert "plain" not in cluster.logs("app")
+
+
+def test_outage_resets_all_connections_and_refuses_new_ones(cluster: Cluster) -> None:
+    connect(cluster, "idle")
+    with cluster.step_fault("app", "db", "GET /wait", effect="outage") as fault:
+        connect(cluster, "first")
+        wait_for_line(cluster, "first: ECONNRESET", "app", "db")
+        wait_for_line(cluster, "idle: ECONNRESET", "app", "db")
+        cluster.kill("db").heal()  # A restart must not end the outage.
+        connect(cluster, "during")
+        wait_for_line(cluster, "during: ECONNREFUSED", "app")
+    assert fault.evidence == {"requests": 1, "connections": 2}
+    connect(cluster, "after")
+    wait_for_line(cluster, "after: data", "db")
+
+
+def test_reset_needs_an_open_connection(cluster: Cluster) -> None:
+    for _ in range(2):
+        with pytest.raises(weaklink.FaultError, match="no open connection"):
+            cluster.reset("app", "db")
+        connect(cluster, "idle")
+        assert cluster.reset("db").evidence == {"connections": 1}
