@@ -7,3 +7,5 @@ RUN_LOG_FILE = "weaklink.log"
 # The subdirectories of a node's directory that hold its disk.
 WORK_DIR, SYNCED_DIR, DATA_DIR = "work", "safe", "data"
 DISK_DIRECTORIES = (WORK_DIR, SYNCED_DIR, DATA_DIR)
+
+TRUST_DIRECTORY = "trusted.certs"  # Has the certificate of a run's authority, and no key.

@@ -216,7 +216,7 @@ class HttpTemplateClient:
         path = request["url"]
         if template.node:
             node = self._factory.resolve_node(template.node) or node
-            request["url"] = f"http://{node.endpoint('client')}{path}"
+            request["url"] = f"{node.http_url}{path}"
         for _ in range(MAX_REDIRECTS + 1):
             try:
                 response, parsed = await session.send(self._http, template, request)
@@ -241,7 +241,7 @@ class HttpTemplateClient:
             target = urlsplit(leader)
             if target.scheme and target.path.strip("/"):
                 path = target._replace(scheme="", netloc="").geturl()
-            request["url"] = f"http://{node.endpoint('client')}{path}"
+            request["url"] = f"{node.http_url}{path}"
         if response.is_redirect and not leader:
             raise IndeterminateError(
                 f"status-{status}",

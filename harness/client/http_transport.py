@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import ssl
 from collections.abc import Mapping
 from typing import Any, Self
 from urllib.parse import urlsplit
@@ -16,11 +17,13 @@ from urllib.parse import urlsplit
 import h11
 import httpx
 
+from weaklink.harness.base.tls_contexts import get_client_context
 from weaklink.harness.client.keepalive import connect_with_keepalive
 from weaklink.harness.client.request_rendering import render_text
 from weaklink.harness.contracts.external_system import NodeAddress
 
 READ_CHUNK_BYTES = 1 << 16
+_X509_NO_CHECK_TIME = 0x200000  # From openssl/x509_vfy.h.
 DEFAULT_HEADERS = {  # The same as httpx sends.
     "Accept": "*/*",
     "Accept-Encoding": "gzip, deflate",
@@ -30,7 +33,7 @@ DEFAULT_HEADERS = {  # The same as httpx sends.
 
 
 class NodeHttpConnection:
-    """An HTTP connection to a node's `client` port, with keep-alive.
+    """An HTTP or HTTPS connection to a node's `client` port, with keep-alive.
 
     It ignores the machine's proxy settings, and does not follow redirects.
 
@@ -43,7 +46,8 @@ class NodeHttpConnection:
     def __init__(
         self, node: NodeAddress, timeout_s: float | None = None, headers: Mapping[str, str] = {}
     ) -> None:
-        self._base_url, self._timeout_s = f"http://{node.endpoint('client')}", timeout_s
+        self._base_url, self._timeout_s = node.http_url, timeout_s
+        self._scheme = urlsplit(self._base_url).scheme
         self._advertised_address = node.advertised_address
         self._headers = httpx.Headers(DEFAULT_HEADERS)
         self._headers.update({name: render_text(text, {}) for name, text in headers.items()})
@@ -85,9 +89,10 @@ class NodeHttpConnection:
 
     async def send(self, request: httpx.Request) -> httpx.Response:
         """Send a request on an idle or new TCP connection. Raise httpx errors on failure."""
-        if request.url.scheme != "http":  # Possible after a redirect.
-            raise httpx.UnsupportedProtocol(f"{request.url} is not plain HTTP", request=request)
-        endpoint = request.url.host, request.url.port or 80
+        if request.url.scheme != self._scheme:  # Possible after a redirect.
+            message = f"{request.url} has another scheme than the service's `url`"
+            raise httpx.UnsupportedProtocol(message, request=request)
+        endpoint = request.url.host, request.url.port or (443 if self._scheme == "https" else 80)
         stream = self._idle_streams.pop(endpoint, None) or _HttpStream()
         if stream.was_connected and stream.is_closed:
             stream.close()
@@ -111,6 +116,25 @@ class NodeHttpConnection:
         """Close all idle connections."""
         while self._idle_streams:
             self._idle_streams.popitem()[1].close()
+
+
+async def verify_certificate(node: NodeAddress, path: str) -> None:
+    """Check that a node's certificate is in a PEM file, or was issued by one that is.
+
+    Host names and dates are not compared, because a run has its own addresses and clocks.
+
+    Raises:
+        OSError: If it is not, or the file or the node cannot be read.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN | _X509_NO_CHECK_TIME
+    try:
+        context.load_verify_locations(path)
+        _, writer = await connect_with_keepalive(node.address, node.ports["client"], context)
+    except (ssl.SSLError, FileNotFoundError) as error:
+        raise OSError(f"cannot verify the node with the certificate {path}: {error}") from error
+    writer.close()
 
 
 @functools.lru_cache(1024)
@@ -145,8 +169,9 @@ class _HttpStream:
     async def open(self, request: httpx.Request, host: str, port: int) -> None:
         """Connect unless already connected. Raise httpx.ConnectError on failure."""
         if self._writer is None:
+            tls = get_client_context() if request.url.scheme == "https" else None
             try:
-                self._reader, self._writer = await connect_with_keepalive(host, port)
+                self._reader, self._writer = await connect_with_keepalive(host, port, tls)
             except OSError as error:
                 raise httpx.ConnectError(str(error), request=request) from error
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from ssl import SSLContext
 
 # The probes are frequent, but the limit is high, so that a partition alone breaks no connection.
 KEEPALIVE_OPTIONS = {"TCP_KEEPIDLE": 2, "TCP_KEEPINTVL": 2, "TCP_KEEPCNT": 127}
 
 
 async def connect_with_keepalive(
-    host: str, port: int
+    host: str, port: int, tls: SSLContext | None = None
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Open a connection that is closed soon after a partition has left it half-open.
 
@@ -19,7 +20,7 @@ async def connect_with_keepalive(
     Raises:
         OSError: If the connection cannot be opened.
     """
-    reader, writer = await asyncio.open_connection(host, port)
+    reader, writer = await asyncio.open_connection(host, port, ssl=tls)
     if not writer.is_closing():
         sock = writer.get_extra_info("socket")
         for name, value in KEEPALIVE_OPTIONS.items():

@@ -77,10 +77,12 @@ class MultiServiceSystem(ExternalSystem):
     Attributes:
         stubs: The stub services, by name.
         placeholder_names: The keys of `url_placeholders`, which are known before the addresses.
+        ca_file: The value of the placeholder `{ca_file}`, if a stub uses TLS. The driver sets it.
     """
 
     stubs: Mapping[str, QueryableStub]
     placeholder_names: Collection[str]
+    ca_file = ""
 
     @abstractmethod
     def assign_clients(self, service: str = "", *, uses_builtin_clients: bool = True) -> None:

@@ -14,6 +14,8 @@ from msgspec import Struct
 
 from weaklink.harness.history.node_state import NodeId
 
+CONTAINER_TRUST_DIRECTORY = "/etc/weaklink"  # Has the certificate of the run's authority.
+
 
 class StartCondition(Enum):
     """What a node, job or setup task needs from one of its dependencies before it starts.

@@ -83,6 +83,7 @@ class NodeAddress(Struct, frozen=True):
             HTTP clients send it in the Host header, because a server may reject any other.
         directory: The node's own directory on its host. It is set in the arguments of `launch`.
         exec_prefix: If the node is a container, the arguments that make a command run inside it.
+        uses_https: The node's `NodeSettings.uses_https`.
     """
 
     name: NodeId
@@ -91,6 +92,12 @@ class NodeAddress(Struct, frozen=True):
     advertised_address: str = ""
     directory: str = ""
     exec_prefix: tuple[str, ...] = ()
+    uses_https: bool = False
+
+    @property
+    def http_url(self) -> str:
+        """The base URL of HTTP requests to the port "client"."""
+        return f"{'https' if self.uses_https else 'http'}://{self.endpoint('client')}"
 
     def endpoint(self, port: str) -> str:
         """Return "address:port" for a named port.
@@ -273,6 +280,7 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
             version of it. If it is empty, each node runs in its own directory.
         role_timeout_s: How long a query for a node's role may take, in seconds.
         role_interval_s: The minimum time between two such queries, in seconds.
+        uses_https: Whether HTTP requests to the port "client" need TLS.
     """
 
     requirements: tuple[HostRequirement, ...] = ()
@@ -291,6 +299,7 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
     cwd: str = ""
     role_timeout_s: float = 1.0
     role_interval_s: float = 0.0
+    uses_https: bool = False
 
 
 class ClientSettings(Struct, frozen=True, kw_only=True):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, Literal, Protocol, runtime_checkable
 
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import asdict
@@ -11,19 +11,25 @@ from msgspec.structs import asdict
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.op import STUB_CALL_F, Op, observation
 
+MAIL_METHOD = "MAIL"
+CA_FILE = "ca.pem"  # The certificate of the run's authority, in a directory that the driver fills.
+CERTIFIABLE_HOST = r"(?i)(?=.{1,63}$)[a-z\d]+([.-][a-z\d]+)*"
+StubTls = bool | Literal["starttls"]
+
 
 class StubCall(Struct, frozen=True, kw_only=True):
-    """One HTTP request that a stub service received, and the stub's response.
+    """One HTTP request or mail that a stub service received, and the stub's response.
 
     Attributes:
         service: The name of the stub service.
-        method: The HTTP method, in upper case.
+        method: The HTTP method, in upper case, or "MAIL".
         path: The path of the URL, without the query string.
         route: The route that matched, as written in the plan. None if no route matched.
         params: The values of the route's path parameters.
         query: The query parameters. A parameter that occurs several times has a list of values.
         headers: The request headers, with names in lower case. Credentials are redacted.
-        json: The body, if it is JSON. Otherwise None.
+        json: The body, if it is JSON. Otherwise None. For a mail, it has the keys `from`, `to`,
+            `subject`, `text`, `html` and `attachments`.
         form: The fields of the body, if it is a form. Otherwise None.
         text: The body as text.
         status: The status of the response.
@@ -85,6 +91,27 @@ class StubRequest(Struct, frozen=True):
     caller: str | None = None
 
 
+class StubMail(Struct, frozen=True):
+    """A mail to an SMTP stub: the addresses of its envelope, and its headers and body."""
+
+    sender: str
+    recipients: tuple[str, ...]
+    content: bytes
+    caller: str | None = None
+
+
+class RunCertificate(Struct, frozen=True):
+    """The server certificate that the authority of a run has issued.
+
+    Attributes:
+        pem: The private key and the certificate.
+        stubs: The nodes that present it.
+    """
+
+    pem: bytes
+    stubs: frozenset[str]
+
+
 class StubResponse(Struct, frozen=True):
     """The HTTP response of a stub."""
 
@@ -96,6 +123,9 @@ class StubResponse(Struct, frozen=True):
 @runtime_checkable
 class SupportsStubCalls(Protocol):
     """The adapter of a stub service. The driver serves its requests, and starts no process."""
+
+    is_smtp: bool
+    tls: StubTls
 
     @property
     def name(self) -> str:
@@ -109,6 +139,10 @@ class SupportsStubCalls(Protocol):
 
     def respond(self, request: StubRequest, /) -> tuple[StubCall, StubResponse]:
         """Handle a request, and return the call to record and the response to send."""
+        ...
+
+    def accept_mail(self, mail: StubMail, /) -> StubCall:
+        """Handle a mail, and return the call to record."""
         ...
 
 

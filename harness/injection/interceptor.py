@@ -24,6 +24,7 @@ from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 from weaklink.harness.contracts.steps import OTHER_PROTOCOL, RequestRule, StepEffect, StepKind
 from weaklink.harness.injection.step_tracker import StepOccurrence, StepTracker
+from weaklink.harness.injection.tls_termination import TlsBridge
 from weaklink.harness.injection.traffic_log import label_position
 from weaklink.harness.protocols.connection import UNKNOWN_PROTOCOL, DecodedConnection
 from weaklink.harness.protocols.decoder import Request
@@ -125,10 +126,12 @@ class Interceptor:
     Attributes:
         site: The line of the user's code that sends the next data. The driver sets it.
         sender_handle: The same for the process, as in `StepOrigin`.
+        tls: Decrypts the input and encrypts the output, once a handshake has been accepted.
     """
 
     def __init__(self, link: DirectedLink, tracker: StepTracker, port: InterceptorPort) -> None:
         self.site, self.sender_handle = "", 0
+        self.tls: TlsBridge | None = None
         self.is_from_clients = link[0] == CLIENTS
         self._link, self._tracker, self._port = link, tracker, port
         self._connection = DecodedConnection(self)
@@ -145,6 +148,13 @@ class Interceptor:
         """Process the bytes that one end sends. Empty `data` means the end of its stream."""
         if self._to_server.is_discarding:
             return
+        if is_from_client and self._tracker.tls and not self.tls and self._connection.allows_tls:
+            self.tls = self._tracker.tls.accept(self._link[1], data)
+        for chunk in self.tls.decrypt(data, is_from_client=is_from_client) if self.tls else (data,):
+            self._decode(chunk, is_from_client=is_from_client)
+        self._flush()
+
+    def _decode(self, data: bytes, *, is_from_client: bool) -> None:
         self._connection.feed(data, is_from_client=is_from_client)
         if self._connection.is_detecting:
             self._port.call_later(DETECTION_TIMEOUT, self._end_detection)
@@ -154,7 +164,6 @@ class Interceptor:
         if not data:
             outbox = self._to_server if is_from_client else self._to_client
             outbox.has_ended |= not outbox.is_discarding
-        self._flush()
 
     def count_held_bytes(self, *, is_from_client: bool) -> int:
         """Return how many bytes a rule holds back. The driver should slow their sender down."""
@@ -176,7 +185,15 @@ class Interceptor:
 
     def _flush(self) -> None:
         must_reset, self._must_reset = self._must_reset, False
-        self._port.forward(Forwarding(*self._to_server.take(), *self._to_client.take(), must_reset))
+        output = Forwarding(*self._to_server.take(), *self._to_client.take(), must_reset)
+        if self.tls:
+            output.to_server = self.tls.encrypt(
+                output.to_server, is_last=output.eof_to_server, is_to_client=False
+            )
+            output.to_client = self.tls.encrypt(
+                output.to_client, is_last=output.eof_to_client, is_to_client=True
+            )
+        self._port.forward(output)
 
     # The methods of a ConnectionObserver
 

@@ -23,7 +23,9 @@ from weaklink.harness.contracts.steps import (
     StepOrigin,
     StepReached,
 )
+from weaklink.harness.contracts.stub_calls import RunCertificate
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.tls_termination import TlsTerminator
 from weaklink.harness.injection.traffic_log import TrafficLog
 from weaklink.harness.protocols.decoder import Request
 from weaklink.harness.protocols.labels import mask_identifiers
@@ -103,6 +105,7 @@ class StepTracker:
         traffic: The data that no decoder has understood.
         client_requests: The number of requests that the clients have sent.
         on_outage_change: Called when the result of `is_refusing` may have changed.
+        tls: Selects the connections to decrypt, after `terminate_tls`.
     """
 
     def __init__(
@@ -122,6 +125,11 @@ class StepTracker:
         self._connections: dict[TrackedConnection, DirectedLink] = {}
         self._waiting_steps = set[Step]()
         self._counts: dict[tuple[Step, bool], _StepCounts] = {}
+        self.tls: TlsTerminator | None = None
+
+    def terminate_tls(self, certificate: RunCertificate) -> None:
+        """Have the interceptors decrypt the connections whose clients accept `certificate`."""
+        self.tls = TlsTerminator(certificate)
 
     @property
     def allows_queries(self) -> bool:

@@ -55,6 +55,13 @@ class DecodedConnection:
         """Whether bytes are withheld because they are too few to identify the protocol."""
         return self.decoder is None and bool(self._client.buffer or self._server.buffer)
 
+    @property
+    def allows_tls(self) -> bool:
+        """Whether a TLS handshake may come next: at the start, or where the protocol says so."""
+        if self.decoder:
+            return self.decoder.awaits_tls
+        return not (self.stop_reason or self.is_detecting)
+
     def feed(self, data: bytes, *, is_from_client: bool) -> None:
         """Process the bytes that one end sends. Empty `data` means the end of its stream."""
         stream = self._client if is_from_client else self._server

@@ -175,11 +175,13 @@ class Decoder(ABC):
             trusts it to keep what it has acknowledged.
         client: What the client sends.
         server: What the server sends.
+        awaits_tls: Whether both ends have agreed that a TLS handshake comes next.
     """
 
     name: ClassVar[str]
     errors: ClassVar[Mapping[str, ErrorScope]] = {}
     is_datastore: ClassVar[bool] = False
+    awaits_tls = False
 
     def __init__(self, client: Stream, server: Stream, observer: RequestObserver) -> None:
         self.client, self.server, self.observer = client, server, observer

@@ -10,6 +10,7 @@ from weaklink.harness.protocols.mysql import MysqlDecoder
 from weaklink.harness.protocols.nats import NatsDecoder
 from weaklink.harness.protocols.postgres import PostgresDecoder
 from weaklink.harness.protocols.redis import RedisDecoder
+from weaklink.harness.protocols.smtp import SmtpDecoder
 
 DECODERS: tuple[type[Decoder], ...] = (
     Http1Decoder,
@@ -19,4 +20,5 @@ DECODERS: tuple[type[Decoder], ...] = (
     RedisDecoder,
     AmqpDecoder,
     NatsDecoder,
+    SmtpDecoder,
 )

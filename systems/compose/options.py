@@ -56,6 +56,8 @@ class ContainerService(Options):
         port: The container's port that clients connect to, or `none`.
         other_ports: Further ports at which request-level faults and steps apply.
         url: The URL of a node, with the placeholders `{address}` and `{client}`.
+        certificate: A PEM file on this machine, with the certificate that an `https://` node must
+            present to be ready, or with its authority. By default, any certificate is accepted.
         restart: Whether a node that exits is restarted, instead of the policy in the file.
         healthcheck: Further conditions for a node to be ready. A command runs in the container.
         post_start: A request or command that runs once all nodes of the service are up. It is
@@ -75,6 +77,7 @@ class ContainerService(Options):
     port: Port | Literal["none"] | None = None
     other_ports: OneOrMany[Port] = ()
     url: str = ""
+    certificate: OsString = ""
     restart: RestartPolicy | None = None
     healthcheck: HealthcheckOptions | None = None
     post_start: HttpRequest | CommandArgv | None = None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
@@ -22,6 +23,7 @@ from weaklink.harness.client.request_rendering import check_placeholders, render
 from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.client.services import RequestTarget
 from weaklink.harness.contracts.containers import (
+    CONTAINER_TRUST_DIRECTORY,
     ContainerProject,
     ContainerSpec,
     NetworkIdentity,
@@ -49,6 +51,7 @@ from weaklink.harness.contracts.nemesis import (
     SlowDisk,
     StrobeClock,
 )
+from weaklink.harness.contracts.stub_calls import CA_FILE, CERTIFIABLE_HOST, StubTls
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.compose import isolation
 from weaklink.systems.compose.loader import (
@@ -70,7 +73,10 @@ from weaklink.systems.services.program_options import CLIENT_PORT, ProgramOption
 from weaklink.systems.services.service_options import OneshotRequest, StubService
 from weaklink.systems.services.stub import StubSystem
 
-DEFAULT_STUB_PORT = 80
+# By the value of `tls`.
+HTTP_STUB_PORTS: Mapping[StubTls, int] = {False: 80, True: 443}
+SMTP_STUB_PORTS: Mapping[StubTls, int] = {False: 25, True: 465, "starttls": 587}
+COMMON_SMTP_PORTS = (25, 465, 587, 1025, 2525)
 MIN_STARTUP_TIMEOUT = 60 * SECOND
 _NO_CLOCK = "the clock of a container cannot be changed"
 _UNSUPPORTED_ACTIONS: Mapping[type, str] = {
@@ -174,6 +180,7 @@ class ComposeSystem(ServiceGroup):
         )
         self.node_settings = replace(self.node_settings, share_localhost=False)
         self.capabilities = replace(self.capabilities, unsupported_actions=_UNSUPPORTED_ACTIONS)
+        self.ca_file = f"{CONTAINER_TRUST_DIRECTORY}/{CA_FILE}"
         self.container_project = layout.derive_project(self)
 
     def assign_clients(self, service: str = "", *, uses_builtin_clients: bool = True) -> None:
@@ -280,8 +287,12 @@ class _Layout:
     def _find_endpoint(self, member: str) -> Endpoint:
         config, additions = self.model.services.get(member, {}), self._get_additions(member)
         found = find_endpoint(_add_environment(config, additions.environment), self.model)
-        if member in self._stubs:
-            return Endpoint(found.ports[:1] or (DEFAULT_STUB_PORT,))
+        if stub := self._stubs.get(member):
+            if stub.stub != "smtp":
+                return Endpoint(found.ports[:1] or (HTTP_STUB_PORTS[stub.tls],))
+            # A mail catcher has a web interface too, and often publishes only that.
+            mail_ports = [port for port in found.ports if port in COMMON_SMTP_PORTS]
+            return Endpoint((*mail_ports, SMTP_STUB_PORTS[stub.tls])[:1])
         if additions.port == "none" or self._service_of[member] in self.jobs:
             return Endpoint()
         chosen = [additions.port] if additions.port else []
@@ -293,7 +304,10 @@ class _Layout:
         nodes: dict[str, list[NodeId]] = {}
         for member, service in self._service_of.items():
             nodes.setdefault(service, []).extend(self._nodes[member])
-        placeholders = empty_placeholders({k: v for k, v in nodes.items() if k not in self.jobs})
+        placeholders = empty_placeholders(
+            {k: v for k, v in nodes.items() if k not in self.jobs},
+            has_tls_stub=any(it.tls for it in self._stubs.values()),
+        )
         adapters: dict[str, ExternalSystem] = {}
         errors: list[OptionError] = []
         for service in (name for name in nodes if name not in self.requests):
@@ -310,9 +324,12 @@ class _Layout:
     def _build_stub(self, member: str) -> StubSystem:
         errors: list[OptionError] = []
         with collect_errors(errors, "stub"):
-            stub = StubSystem(self._service_of[member], self._stubs[member].stub)
+            stub = StubSystem(self._service_of[member], self._stubs[member])
         raise_errors(errors)
         stub.nodes = self._nodes[member]
+        if stub.tls and not re.fullmatch(CERTIFIABLE_HOST, stub.nodes[0]):
+            message = f"a certificate cannot have the host name {stub.nodes[0]}; rename the service"
+            raise OptionError(("tls",), message, OptionCode.UNSUPPORTED)
         ports = _name_ports(self._find_endpoint(member).ports)
         stub.node_settings = replace(stub.node_settings, ports=ports)
         return stub
@@ -331,6 +348,7 @@ class _Layout:
         options = ProgramOptions(
             command=[self._service_of[member]],
             url=endpoint.url,
+            certificate=additions.certificate,
             restart=next(policy for policy in policies if policy is not None),
             startup_timeout=additions.startup_timeout or _estimate_startup_timeout(config),
             timeout=self._options.timeout,

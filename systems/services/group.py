@@ -44,7 +44,11 @@ from weaklink.systems.services.commands import capture_command
 from weaklink.systems.services.dependencies import (
     unknown_service_error,
 )
-from weaklink.systems.services.placeholders import empty_placeholders, make_service_placeholders
+from weaklink.systems.services.placeholders import (
+    CA_FILE_PLACEHOLDER,
+    empty_placeholders,
+    make_service_placeholders,
+)
 from weaklink.systems.services.program import ProgramSystem
 from weaklink.systems.services.service_options import (
     OneshotRequest,
@@ -58,7 +62,7 @@ _DATABASE_PROTOCOLS = {
 }
 _SCHEME_PROTOCOLS = {
     **dict.fromkeys(("postgresql", "postgres", "mysql"), RequestKind.SQL),
-    "http": RequestKind.HTTP,
+    **dict.fromkeys(("http", "https"), RequestKind.HTTP),
     "redis": RequestKind.REDIS,
 }
 
@@ -97,7 +101,8 @@ class ServiceGroup(MultiServiceSystem):
             node: name for name, nodes in self.services.items() for node in nodes
         }
 
-        self.placeholder_names = empty_placeholders(self.services).keys()
+        has_tls_stub = any(isinstance(it, StubSystem) and it.tls for it in adapters.values())
+        self.placeholder_names = empty_placeholders(self.services, has_tls_stub=has_tls_stub).keys()
         self._setup_requests: dict[str, ServiceRequest] = {}
         errors: list[OptionError] = []
         for name, request in setup_requests.items():
@@ -206,8 +211,8 @@ class ServiceGroup(MultiServiceSystem):
         If the scheme of a program's URL is not recognized, all are assumed possible.
         """
         adapter = self._adapters[name]
-        if name in self.stubs:
-            return [RequestKind.HTTP]
+        if isinstance(adapter, StubSystem):
+            return [] if adapter.is_smtp else [RequestKind.HTTP]
         if not isinstance(adapter, ProgramSystem):
             return (
                 [_DATABASE_PROTOCOLS[adapter.name]] if adapter.name in _DATABASE_PROTOCOLS else []
@@ -246,6 +251,8 @@ class ServiceGroup(MultiServiceSystem):
     def url_placeholders(self, addresses: NodeAddresses) -> dict[str, str]:
         """Return the URL placeholders of all services, given the addresses of their nodes."""
         placeholders: dict[str, str] = {}
+        if CA_FILE_PLACEHOLDER in self.placeholder_names:
+            placeholders[CA_FILE_PLACEHOLDER] = self.ca_file
         for name, nodes in self.services.items():
             adapter = self._adapters[name]
             node_urls = {

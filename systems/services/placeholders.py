@@ -20,6 +20,7 @@ from weaklink.harness.contracts.external_system import (
 from weaklink.harness.history.node_state import NodeId
 
 PlaceholderValues = Mapping[str, Any]
+CA_FILE_PLACEHOLDER = "ca_file"
 REPEAT_PLACEHOLDER = re.compile(r"\{(each_peer|each_member)\}")
 
 
@@ -130,9 +131,11 @@ def render_argv(command: Sequence[str | int], placeholders: PlaceholderValues) -
     return argv
 
 
-def empty_placeholders(services: Mapping[str, Sequence[NodeId]]) -> dict[str, str]:
+def empty_placeholders(
+    services: Mapping[str, Sequence[NodeId]], *, has_tls_stub: bool
+) -> dict[str, str]:
     """Map the name of each placeholder of these services, such as `db_host`, to ""."""
-    return {
+    return ({CA_FILE_PLACEHOLDER: ""} if has_tls_stub else {}) | {
         placeholder: ""
         for name, nodes in services.items()
         for placeholder in make_service_placeholders(name, nodes)

@@ -36,7 +36,7 @@ from weaklink.harness.base.options import (
     raise_errors,
 )
 from weaklink.harness.client.http import check_http_requests, render_request
-from weaklink.harness.client.http_transport import NodeHttpConnection
+from weaklink.harness.client.http_transport import NodeHttpConnection, verify_certificate
 from weaklink.harness.client.request_rendering import (
     check_placeholders,
     node_placeholders,
@@ -108,6 +108,7 @@ class ProgramSystem(ExternalSystem):
         self._options, client = options, options.client
         self._files, self._environment = options.files or {}, options.environment or {}
         self._healthcheck = options.healthcheck or HealthcheckOptions()
+        self._uses_https = options.url.lower().startswith("https://")
         self._bootstrap_tasks = BootstrapTasks()
         self._listen_addresses: dict[NodeId, NodeAddress] = {}
         self._client_addresses: NodeAddresses = {}
@@ -126,6 +127,9 @@ class ProgramSystem(ExternalSystem):
         self._placeholders = NodePlaceholders(self.nodes, self._peer_format, options.peer_separator)
         self._placeholders.service_placeholders = service_placeholders or {}
         errors = [*self._check_placeholders(ports), *self._check_nodes(), *self._check_files()]
+        if options.certificate and not (self._uses_https and ports):
+            message = 'applies only to a server with `url: "https://{address}:{client}"`'
+            errors.append(OptionError(("certificate",), message, OptionCode.CONFLICT))
         if service_placeholders is None:
             errors += _check_standalone(options, listens=listens)
         raise_errors(errors)
@@ -187,6 +191,7 @@ class ProgramSystem(ExternalSystem):
             share_localhost=True,
             host_services=tuple(options.host_services),
             cwd=self._cwd,
+            uses_https=self._uses_https,
         )
         if options.role and options.role.command:
             self.node_settings = msgspec.structs.replace(
@@ -234,7 +239,7 @@ class ProgramSystem(ExternalSystem):
         for i, arg in enumerate(self._healthcheck.command):
             yield from check_placeholders(("healthcheck", "command", i), str(arg), known_names)
         launch_keys = ("command", "bootstrap_command", "init", "files", "environment")
-        for key in (*launch_keys, "join", "post_start", "role", "dump"):
+        for key in (*launch_keys, "join", "post_start", "role", "dump", "certificate"):
             value = getattr(options, key)
             if isinstance(value, HttpRequest):
                 yield from check_http_requests((key,), value, known_names)
@@ -381,6 +386,9 @@ class ProgramSystem(ExternalSystem):
         The last node to become ready also runs `post_start` and the SQL `setup`.
         """
         options = self._options
+        if options.certificate:
+            path = render_text(options.certificate, self._placeholders.by_node[node.name])
+            await verify_certificate(node, os.path.join(self._cwd, path))
         if self._healthcheck.get:
             await self._http_get(node, self._healthcheck.get)
         if not await self._poll_bootstrap_step("healthcheck", self._healthcheck.command, node):

@@ -145,7 +145,9 @@ class ProgramOptions(Options):
         role: How to query a node for its role.
         dump: How to read a node's entire state.
         host_services: Services on this machine that the nodes must be able to reach.
-        url: The URL at which other services reach a node.
+        url: The URL at which other services reach a node. With `https://`, clients use TLS too.
+        certificate: A PEM file on this machine, with the certificate that an `https://` node must
+            present to be ready, or with its authority. By default, any certificate is accepted.
         restart: With `always`, a node that exits is restarted. Otherwise an exit is an error.
         run_as_non_root: If Weaklink runs as root, make the program see the user `nobody`.
         timeout: The time limit of one operation.
@@ -175,6 +177,7 @@ class ProgramOptions(Options):
     dump: DumpOptions | None = None
     host_services: list[HostAndPort] = field(default_factory=list)
     url: str = "http://{address}:{client}"
+    certificate: OsString = ""
     restart: Literal["always", "no"] | bool = "no"
     run_as_non_root: bool = False
     timeout: Period = SECOND

@@ -10,6 +10,7 @@ from msgspec import Meta, field
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import OptionError, Options, Period
 from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.contracts.stub_calls import StubTls
 from weaklink.harness.contracts.system import MAX_NODES
 from weaklink.harness.plan.schema import LogRules
 from weaklink.systems.databases.database_options import (
@@ -69,13 +70,22 @@ class OneshotRequest(ServiceRequest):
 
 
 class StubService(Options):
-    """A stub for an external HTTP API. Weaklink serves it, and records each call in the history.
+    """A stub for an external HTTP API or mail server. Weaklink serves it, and records each call.
 
     Attributes:
-        stub: The response of each route, such as "POST /charges" or "GET /charges/{id}".
+        stub: The response of each route, such as "POST /charges" or "GET /charges/{id}". With
+            `smtp`, the stub is a mail server.
+        tls: Whether connections use TLS, with a certificate that the run's nodes trust. With
+            `starttls`, a mail server offers to upgrade a plain connection.
     """
 
-    stub: Annotated[Mapping[RouteName, StubRoute | None], Meta(min_length=1)]
+    stub: Annotated[Mapping[RouteName, StubRoute | None], Meta(min_length=1)] | Literal["smtp"]
+    tls: StubTls = False
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error if an HTTP stub has `tls: starttls`."""
+        if self.tls == "starttls" and self.stub != "smtp":
+            yield OptionError(("tls",), "only `stub: smtp` has STARTTLS; for HTTPS, write `true`")
 
 
 class DatabaseService(Options):

@@ -1,4 +1,4 @@
-"""A stub service, which stands in for an external HTTP API. See docs/reference/stubs.md.
+"""A stub service, which stands in for an HTTP API or a mail server. See docs/reference/stubs.md.
 
 This module decides how the stub responds, without I/O. The driver serves the requests
 (harness/drivers/live/stub_server.py).
@@ -37,6 +37,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.stub_calls import (
     StubCall,
+    StubMail,
     StubRequest,
     StubResponse,
     encode_stub_call,
@@ -44,6 +45,7 @@ from weaklink.harness.contracts.stub_calls import (
 from weaklink.harness.contracts.system import node_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import JSON_DECODE_ERRORS
+from weaklink.systems.services.service_options import StubService
 from weaklink.systems.services.stub_options import PATH_PARAMETER, StubRoute
 
 # Far from the `{unique}` values of operations, so that one kind of ID cannot pass for the other.
@@ -74,9 +76,13 @@ class StubSystem(ExternalSystem):
     supports: frozenset[str] = frozenset()
     capabilities = ExternalCapabilities(simulation=SimulationSupport.PYTHON)
 
-    def __init__(self, name: str, routes: Mapping[str, StubRoute | None]) -> None:
-        """Validate the `routes` of the service `name`. Raise OptionErrors relative to them."""
+    def __init__(self, name: str, service: StubService) -> None:
+        """Validate the routes of the service `name`. Raise OptionErrors relative to them."""
         self.name, self.nodes = name, node_names(1, name)
+        self.is_smtp, self.tls = service.stub == "smtp", service.tls
+        uses_https = bool(self.tls) and not self.is_smtp
+        self.node_settings = replace(self.node_settings, uses_https=uses_https)
+        routes = {} if isinstance(service.stub, str) else service.stub
         self.routes = {route: options or StubRoute() for route, options in routes.items()}
         raise_errors(_check_routes(self.routes))
         self.calls: list[StubCall] = []
@@ -87,7 +93,8 @@ class StubSystem(ExternalSystem):
 
     def url(self, node: NodeAddress) -> str:
         """Return the base URL of the stub."""
-        return f"http://{node.endpoint('client')}"
+        scheme = ("smtp" if self.is_smtp else "http") + ("s" if self.tls is True else "")
+        return f"{scheme}://{node.endpoint('client')}"
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """Return an empty command, because the driver itself serves the stub."""
@@ -132,6 +139,14 @@ class StubSystem(ExternalSystem):
         )
         self.calls.append(call)
         return call, reply.response
+
+    def accept_mail(self, mail: StubMail) -> StubCall:
+        """Add a mail to `calls`, and return the call."""
+        from weaklink.systems.services.stub_mail import parse_mail  # Slow to import.
+
+        call = parse_mail(self.name, mail)
+        self.calls.append(replace(call, headers=_redact_headers(call.headers, None)))
+        return self.calls[-1]
 
     def run_stub_query(self, query: StubQuery, placeholders: Mapping[str, Any]) -> QueryResult:
         """Return the calls that a property selects, or the part of them at its `value_path`.

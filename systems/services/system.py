@@ -13,6 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
+from msgspec.structs import replace
+
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
@@ -68,6 +70,12 @@ class ServicesSystem(ServiceGroup):
             name: convert_value(AnyDatabaseService, {spec: None}) if isinstance(spec, str) else spec
             for name, spec in options.services.items()
         }
+        services |= {
+            name: replace(spec, tls=True)
+            for name, spec in services.items()
+            if isinstance(spec, StubService)
+            and f"https://{{{name.replace('-', '_')}_host}}" in str(options)
+        }
         jobs = {
             name
             for name, spec in services.items()
@@ -102,7 +110,8 @@ def _build_services(
         for name, service in services.items()
         if not isinstance(service, OneshotRequest) and name not in jobs
     }
-    placeholders = empty_placeholders(nodes)
+    has_tls_stub = any(isinstance(it, StubService) and it.tls for it in services.values())
+    placeholders = empty_placeholders(nodes, has_tls_stub=has_tls_stub)
     adapters: dict[str, ExternalSystem] = {}
     errors: list[OptionError] = []
     for name, service in services.items():
@@ -111,7 +120,7 @@ def _build_services(
                 adapters[name] = ProgramSystem(nodes.get(name, (name,)), service, placeholders)
         elif isinstance(service, StubService):
             with collect_errors(errors, "services", name, "stub"):
-                adapters[name] = StubSystem(name, service.stub)
+                adapters[name] = StubSystem(name, service)
         elif isinstance(service, DatabaseService):
             database, options = service.database()
             with collect_errors(errors, "services", name, database):

@@ -12,6 +12,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.literal_braces import restore_braces
+from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
@@ -81,6 +82,10 @@ class ClusterOperator:
         """
         new_system = self._config.reconfigure(member.name, overrides) if overrides else self._system
         assert isinstance(new_system, ExternalSystem)
+        if isinstance(new_system, MultiServiceSystem) and isinstance(
+            self._system, MultiServiceSystem
+        ):
+            new_system.ca_file = self._system.ca_file
         old_service, new_service = (
             self._system.service_of(member.name),
             new_system.service_of(member.name),

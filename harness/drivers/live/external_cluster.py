@@ -17,7 +17,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Sequence
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +26,9 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError, describe_exception
+from weaklink.harness.base.file_names import TRUST_DIRECTORY
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
@@ -66,11 +68,12 @@ from weaklink.harness.contracts.steps import (
     StepOrigin,
     StepReached,
 )
-from weaklink.harness.contracts.stub_calls import SupportsStubCalls
+from weaklink.harness.contracts.stub_calls import CA_FILE, RunCertificate, SupportsStubCalls
 from weaklink.harness.contracts.traffic import UndecodedTraffic
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
 from weaklink.harness.drivers.live.backend_selection import select_fabric, select_network_class
+from weaklink.harness.drivers.live.certificates import RunAuthority
 from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, LiveCluster
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.crash_loops import MAX_UNEXPLAINED_EXITS, CrashLoopDetector
@@ -141,6 +144,7 @@ class ExternalCluster(LiveCluster):
         )
         self._restarter = AutoRestarter(self._supervisor, self.start)
         self._crash_loops = CrashLoopDetector(config.recovery_time / SECOND)
+        self._trust_directory = directory.absolute() / TRUST_DIRECTORY
         self._working_directories = WorkingDirectories(directory)
         self._request_fault_tags: set[str] = set()  # A subset of `link_fault_tags`.
         self._step_faults = {fault.trigger: fault for fault in self._config.step_faults}
@@ -164,6 +168,11 @@ class ExternalCluster(LiveCluster):
             )
         check_client_libraries(dict.fromkeys((system, *services.values())))
         self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
+        tls_stubs = [
+            node for node, it in services.items() if isinstance(it, SupportsStubCalls) and it.tls
+        ]
+        if tls_stubs:
+            self._install_authority(self._authority)
         await self.hosts.open()
         await check_programs(
             self.hosts, services, with_tools=Backup in config.nemesis.required_actions
@@ -176,6 +185,9 @@ class ExternalCluster(LiveCluster):
         )
         await self.fabric.open()
         await network.open(self.fabric)
+        has_https = any(it.uses_https for it in network.addresses.values())
+        if tls_stubs or (has_https and config.intercepts_requests):
+            self.stubs.certificate = self._issue_certificate(tls_stubs)
         if config.intercepts_requests:
             await self._open_interception()
         self._launcher.operator.check_upgrade_commands(self._nodes)
@@ -200,6 +212,21 @@ class ExternalCluster(LiveCluster):
                 )
             )
 
+    @cached_property
+    def _authority(self) -> RunAuthority:
+        return RunAuthority()
+
+    def _install_authority(self, authority: RunAuthority) -> None:
+        """Make all nodes and jobs trust a certificate authority."""
+        assert isinstance(self.system, MultiServiceSystem)
+        authority.export(self._trust_directory)
+        self._launcher.trust_directory = str(self._trust_directory)
+        self.system.ca_file = str(self._trust_directory / CA_FILE)
+
+    def _issue_certificate(self, stubs: Sequence[NodeId]) -> RunCertificate:
+        hosts = (host for node in stubs for host in self.network.list_host_names(node))
+        return RunCertificate(self._authority.issue(["localhost", *hosts]), frozenset(stubs))
+
     @property
     def _job_host(self) -> Host:
         return self.hosts.controller_host
@@ -218,6 +245,8 @@ class ExternalCluster(LiveCluster):
             self._on_interception_report,
             tracks_code=config.records_steps or config.has_disk_steps,
         )
+        if self.stubs.certificate:
+            self.network.interception.terminate_tls(self.stubs.certificate)
         if config.records_steps and not config.step_faults:
             self._bypass_monitor = self.network.create_bypass_monitor(services)
         if self._bypass_monitor and not await self._bypass_monitor.install_counters():

@@ -25,6 +25,7 @@ from weaklink.harness.contracts.stub_calls import SupportsStubCalls
 from weaklink.harness.drivers.live import clock_disk_faults, host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_return_type
 from weaklink.harness.drivers.live.admin_actions import ClusterOperator, NodeLayout
+from weaklink.harness.drivers.live.certificates import add_trust_variables
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
@@ -51,6 +52,7 @@ class ExternalLauncher:
 
     Attributes:
         operator: Tracks the upgrades and reconfigurations that change how a node is started.
+        trust_directory: Where programs find the certificate of the run's authority, or "".
     """
 
     def __init__(
@@ -69,6 +71,7 @@ class ExternalLauncher:
         self._disks = disks
         self._clocks = clocks
         self._stubs = stubs
+        self.trust_directory = ""
         self._active_faults = active_faults
         # By node whose setup commands have run: whether they wrote to its data directory.
         self._setup_wrote_data: dict[NodeId, bool] = {}
@@ -140,6 +143,9 @@ class ExternalLauncher:
 
         `prefix` is prepended to the command line.
         """
+        if self.trust_directory:
+            environment = add_trust_variables(spec.environment, self.trust_directory)
+            spec = replace(spec, environment=environment)
         service, call = self._system.service_of(member.name), member.host.call
         cwd = self.operator.get_system(member.name).service_of(member.name).node_settings.cwd
         directory = locate_working_directory(cwd) or member.directory

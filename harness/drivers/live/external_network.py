@@ -176,6 +176,10 @@ class ExternalNetwork:
         """Return an unbound socket in a node's network, and the IP address that it must bind."""
         return socket.socket(), self.addresses[node].address
 
+    def list_host_names(self, node: NodeId) -> list[str]:
+        """Return the names and IP addresses at which programs may reach a node."""
+        return [LOOPBACK, *(route[node].address for route in self.routes.values())]
+
     def identify_peer(self, peer: SocketAddress) -> NodeId | None:
         """Return the node or CLIENTS that has connected from `peer` to a stub, or None."""
         if self._relays is None:
@@ -209,9 +213,17 @@ class ExternalNetwork:
             )
             ports = {node: {name: next(numbers) for name in ports[node]} for node in ports}
         return {
-            node: NodeAddress(node, self._hosts.by_node[node].address, ports[node])
+            node: NodeAddress(
+                node,
+                self._hosts.by_node[node].address,
+                ports[node],
+                uses_https=self._uses_https(node),
+            )
             for node in ports
         }
+
+    def _uses_https(self, node: NodeId) -> bool:
+        return self._system.service_of(node).node_settings.uses_https
 
     def _allows_default_ports(self) -> bool:
         return not self.shares_localhost and len(distinct_hosts(self._hosts)) == len(self._nodes)

@@ -12,16 +12,21 @@ import contextlib
 import signal
 import socket
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from http import HTTPStatus
+from ssl import SSLContext
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.tls_contexts import create_server_context
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.stub_calls import (
+    RunCertificate,
     StubCall,
+    StubMail,
     StubRequest,
     StubResponse,
     SupportsStubCalls,
@@ -32,7 +37,7 @@ from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.control_channel import ControlChannel
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.hosts.host import KILLED, STOPPED
-from weaklink.harness.drivers.live.network.connections import SocketAddress
+from weaklink.harness.drivers.live.stub_connection import StubConnection
 from weaklink.harness.history.formatting import join_truncated, pluralize
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
@@ -41,9 +46,13 @@ from weaklink.harness.injection.triggers import TriggerSet
 if TYPE_CHECKING:
     import h11
 
-READ_BYTES = 1 << 16
 LISTEN_BACKLOG = 1024
 MAX_LISTED_REQUESTS = 3  # In the note about requests without a route.
+_PLAIN_REMEDY = "Have the application use HTTP/1.1. For HTTPS, add `tls: true` next to `stub`."
+_TLS_REMEDY = (
+    "The stub uses TLS: if the application's SDK has its own list of certificate authorities, "
+    "pass it the file `{ca_file}`."
+)
 _REASONS = {status.value: status.phrase for status in HTTPStatus}
 
 
@@ -52,6 +61,7 @@ class StubServers:
 
     Attributes:
         calls: The calls to all stubs so far, in order.
+        certificate: What the stubs with TLS present. Set it before they start.
     """
 
     def __init__(self, network: ExternalNetwork, triggers: TriggerSet) -> None:
@@ -63,6 +73,7 @@ class StubServers:
         self._record: Callable[[Op], None] = self._early_events.append
         self._now: Callable[[], Nanos] = lambda: 0
         self.calls: list[StubCall] = []
+        self.certificate: RunCertificate | None = None
 
     def start_recording(
         self, on_observation: Callable[[Op], None], now: Callable[[], Nanos]
@@ -76,25 +87,50 @@ class StubServers:
     async def start(self, member: ClusterMember, stub: SupportsStubCalls) -> StubServer:
         """Start or restart the node of a stub, or raise InfrastructureError."""
         self._stubs[member.name] = stub
-
-        def respond(request: StubRequest) -> StubResponse:
-            call, response = stub.respond(request)
-            self.calls.append(replace(call, time=self._now()))
-            self._record(encode_stub_call(call))
-            self._log(member, _format_log_line(call))
-            return response
-
-        def reject(reason: str) -> None:
-            self._malformed_requests[member.name] += 1
-            self._log(member, f"invalid HTTP request: {reason}")
-
         await member.host.call(host_files.make_directory, member.directory)
         self._log(member, "started")
-        server = StubServer(respond, reject, self._network.identify_peer)
+        tls = create_server_context(self.certificate.pem) if stub.tls and self.certificate else None
+        server = StubServer(partial(self._serve, member, tls))
         await server.open(self._network.bind_in_node(member.name))
         self._servers.append(server)
         member.attach(server)
         return server
+
+    async def _serve(
+        self, member: ClusterMember, tls: SSLContext | None, connection: StubConnection
+    ) -> None:
+        stub = self._stubs[member.name]
+
+        def find_caller() -> NodeId | None:
+            return self._network.identify_peer(connection.peer) if connection.peer else None
+
+        def respond(request: StubRequest) -> StubResponse:
+            call, response = stub.respond(replace(request, caller=find_caller()))
+            self._record_call(member, call)
+            return response
+
+        def deliver(mail: StubMail) -> None:
+            self._record_call(member, stub.accept_mail(replace(mail, caller=find_caller())))
+
+        if tls and stub.tls is True:
+            connection.start_tls(tls)
+        if stub.is_smtp:
+            from weaklink.harness.drivers.live.stub_smtp import serve_smtp  # Slow to import.
+
+            await serve_smtp(connection, deliver, None if connection.tls else tls)
+        else:
+            await _serve_http(connection, respond, partial(self._reject, member))
+        if connection.tls and connection.tls.error and not connection.tls.is_established:
+            self._reject(member, f"the TLS handshake failed: {connection.tls.error}")
+
+    def _record_call(self, member: ClusterMember, call: StubCall) -> None:
+        self.calls.append(replace(call, time=self._now()))
+        self._record(encode_stub_call(call))
+        self._log(member, _format_log_line(call))
+
+    def _reject(self, member: ClusterMember, reason: str) -> None:
+        self._malformed_requests[member.name] += 1
+        self._log(member, reason)
 
     async def close(self) -> None:
         """Stop all stubs."""
@@ -116,9 +152,9 @@ class StubServers:
             if count := self._malformed_requests[node]:
                 message = (
                     f"the stub {stub.name} received {pluralize(count, 'request')} that it could "
-                    "not parse"
+                    f"not {'decrypt or parse' if stub.tls else 'parse'}"
                 )
-                remedy = "Have the application call the stub with HTTP/1.1, and without TLS."
+                remedy = _TLS_REMEDY if stub.tls else _PLAIN_REMEDY
                 yield Gap(GapCode.STUB_REQUEST_INVALID, message, remedy)
             elif not stub.calls:
                 placeholder = stub.name.replace("-", "_")
@@ -126,7 +162,7 @@ class StubServers:
                     GapCode.STUB_NOT_CALLED,
                     f"the stub {stub.name} received no calls",
                     f"Pass `{{{placeholder}}}` to the application as the URL of this service, "
-                    "and add an operation that causes a call.",
+                    "and add an operation that causes a call." + f" {_TLS_REMEDY}" * bool(stub.tls),
                 )
 
     def _log(self, member: ClusterMember, line: str) -> None:
@@ -139,8 +175,8 @@ class StubServers:
 
 def _format_log_line(call: StubCall) -> str:
     outcome = "applied" if call.is_applied else "not applied" if call.route else "no route"
-    path = " ".join(call.path.splitlines())
-    return f"{call.method} {path} from {call.caller or 'unknown'}: {call.status}, {outcome}"
+    request = " ".join([call.method, *call.path.splitlines()])
+    return f"{request} from {call.caller or 'unknown'}: {call.status}, {outcome}"
 
 
 class StubServer:
@@ -148,13 +184,8 @@ class StubServer:
 
     pid = 0  # No process has this ID.
 
-    def __init__(
-        self,
-        respond: Callable[[StubRequest], StubResponse],
-        reject: Callable[[str], None],
-        identify_peer: Callable[[SocketAddress], NodeId | None],
-    ) -> None:
-        self._respond, self._reject, self._identify_peer = respond, reject, identify_peer
+    def __init__(self, handle: Callable[[StubConnection], Awaitable[None]]) -> None:
+        self._handle = handle
         self.exited, self._is_running = asyncio.Event(), asyncio.Event()
         self._is_running.set()
         self._exit_code = 0
@@ -214,53 +245,56 @@ class StubServer:
             task.result()  # An exception reaches the loop's handler, which ends the run.
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Respond to the requests of one connection until it is closed."""
-        import h11  # Slow to import.
+        connection = StubConnection(reader, writer, self._is_running)
+        with contextlib.closing(connection), contextlib.suppress(OSError):
+            await self._handle(connection)
 
-        connection = h11.Connection(h11.SERVER)
-        with contextlib.closing(writer), contextlib.suppress(OSError):
-            try:
-                while request := await self._read_request(connection, reader, writer):
-                    response = self._respond(request)
-                    writer.write(_encode_response(connection, response, request.method))
-                    await writer.drain()
-                    if connection.our_state is not h11.DONE:
-                        break
-                    connection.start_next_cycle()
-            except h11.RemoteProtocolError as error:
-                if not connection.trailing_data[1]:  # Otherwise the caller closed it mid-request.
-                    self._reject(str(error))
-                    writer.write(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n")
 
-    async def _read_request(
-        self, connection: h11.Connection, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-    ) -> StubRequest | None:
-        """Return the next complete request, or None if the caller has closed the connection."""
-        import h11
+async def _serve_http(
+    connection: StubConnection,
+    respond: Callable[[StubRequest], StubResponse],
+    reject: Callable[[str], None],
+) -> None:
+    """Respond to the requests of one connection until it is closed."""
+    import h11  # Slow to import.
 
-        head, body = None, bytearray()
-        while not isinstance(event := connection.next_event(), h11.EndOfMessage):
-            if isinstance(event, h11.Request):
-                head = event
-            elif isinstance(event, h11.Data):
-                body += event.data
-            elif event is h11.NEED_DATA:
-                if connection.they_are_waiting_for_100_continue:
-                    go_ahead = h11.InformationalResponse(status_code=100, headers=[])
-                    writer.write(connection.send(go_ahead) or b"")
-                connection.receive_data(await reader.read(READ_BYTES))
-            else:
-                return None
-        assert head is not None
-        await self._is_running.wait()
-        peer = writer.get_extra_info("peername")
-        return StubRequest(
-            head.method.decode(),
-            head.target.decode(errors="replace"),
-            tuple((name.decode(), value.decode("latin-1")) for name, value in head.headers),
-            bytes(body),
-            self._identify_peer(peer) if peer else None,
-        )
+    http = h11.Connection(h11.SERVER)
+    try:
+        while request := await _read_request(http, connection):
+            connection.write(_encode_response(http, respond(request), request.method))
+            if http.our_state is not h11.DONE:
+                break
+            http.start_next_cycle()
+    except h11.RemoteProtocolError as error:
+        if not http.trailing_data[1]:  # Otherwise the caller closed it mid-request.
+            reject(f"invalid HTTP request: {error}")
+            connection.write(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n")
+
+
+async def _read_request(http: h11.Connection, connection: StubConnection) -> StubRequest | None:
+    """Return the next complete request, or None if the caller has closed the connection."""
+    import h11
+
+    head, body = None, bytearray()
+    while not isinstance(event := http.next_event(), h11.EndOfMessage):
+        if isinstance(event, h11.Request):
+            head = event
+        elif isinstance(event, h11.Data):
+            body += event.data
+        elif event is h11.NEED_DATA:
+            if http.they_are_waiting_for_100_continue:
+                go_ahead = h11.InformationalResponse(status_code=100, headers=[])
+                connection.write(http.send(go_ahead) or b"")
+            http.receive_data(await connection.read())
+        else:
+            return None
+    assert head is not None
+    return StubRequest(
+        head.method.decode(),
+        head.target.decode(errors="replace"),
+        tuple((name.decode(), value.decode("latin-1")) for name, value in head.headers),
+        bytes(body),
+    )
 
 
 def _encode_response(connection: h11.Connection, response: StubResponse, method: str) -> bytes:

@@ -643,6 +643,7 @@ class _ControllerSession:
         for name, host in simulator.hosts.items():
             host.tracks_steps = tracks_code and name != CLIENTS
         simulator.extra_handlers |= {
+            "terminate tls": lambda certificate: tracker.terminate_tls(pickle.loads(certificate)),
             "record steps": lambda rules: tracker.start_recording(pickle.loads(rules)),
             "add rule": lambda rule: tracker.add_rule(pickle.loads(rule)),
             "remove rule": tracker.remove_rule,

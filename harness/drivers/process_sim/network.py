@@ -6,7 +6,7 @@ tcp.py carries the data of established connections.
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -71,6 +71,7 @@ class SocketNetwork(LinkFaults):
         # those that use a port from `alias_port`.
         self.steps: StepTracker | None = None
         self._intercepted: dict[TcpEndpoint, InterceptedEndpoints] = {}
+        self._reencrypted: set[int] = set()  # The endpoints whose data an interceptor encrypts.
         self._aliased_ports: dict[int, int] = {}  # By alias.
         self.tcp = TcpTransport(simulator, scheduler, self)
         self.connected_hosts: set[str] = set()  # Those that have connected to another host.
@@ -173,6 +174,15 @@ class SocketNetwork(LinkFaults):
         self._intercepted[client] = self._intercepted[client.peer] = InterceptedEndpoints(
             client, tracker, self._simulator, self.tcp, random
         )
+
+    def mask_ciphertext(self, events: Sequence[Any]) -> list[Any]:
+        """Replace the data that an interceptor has encrypted, with unseeded keys, by its length."""
+        if not self._reencrypted:
+            return [*events]
+        return [
+            (*it[:2], len(it[2])) if it[0] == "data" and it[1] in self._reencrypted else it
+            for it in events
+        ]
 
     def _set_call_site(self, process: GuestProcess, endpoint_id: int, site: str) -> None:
         """Record the line of code that sends the next data from one end of a connection."""
@@ -357,6 +367,8 @@ class SocketNetwork(LinkFaults):
             if endpoint.is_client:
                 self._intercepted[endpoint].interceptor.sender_handle = process.sim_pid
             self._intercepted[endpoint].send(endpoint, data)
+            if self._intercepted[endpoint].interceptor.tls:
+                self._reencrypted |= {endpoint_id, endpoint_id ^ 1}
 
     def _acknowledge_read(self, process: GuestProcess, endpoint_id: int, size: int) -> None:
         """Record that a process has read `size` bytes, and send a window update if one is due."""

@@ -374,7 +374,8 @@ class ProcessSimulator:
             return
         self.turns += 1
         if not (events and isinstance(events[0], dict)):  # Settings contain temporary paths.
-            self._trace.update(marshal.dumps((self.now, process.sim_pid, [*events]), 2))
+            traced = self.network.mask_ciphertext(events)
+            self._trace.update(marshal.dumps((self.now, process.sim_pid, traced), 2))
         process.send(process.host.to_local_time(self.now), events)
         self._serve_requests(process)
         if self._acceptor.pending:

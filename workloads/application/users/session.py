@@ -26,6 +26,7 @@ from msgspec import Struct
 from weaklink.harness.base.captured_secrets import register_http_secrets
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.request_trace import trace_http_request, trace_http_response
+from weaklink.harness.base.tls_contexts import get_client_context
 from weaklink.harness.client.http_session import AnyOriginPolicy
 from weaklink.harness.client.request_outcome import SAFE_METHODS, is_served_status
 from weaklink.harness.history.node_state import NodeId
@@ -197,7 +198,7 @@ class _TrackingTransport(httpx.HTTPTransport):
     """Adds each request to the session's current activity, and limits it to the time left."""
 
     def __init__(self, session: UserSession, request_timeout_s: float) -> None:
-        super().__init__(verify=False)  # Nodes have no public certificates, and loading is slow.
+        super().__init__(verify=get_client_context())
         self._session, self._request_timeout_s = session, request_timeout_s
         self.is_streaming = False
 

@@ -23,6 +23,7 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
 )
 from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.certificates import RunAuthority
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.engine import run_in_thread
@@ -63,6 +64,9 @@ class ContainerCluster(ExternalCluster):
         self._log_sizes: dict[NodeId, int] = {}  # Of the nodes with full disks, when those filled.
         self._restarts = Counter[NodeId]()
         await super().open()
+
+    def _install_authority(self, authority: RunAuthority) -> None:
+        self.hosts.authority = authority
 
     @property
     def _job_host(self) -> Host:

@@ -15,6 +15,7 @@ from weaklink.harness.base.install_hints import apt_install_command
 from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.containers import ContainerProject
 from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.drivers.live.certificates import RunAuthority
 from weaklink.harness.drivers.live.containers.engine import run_in_thread
 from weaklink.harness.drivers.live.containers.helper import PYTHON, HelperContainer
 from weaklink.harness.drivers.live.containers.processes import ContainerProcess, HolderProcess
@@ -132,6 +133,7 @@ class ContainerHosts:
 
     Attributes:
         containers: The host of each node, and of CLIENTS, on which the jobs run too.
+        authority: The certificate authority that the containers trust. Set it before `open`.
     """
 
     kind = "containers"
@@ -147,6 +149,7 @@ class ContainerHosts:
         self.by_node: Mapping[NodeId, Host] = {it: self.containers[it] for it in model.identities}
         self._project: EngineProject | None = None
         self._is_open = False
+        self.authority: RunAuthority | None = None
 
     @property
     def project(self) -> EngineProject:
@@ -165,7 +168,7 @@ class ContainerHosts:
             )
         await run_in_thread(project.open)
         create = partial(project.create_containers, limits_volumes=self.fills_disks)
-        await run_in_thread(create, self._directory.parent)
+        await run_in_thread(create, self._directory.parent, self.authority)
         for host in self.containers.values():
             host.bind(project)
         self._is_open = True

@@ -139,6 +139,9 @@ class ContainerNetwork(ExternalNetwork):
         ]
         return BypassMonitor(nodes, relay_mark=nft_rules.RELAY_MARK)
 
+    def list_host_names(self, node: NodeId) -> list[str]:
+        return [*super().list_host_names(node), *self._hosts.model.identities[node].aliases]
+
     def _relay_to(self, source: NodeId, node: NodeId) -> NodeAddress:
         ports = {
             name: self._create_relay(source, node, port)[1]
@@ -146,7 +149,9 @@ class ContainerNetwork(ExternalNetwork):
         }
         is_container = node in self._hosts.model.containers
         prefix = self._hosts.project.get_exec_prefix(node) if is_container else ()
-        return NodeAddress(node, LOOPBACK, ports, exec_prefix=prefix)
+        return NodeAddress(
+            node, LOOPBACK, ports, exec_prefix=prefix, uses_https=self._uses_https(node)
+        )
 
     def _create_redirects(self, source: NodeId) -> Mapping[SocketAddress, SocketAddress]:
         if not self._config.intercepts_requests or source == CLIENTS:

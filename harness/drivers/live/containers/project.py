@@ -30,14 +30,17 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.file_names import TRUST_DIRECTORY
 from weaklink.harness.base.log import LOGGER, log_command
 from weaklink.harness.contracts.containers import (
+    CONTAINER_TRUST_DIRECTORY,
     ContainerProject,
     ContainerSpec,
     NetworkIdentity,
     parse_health_check,
 )
 from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.drivers.live.certificates import RunAuthority, add_trust_variables
 from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.cleanup import ProjectReaper, remove_containers
 from weaklink.harness.drivers.live.containers.compose_command import (
@@ -289,14 +292,20 @@ class EngineProject:
 
     # Parts of one run
 
-    def create_containers(self, results: Path, *, limits_volumes: bool) -> None:
+    def create_containers(
+        self, results: Path, authority: RunAuthority | None = None, *, limits_volumes: bool
+    ) -> None:
         """Create the volumes, copies and containers of a run, or raise InfrastructureError.
 
         Args:
             results: A directory that is left out of the copies.
+            authority: The certificate authority that the containers must trust, if any.
             limits_volumes: Whether each volume is a small file system in memory.
         """
         self._specs = {node: self._complete(node) for node in self._model.containers}
+        if authority:
+            authority.export(self._directory / TRUST_DIRECTORY)
+            self._specs = {node: self._add_trust(spec) for node, spec in self._specs.items()}
         for name in self.list_volumes(self._specs):
             self.create_volume(name, is_limited=limits_volumes)
         if limits_volumes:  # A file system in memory exists only while a container uses it.
@@ -335,6 +344,19 @@ class EngineProject:
             check = parse_health_check(health.get("Test"))
         timeout_s = spec.health_timeout_s or health.get("Timeout", 0) / SECOND
         return replace(spec, volumes=tuple(volumes), health_check=check, health_timeout_s=timeout_s)
+
+    def _add_trust(self, spec: ContainerSpec) -> ContainerSpec:
+        """Return a container that trusts the run's authority, with its image's Java options."""
+        image = (it.partition("=") for it in self._inspect_image(spec).get("Env") or ())
+        variables = {k: v.replace("$", "$$") for k, _, v in image if k == "JAVA_TOOL_OPTIONS"}
+        variables |= spec.config.get("environment") or {}
+        source, target = str(self._directory / TRUST_DIRECTORY), CONTAINER_TRUST_DIRECTORY
+        mount = {"type": "bind", "source": source, "target": target, "read_only": True}
+        additions = {
+            "environment": add_trust_variables(variables, target),
+            "volumes": [*spec.config.get("volumes", ()), mount],
+        }
+        return replace(spec, config={**spec.config, **additions})
 
     def get_health_check(self, node: NodeId) -> tuple[Sequence[str], float]:
         """Return the command that tests a node's container, or (), and its timeout in seconds."""

@@ -18,6 +18,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.contracts.request_faults import InterceptionReport
 from weaklink.harness.contracts.steps import RequestRule
+from weaklink.harness.contracts.stub_calls import RunCertificate
 from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
@@ -99,6 +100,9 @@ class SimulatedInterception:
             on_report, pickle.loads(data)
         )
         call_simulator("intercept", dict(services), tracks_code)
+
+    def terminate_tls(self, certificate: RunCertificate) -> None:
+        call_simulator("terminate tls", pickle.dumps(certificate))
 
     def start_recording(self, rules: Sequence[RequestRule]) -> None:
         call_simulator("record steps", pickle.dumps(rules))

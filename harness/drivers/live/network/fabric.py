@@ -18,6 +18,7 @@ from typing import Protocol, runtime_checkable
 from weaklink.harness.contracts.nemesis import DropLinks, ShapeLinks
 from weaklink.harness.contracts.request_faults import InterceptionReport
 from weaklink.harness.contracts.steps import RequestRule
+from weaklink.harness.contracts.stub_calls import RunCertificate
 from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.history.node_state import NodeId
@@ -116,6 +117,10 @@ class RequestInterception(Protocol):
 
         If `tracks_code`, programs that can do so report their call sites and file operations.
         """
+        ...
+
+    def terminate_tls(self, certificate: RunCertificate) -> None:
+        """Decrypt the TLS connections whose clients accept `certificate`."""
         ...
 
     def start_recording(self, rules: Sequence[RequestRule]) -> None:

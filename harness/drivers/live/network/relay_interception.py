@@ -12,6 +12,7 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.nemesis import DirectedLink
 from weaklink.harness.contracts.request_faults import InterceptionReport
 from weaklink.harness.contracts.steps import RequestRule
+from weaklink.harness.contracts.stub_calls import RunCertificate
 from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.history.node_state import NodeId
 
@@ -158,6 +159,10 @@ class RelayInterception:
 
         self._tracker = StepTracker(services, on_report, has_real_servers=True)
         self._tracker.on_outage_change = self._on_outage_change
+
+    def terminate_tls(self, certificate: RunCertificate) -> None:
+        assert self._tracker is not None
+        self._tracker.terminate_tls(certificate)
 
     def start_recording(self, rules: Sequence[RequestRule]) -> None:
         assert self._tracker is not None

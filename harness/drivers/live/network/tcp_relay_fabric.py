@@ -24,6 +24,8 @@ import time
 from collections import Counter
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.install_hints import NETEM_HINT
 from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
@@ -110,7 +112,7 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
                 relay = TcpRelay(target.name, sources, self._address, on_accept)
                 self._relays.append(relay)
                 ports[name] = relay.port
-            return NodeAddress(target.name, self._address, ports, target.advertised_address)
+            return replace(target, address=self._address, ports=ports)
 
         shared = {
             target: create_relays_to(address, *(source for source in addresses if source != target))

@@ -182,7 +182,7 @@ def test_unsent_request_is_distinguished_from_response_timeout(
         ) as http:
             await http.request("GET", url)
 
-    with pytest.raises(httpx.UnsupportedProtocol, match="not plain HTTP"):
+    with pytest.raises(httpx.UnsupportedProtocol, match="another scheme"):
         asyncio.run(main("https://127.0.0.1/"))
     monkeypatch.setattr(asyncio, "open_connection", hang_forever)
     with pytest.raises(httpx.ConnectTimeout, match="the request timed out"):

@@ -24,7 +24,7 @@ FORM = {"content-type": "application/x-www-form-urlencoded"}
 
 
 def make_stub(routes: dict[str, Any]) -> StubSystem:
-    return StubSystem("payments", convert_options(StubService, {"stub": routes}).stub)
+    return StubSystem("payments", convert_options(StubService, {"stub": routes}))
 
 
 def send(stub: StubSystem, line: str, body: str = "", headers: Any = None) -> StubCall:

@@ -1,0 +1,60 @@
+"""Decrypt a connection for the interceptor, and encrypt it again, without I/O.
+
+This is done only where the client accepts the run's certificate: on connections to a stub, and on
+those of Weaklink's own clients. All other TLS connections pass unchanged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from ssl import SSLContext
+
+from weaklink.harness.base.tls_contexts import (
+    OWN_CLIENT_PROTOCOL,
+    create_server_context,
+    get_client_context,
+)
+from weaklink.harness.contracts.stub_calls import RunCertificate
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.protocols.tls import HANDSHAKE_RECORD, TlsEndpoint
+
+
+class TlsTerminator:
+    """Selects the connections of a run that are decrypted."""
+
+    def __init__(self, certificate: RunCertificate) -> None:
+        self._stubs = certificate.stubs
+        self._context = create_server_context(certificate.pem)
+
+    def accept(self, server: NodeId, data: bytes) -> TlsBridge | None:
+        """Return a bridge if a client's `data` begins a handshake that can be answered."""
+        is_trusted = server in self._stubs or OWN_CLIENT_PROTOCOL.encode() in data
+        is_handshake = data.startswith(HANDSHAKE_RECORD)
+        return TlsBridge(self._context) if is_handshake and is_trusted else None
+
+
+class TlsBridge:
+    """Two TLS sessions: one with a connection's client, and one with its server."""
+
+    def __init__(self, context: SSLContext) -> None:
+        self._client = TlsEndpoint(context, is_server=True)
+        self._server = TlsEndpoint(get_client_context(), is_server=False)
+
+    def decrypt(self, data: bytes, *, is_from_client: bool) -> Iterator[bytes]:
+        """Yield the plaintext of what one end sends, and b"" at the end of its stream."""
+        sender = self._client if is_from_client else self._server
+        if sender.has_ended:
+            return
+        if plaintext := sender.receive(data):
+            yield plaintext
+        if sender.has_ended:
+            yield b""
+
+    def encrypt(self, plaintext: bytes, *, is_last: bool, is_to_client: bool) -> bytes:
+        """Return the bytes to send to one end, including those of its handshake."""
+        client, server = self._client, self._server
+        if is_to_client and not server.is_established:
+            return b""  # A handshake with a server that does not respond must not succeed.
+        sender, receiver = (server, client) if is_to_client else (client, server)
+        receiver.send(plaintext)
+        return receiver.take_output(is_last=is_last, is_abrupt=sender.is_truncated)
