@@ -15,10 +15,10 @@ port, url, attempts, *key_files = sys.argv[1:]
 trust = ssl.create_default_context()
 
 
-def notify(order: int) -> None:
+def notify(email: str) -> None:
     target = urlsplit(url)
     if target.scheme.startswith("http"):
-        body = json.dumps({"subject": f"Order {order}"}).encode()
+        body = json.dumps({"to": [email]}).encode()
         urlopen(f"{url}/send", body, timeout=20, context=trust).read()
         return
     address = target.hostname or "", target.port or 0
@@ -27,9 +27,9 @@ def notify(order: int) -> None:
         smtp.ehlo()
         if smtp.has_extn("starttls"):
             smtp.starttls(context=trust)
-            print("upgraded", flush=True)
+            sys.stderr.write("upgraded\n")
         smtp.login("shop", "invented-password")
-        smtp.sendmail("shop@example.com", "ann@example.com", f"Subject: Order {order}\n\nThanks")
+        smtp.sendmail("shop@example.com", email, "Subject: Receipt\n\nThanks")
 
 
 class Orders(BaseHTTPRequestHandler):
@@ -37,13 +37,13 @@ class Orders(BaseHTTPRequestHandler):
         self.respond(200)
 
     def do_POST(self) -> None:
-        order = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["id"]
+        email = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["email"]
         for _ in range(int(attempts)):
             try:
-                notify(order)
+                notify(email)
                 return self.respond(201)
             except OSError as error:
-                print(f"cannot report order {order}: {error!r}", flush=True)
+                sys.stderr.write(f"cannot notify {email}: {error!r}\n")
         return self.respond(500)
 
     def respond(self, status: int) -> None:
