@@ -59,7 +59,7 @@ class SmtpDecoder(Decoder):
     def read_client(self) -> Reader:
         client = self.client
         yield 4
-        if client.buffer[:4].upper() not in (b"EHLO", b"HELO", b"NOOP", b"QUIT"):
+        if bytes(client.buffer[:4]).upper() not in (b"EHLO", b"HELO", b"NOOP", b"QUIT"):
             raise UndecodableError("the protocol only resembles SMTP")  # FTP has the same greeting.
         while True:
             yield 1

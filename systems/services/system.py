@@ -70,7 +70,7 @@ class ServicesSystem(ServiceGroup):
             name: convert_value(AnyDatabaseService, {spec: None}) if isinstance(spec, str) else spec
             for name, spec in options.services.items()
         }
-        services |= {
+        services |= {  # A stub that is called with HTTPS needs no `tls: true`.
             name: replace(spec, tls=True)
             for name, spec in services.items()
             if isinstance(spec, StubService)

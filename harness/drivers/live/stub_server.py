@@ -119,7 +119,7 @@ class StubServers:
 
             await serve_smtp(connection, deliver, None if connection.tls else tls)
         else:
-            await _serve_http(connection, respond, partial(self._reject, member))
+            await serve_http(connection, respond, partial(self._reject, member))
         if connection.tls and connection.tls.error and not connection.tls.is_established:
             self._reject(member, f"the TLS handshake failed: {connection.tls.error}")
 
@@ -250,7 +250,7 @@ class StubServer:
             await self._handle(connection)
 
 
-async def _serve_http(
+async def serve_http(
     connection: StubConnection,
     respond: Callable[[StubRequest], StubResponse],
     reject: Callable[[str], None],

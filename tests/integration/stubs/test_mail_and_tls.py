@@ -39,6 +39,7 @@ SENT_ONCE = {
     "value_path": "[*].json.to[]",
     "expect": {"contains_each": "{order.email}"},
     "settle": "1s",
+    "within": "3s",
 }
 ORDER = {"post": "/orders", "json": {"email": "user{unique}@example.com"}}
 CHECKS = {
@@ -102,6 +103,13 @@ def test_simulation_with_tls_is_deterministic(tmp_path: Path, nemesis: Any) -> N
     plan = write_plan(tmp_path, make_services("https"), nemesis=nemesis)
 
     assert run(plan).metrics["trace_hash"] == run(plan).metrics["trace_hash"]
+
+
+def test_https_url_implies_tls(tmp_path: Path) -> None:
+    services = make_services("https") | {"mail": {"stub": STUBS["https"]["stub"]}}
+    services["api"]["command"][3] = "https://{mail_host}:{mail_port}"
+
+    assert run(write_plan(tmp_path, services)).exit_code == 0
 
 
 def test_sweep_finds_mail_that_is_sent_twice(tmp_path: Path) -> None:

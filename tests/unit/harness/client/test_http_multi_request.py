@@ -168,7 +168,7 @@ def test_request_can_be_pinned_to_one_node() -> None:
     assert (completion.type, completion.node) == ("ok", "n2")
 
 
-async def hang_forever(*_: object) -> Any:
+async def hang_forever(*_: object, **__: object) -> Any:
     """Simulate connecting to a partitioned node."""
     await asyncio.sleep(60)
 

@@ -15,7 +15,7 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.client.requests import StubQuery
 from weaklink.harness.contracts.stub_calls import StubCall, StubRequest
-from weaklink.harness.drivers.live.stub_server import StubServer
+from weaklink.harness.drivers.live.stub_server import StubServer, serve_http
 from weaklink.harness.runner.build import load_plan
 from weaklink.systems.services.service_options import StubService
 from weaklink.systems.services.stub import StubSystem
@@ -170,7 +170,11 @@ def exchange(data: bytes) -> tuple[bytes, list[StubCall], list[str]]:
     stub, rejected = make_stub({"POST /c": {"text": "done"}}), list[str]()
 
     async def run() -> bytes:
-        server = StubServer(lambda it: stub.respond(it)[1], rejected.append, lambda _: None)
+        server = StubServer(
+            lambda connection: serve_http(
+                connection, lambda it: stub.respond(it)[1], rejected.append
+            )
+        )
         listener = socket.create_server(("127.0.0.1", 0))
         await server.open(listener)
         try:
