@@ -151,7 +151,8 @@ class Interceptor:
         if is_from_client and self._tracker.tls and not self.tls and self._connection.allows_tls:
             self.tls = self._tracker.tls.accept(self._link[1], data)
         for chunk in self.tls.decrypt(data, is_from_client=is_from_client) if self.tls else (data,):
-            self._decode(chunk, is_from_client=is_from_client)
+            if not self._to_server.is_discarding:
+                self._decode(chunk, is_from_client=is_from_client)
         self._flush()
 
     def _decode(self, data: bytes, *, is_from_client: bool) -> None:

@@ -11,9 +11,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import urlsplit
 from urllib.request import urlopen
 
-port, url, attempts, *key_files = sys.argv[1:]
-trust = ssl.create_default_context()
-
 
 def notify(email: str) -> None:
     target = urlsplit(url)
@@ -51,11 +48,14 @@ class Orders(BaseHTTPRequestHandler):
         self.end_headers()
 
 
-server = ThreadingHTTPServer(("", int(port)), Orders)
-for key_file in key_files:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(key_file)
-    server.socket = context.wrap_socket(
-        server.socket, server_side=True, do_handshake_on_connect=False
-    )
-server.serve_forever()
+if __name__ == "__main__":
+    port, url, attempts, *key_files = sys.argv[1:]
+    trust = ssl.create_default_context()
+    server = ThreadingHTTPServer(("", int(port)), Orders)
+    for key_file in key_files:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(key_file)
+        server.socket = context.wrap_socket(
+            server.socket, server_side=True, do_handshake_on_connect=False
+        )
+    server.serve_forever()
