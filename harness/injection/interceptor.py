@@ -134,7 +134,7 @@ class Interceptor:
         self.tls: TlsBridge | None = None
         self.is_from_clients = link[0] == CLIENTS
         self._link, self._tracker, self._port = link, tracker, port
-        self._connection = DecodedConnection(self)
+        self._connection = DecodedConnection(self, tracker.shared)
         self._to_server, self._to_client = _Outbox(), _Outbox()
         self._must_reset = self._is_closed = False
         self._at_reply_end: dict[Request, Callable[[], object]] = {}

@@ -27,7 +27,7 @@ from weaklink.harness.contracts.stub_calls import RunCertificate
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.tls_termination import TlsTerminator
 from weaklink.harness.injection.traffic_log import TrafficLog
-from weaklink.harness.protocols.decoder import Request
+from weaklink.harness.protocols.decoder import Request, SharedTable
 from weaklink.harness.protocols.labels import mask_identifiers
 
 MAX_REPETITION = 3  # Later repetitions of a step within one operation are not reported.
@@ -106,6 +106,7 @@ class StepTracker:
         client_requests: The number of requests that the clients have sent.
         on_outage_change: Called when the result of `is_refusing` may have changed.
         tls: Selects the connections to decrypt, after `terminate_tls`.
+        shared: What the decoders of all connections have learned.
     """
 
     def __init__(
@@ -121,6 +122,7 @@ class StepTracker:
         self._is_recording = False
         self.traffic = TrafficLog(services)
         self.client_requests = 0
+        self.shared = SharedTable()
         self.on_outage_change: Callable[[], object] = lambda: None
         self._connections: dict[TrackedConnection, DirectedLink] = {}
         self._waiting_steps = set[Step]()

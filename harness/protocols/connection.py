@@ -10,6 +10,7 @@ from weaklink.harness.protocols.decoder import (
     Decoder,
     Reader,
     RequestObserver,
+    SharedTable,
     Stream,
     UndecodableError,
 )
@@ -42,10 +43,11 @@ class DecodedConnection:
         stop_reason: Why decoding has stopped, or "".
     """
 
-    def __init__(self, observer: ConnectionObserver) -> None:
+    def __init__(self, observer: ConnectionObserver, shared: SharedTable | None = None) -> None:
         self.decoder: Decoder | None = None
         self.stop_reason = ""
         self._observer = observer
+        self._shared = shared or SharedTable()
         self._client = Stream(observer.send_to_server)
         self._server = Stream(observer.send_to_client)
         self._readers: dict[Stream, Reader] = {}
@@ -103,6 +105,7 @@ class DecodedConnection:
         for decoder_type in DECODERS:
             if is_match := decoder_type.detect(*prefixes):
                 self.decoder = decoder = decoder_type(client, server, self._observer)
+                decoder.shared = self._shared
                 self._readers = {client: decoder.read_client(), server: decoder.read_server()}
                 for stream, reader in self._readers.items():
                     stream.feed(b"", reader)

@@ -9,6 +9,7 @@ reply. What a decoder reports must not depend on how the bytes are split into ch
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections import OrderedDict
 from collections.abc import Callable, Collection, Generator, Mapping
 from enum import Enum, auto
 from typing import ClassVar, Protocol
@@ -20,6 +21,7 @@ from weaklink.harness.contracts.steps import StepKind
 MAX_PREFIX_BYTES = 1 << 16  # A label is derived from at most this much of a message.
 MAX_BUFFER_BYTES = 1 << 20  # A reader that waits for more makes its connection undecodable.
 MAX_TABLE_SIZE = 1 << 16  # The limit for a connection's pending requests, statements or streams.
+MAX_SHARED_ENTRIES = 1 << 12
 
 # A reader yields the number of bytes that it needs in `Stream.buffer` before it can continue.
 Reader = Generator[int, None, None]
@@ -165,6 +167,25 @@ class Stream:
         self.forward(len(self.buffer))
 
 
+class SharedTable:
+    """What a decoder learns on one connection of a run, and needs on another."""
+
+    def __init__(self) -> None:
+        self._entries = OrderedDict[str, str]()
+
+    def get(self, key: str) -> str:
+        """Return the value of a key, or ""."""
+        if key in self._entries:
+            self._entries.move_to_end(key)
+        return self._entries.get(key, "")
+
+    def add(self, key: str, value: str) -> None:
+        """Store a value unless its key has one. A full table evicts the least recently used."""
+        self._entries.setdefault(key, value)
+        if len(self._entries) > MAX_SHARED_ENTRIES:
+            self._entries.popitem(last=False)
+
+
 class Decoder(ABC):
     """The state of one connection in one protocol.
 
@@ -176,12 +197,14 @@ class Decoder(ABC):
         client: What the client sends.
         server: What the server sends.
         awaits_tls: Whether both ends have agreed that a TLS handshake comes next.
+        shared: The run's table, from the first read on. Keys start with the protocol's name.
     """
 
     name: ClassVar[str]
     errors: ClassVar[Mapping[str, ErrorScope]] = {}
     is_datastore: ClassVar[bool] = False
     awaits_tls = False
+    shared: SharedTable
 
     def __init__(self, client: Stream, server: Stream, observer: RequestObserver) -> None:
         self.client, self.server, self.observer = client, server, observer

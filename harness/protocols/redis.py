@@ -32,7 +32,6 @@ from weaklink.harness.protocols.redis_commands import (
     SAME_ON_REPLICA,
     SCRIPTS,
     SUBSCRIPTIONS,
-    WRITES,
     RedisCommand,
     describe_command,
     mask_word,
@@ -52,12 +51,10 @@ _MESSAGES = {
     READ_ONLY: b"READONLY You can't write against a read only replica.",
     LOADING: b"LOADING Redis is loading the dataset in memory",
 }
-_SCRIPT_MESSAGES = {  # What EVAL_RO says, and what EVAL says on a replica.
-    b"ERR Write commands are not allowed from read-only scripts.": _MESSAGES[READ_ONLY],
-    b"ERR Can not execute a script with write flag using *_ro command.": (
-        b"READONLY Can not run script with write flag on readonly replica"
-    ),
-}
+_SCRIPT_REFUSALS = (  # What EVAL_RO says where EVAL on a replica says READONLY.
+    b"ERR Write commands are not allowed from read-only scripts.",
+    b"ERR Can not execute a script with write flag using *_ro command.",
+)
 
 
 class _ArrayHead(Struct):
@@ -140,21 +137,24 @@ class RedisDecoder(Decoder):
         """Report a command, and return whether to forward it."""
         name = head.words[0].upper()
         self._check_decodable(name, head.words)
-        request = self._make_request(name, describe_command(name, head.words))
+        command = describe_command(name, head.words, self.shared)
+        request = self._make_request(name, command)
         error = self.observer.on_request(request) if request else ""
         arguments = len(head.words) + head.remaining - 1
         self._pending.append(
             pending := _PendingCommand(name, None if error else request, arguments)
         )
         self._is_read_only |= error == READ_ONLY
+        if self._is_read_only and READ_ONLY in command.errors:
+            error = error or READ_ONLY
         if not error and (not self._is_read_only or name in SAME_ON_REPLICA):
             return True
-        if name in SCRIPTS and error != LOADING:
+        if name in SCRIPTS and error == READ_ONLY:
             self._forbid_script_writes(name, head)
             return True
-        if error or name in WRITES:
+        if error:
             prefix = b"EXECABORT Transaction discarded because of: " if name == b"EXEC" else b""
-            pending.replacement = b"-%b%b\r\n" % (prefix, _MESSAGES[error or READ_ONLY])
+            pending.replacement = b"-%b%b\r\n" % (prefix, _MESSAGES[error])
         else:  # A replica's reply cannot be imitated, but a failover may also close connections.
             pending.replacement = b""
         self.client.inject(_DISCARD if name == b"EXEC" else _UNKNOWN_COMMAND)
@@ -186,7 +186,7 @@ class RedisDecoder(Decoder):
     def _forbid_script_writes(self, name: bytes, head: _ArrayHead) -> None:
         """Turn EVAL into EVAL_RO, which runs a script until its first write, as a replica does."""
         size = self.client.buffer.index(head.words[0]) + len(name)
-        name = name.removesuffix(b"_RO") + b"_RO"
+        name += b"_RO"
         self.client.drop(size)
         self.client.inject(
             b"*%d\r\n$%d\r\n%b" % (len(head.words) + head.remaining, len(name), name)
@@ -255,8 +255,8 @@ class RedisDecoder(Decoder):
     def _translate_script_error(self, line: bytearray) -> bytearray:
         if line.startswith(b"-ERR unknown command"):  # EVAL_RO needs Redis 7.
             self.observer.close()
-        for message, translation in _SCRIPT_MESSAGES.items():
-            line = line.replace(message, translation)
+        for refusal in _SCRIPT_REFUSALS:
+            line = line.replace(refusal, _MESSAGES[READ_ONLY])
         return line
 
 

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from weaklink.harness.contracts.steps import StepKind
+from weaklink.harness.protocols.decoder import SharedTable
 from weaklink.harness.protocols.labels import MAX_LABEL_LENGTH, mask_identifiers
 
 READ_ONLY, LOADING = "read-only", "loading"
@@ -43,27 +44,30 @@ _SETUP = SUBSCRIPTIONS.union(
     b"""ASKING AUTH CLIENT CLUSTER COMMAND CONFIG DISCARD ECHO EXEC HELLO INFO MULTI PING QUIT
     READONLY READWRITE REPLCONF RESET ROLE SCRIPT SELECT SENTINEL TIME UNWATCH WATCH""".split()
 )
-SAME_ON_REPLICA = (READS | _PUBLICATIONS | _SETUP) - {b"HELLO", b"INFO", b"ROLE"}
+# A replica answers these as a primary does, unless they write.
+SAME_ON_REPLICA = (READS | SCRIPTS | _PUBLICATIONS | _SETUP) - {b"HELLO", b"INFO", b"ROLE"}
 _KEY_POSITIONS = {
     **dict.fromkeys((WRITES | READS | _PUBLICATIONS) - {b"SCAN"}, 1),
     **dict.fromkeys(b"BITOP LMPOP SINTERCARD ZDIFF ZINTER ZINTERCARD ZMPOP ZUNION".split(), 2),
     **dict.fromkeys((b"BLMPOP", b"BZMPOP"), 3),
 }
-_SUBCOMMAND = re.compile(rb"[a-z_]{2,20}")
+_QUOTED_WORD = re.compile(rb"""["']([A-Za-z_]{2,20})(?=["'])""")
 
 
 class RedisCommand(NamedTuple):
-    """The fields of a command's `Request`."""
+    """The fields of a command's `Request`. `errors` has READ_ONLY if a replica may refuse it."""
 
     label: str
     kind: StepKind
     errors: tuple[str, ...] = ()
 
 
-def describe_command(name: bytes, words: Sequence[bytes]) -> RedisCommand:
+def describe_command(name: bytes, words: Sequence[bytes], shared: SharedTable) -> RedisCommand:
     """Label a command by its upper-case name, and by its first key if its position is known."""
     if name in SCRIPTS and len(words) > 2:
-        return _describe_script(name, *words[1:])
+        return _describe_script(shared, name, *words[1:])
+    if name == b"SCRIPT" and len(words) == 3 and words[1].upper() == b"LOAD":
+        _remember_script(shared, words[2])
     position = _KEY_POSITIONS.get(name, 1 if b"." in name else 0)  # A module's, like JSON.SET.
     if name.startswith(b"XREAD"):
         position = next((i + 1 for i, word in enumerate(words) if word.upper() == b"STREAMS"), 0)
@@ -86,15 +90,36 @@ def _describe_call(name: bytes, key: bytes) -> RedisCommand:
     return RedisCommand(label, StepKind.WRITE, (READ_ONLY, LOADING) if name in WRITES else ())
 
 
-def _describe_script(name: bytes, script: bytes, key_count: bytes, *rest: bytes) -> RedisCommand:
+def _describe_script(
+    shared: SharedTable, name: bytes, script: bytes, key_count: bytes, *rest: bytes
+) -> RedisCommand:
+    """Label a call by its script, its first key and its subcommand.
+
+    A library often runs all its scripts on one key, or has one script with several subcommands. The
+    first argument is a subcommand, and not a value, if it is a string literal of the script.
+    """
     if name.startswith(b"FCALL"):
-        title = mask_word(script)
+        title, literals = mask_word(script), b""
     else:
         is_digest = name.startswith(b"EVALSHA") and script.isalnum()
-        title = (script.decode().lower() if is_digest else hashlib.sha1(script).hexdigest())[:6]
+        digest = script.decode().lower() if is_digest else _remember_script(shared, script)
+        title, literals = digest[:6], shared.get(f"redis script {digest}").encode()
     count = int(key_count[:9]) if key_count.isdigit() else 0
-    words = [*rest[:count][:1], *filter(_SUBCOMMAND.fullmatch, rest[count:][:1])]
+    words = [*rest[:count][:1], *(it for it in rest[count:][:1] if it in literals.split())]
     label = " ".join([name.decode(), title, *map(mask_word, words)])
     if name.endswith(b"_RO"):
         return RedisCommand(label, StepKind.READ, (LOADING,))
-    return RedisCommand(label, StepKind.WRITE, (READ_ONLY, LOADING))
+    # EVAL_RO, which imitates a replica, refuses these commands although a replica executes them.
+    called = set(literals.upper().split())
+    runs_on_replica = called & {*_PUBLICATIONS, b"PFCOUNT"} and not called & WRITES
+    return RedisCommand(
+        label, StepKind.WRITE, (LOADING,) if runs_on_replica else (READ_ONLY, LOADING)
+    )
+
+
+def _remember_script(shared: SharedTable, source: bytes) -> str:
+    """Store the words that a script has as string literals, and return its digest."""
+    digest = hashlib.sha1(source).hexdigest()
+    if not shared.get(key := f"redis script {digest}"):
+        shared.add(key, b" ".join(dict.fromkeys(_QUOTED_WORD.findall(source))).decode())
+    return digest

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from weaklink.harness.protocols.connection import DecodedConnection
-from weaklink.harness.protocols.decoder import Request
+from weaklink.harness.protocols.decoder import Request, SharedTable
 
 RECORDINGS = Path(__file__).parents[1] / "data" / "conversations"  # PROTOCOL/CLIENT.jsonl
 Chunk = tuple[bool, bytes]  # Whether the client sent it, and the data.
@@ -28,13 +28,15 @@ class Transcript:
 
     is_from_clients = allows_queries = False
 
-    def __init__(self, choose_error: ErrorChooser = lambda request: "") -> None:
+    def __init__(
+        self, choose_error: ErrorChooser = lambda request: "", shared: SharedTable | None = None
+    ) -> None:
         self.chunks: list[Chunk] = []
         self.events: list[tuple[object, ...]] = []
         self.to_server, self.to_client = bytearray(), bytearray()
         self.is_closed = False
         self._choose_error = choose_error
-        self.connection = DecodedConnection(self)
+        self.connection = DecodedConnection(self, shared)
 
     @property
     def labels(self) -> list[str]:
@@ -85,11 +87,11 @@ def decoding_proxy(
 ) -> Iterator[tuple[int, list[Transcript]]]:
     """Relay to a port on loopback. Yield the proxy's port, and a transcript per connection."""
     transcripts: list[Transcript] = []
-    stopped = threading.Event()
+    stopped, shared = threading.Event(), SharedTable()
 
     class Handler(socketserver.BaseRequestHandler):
         def handle(self) -> None:
-            transcripts.append(transcript := Transcript(choose_error))
+            transcripts.append(transcript := Transcript(choose_error, shared))
             address = "127.0.0.1", server_port
             with contextlib.suppress(OSError), socket.create_connection(address) as server:
                 _relay(self.request, server, transcript, stopped)

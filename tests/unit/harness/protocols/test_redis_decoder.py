@@ -1,8 +1,11 @@
 """The labels of Redis commands, and the matching of replies to them."""
 
+import hashlib
+
 import pytest
 
 from tests.support.conversations import Transcript
+from weaklink.harness.protocols.decoder import SharedTable
 
 
 def command(*words: str) -> bytes:
@@ -31,7 +34,7 @@ def find_replies(commands: str, replies: bytes) -> list[tuple[object, ...]]:
         ("BLMPOP 0.5 1 jobs LEFT", "write: BLMPOP jobs"),
         ("EVALSHA e0e1f9fabfc9 1 lock a7", "write: EVALSHA e0e1f9 lock"),
         ("EVAL return 0", "write: EVAL 63143b"),
-        ("EVALSHA f00 2 q:1 b ack id", "write: EVALSHA f00 q:* ack"),
+        ("EVALSHA f00 2 q:1 b ack id", "write: EVALSHA f00 q:*"),
         ("FCALL_RO peek 1 jobs", "read: FCALL_RO peek jobs"),
         ("XREADGROUP GROUP g c STREAMS s >", "write: XREADGROUP s"),
         ("GET a; DEL b", "read: GET a; write: DEL b"),
@@ -77,6 +80,17 @@ def test_deliveries_are_told_from_confirmations_and_replies(tag: bytes) -> None:
     assert "; ".join(str(reply[0]) for reply in replies) == (
         "SUBSCRIBE; PSUBSCRIBE; deliver a; UNSUBSCRIBE; deliver cd; PUNSUBSCRIBE; LRANGE l"
     )
+
+
+@pytest.mark.parametrize("load", ["SCRIPT LOAD {}", "EVAL {} 0"])
+def test_first_argument_is_in_the_label_only_if_the_script_contains_it(load: str) -> None:
+    source, shared = "return(ARGV[1]=='ack')", SharedTable()
+    digest = hashlib.sha1(source.encode()).hexdigest()
+    Transcript(shared=shared).feed([(True, pipeline(load.format(source)))])
+    calls = pipeline(f"EVALSHA {digest} 1 q ack; EVALSHA {digest} 1 q alice")
+
+    labels = Transcript(shared=shared).feed([(True, calls)]).labels
+    assert labels == [f"EVALSHA {digest[:6]} q ack", f"EVALSHA {digest[:6]} q"]
 
 
 def test_large_values_are_streamed() -> None:
