@@ -30,6 +30,7 @@ EXTERNAL_SYSTEMS: dict[str, str] = {
     "postgres": "weaklink.systems.databases.postgres:PostgresSystem",
     "patroni": "weaklink.systems.databases.patroni:PatroniSystem",
     "galera": "weaklink.systems.databases.galera:GaleraSystem",
+    "mongodb": "weaklink.systems.databases.mongodb:MongoSystem",
     "program": "weaklink.systems.services.program:ProgramSystem",
     "services": "weaklink.systems.services.system:ServicesSystem",
     "compose": "weaklink.systems.compose.system:ComposeSystem",

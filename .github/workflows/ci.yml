@@ -34,7 +34,7 @@ jobs:
         with: {node-version: "22"}
       - uses: actions/setup-go@v5
         with: {go-version: stable, cache: false}
-      # .ci/install uses it to install Compose.
+      # .ci/install uses it to install Compose and MongoDB.
       - uses: mamba-org/setup-micromamba@v2
         with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
       - name: Trust the checkout, which belongs to the runner's user

@@ -17,6 +17,11 @@ def apt_install_command(*packages: str) -> str:
     return f"apt-get install {' '.join(packages)}"
 
 
+def conda_install_command(package: str) -> str:
+    """Return the command that installs a package from conda-forge."""
+    return f"conda install --channel conda-forge {package}"
+
+
 def pip_install_command(library: str) -> str:
     """Return the command that installs a library for the running interpreter."""
     python, cwd = Path(sys.executable).absolute(), Path.cwd()

@@ -53,11 +53,13 @@ class HostRequirement(Struct, frozen=True):
         name: The name of a program on the PATH, or the absolute path of a file.
         package: The Debian package that provides it.
         pypi: The PyPI package that provides it, if there is no Debian package.
+        conda: The conda-forge package that provides it, if there is neither.
     """
 
     name: str
     package: str = ""
     pypi: str = ""
+    conda: str = ""
 
 
 class ClientLibrary(Struct, frozen=True):

@@ -6,6 +6,7 @@ from weaklink.harness.protocols.amqp import AmqpDecoder
 from weaklink.harness.protocols.decoder import Decoder
 from weaklink.harness.protocols.http1 import Http1Decoder
 from weaklink.harness.protocols.http2 import Http2Decoder
+from weaklink.harness.protocols.mongodb import MongoDecoder
 from weaklink.harness.protocols.mysql import MysqlDecoder
 from weaklink.harness.protocols.nats import NatsDecoder
 from weaklink.harness.protocols.postgres import PostgresDecoder
@@ -21,4 +22,5 @@ DECODERS: tuple[type[Decoder], ...] = (
     AmqpDecoder,
     NatsDecoder,
     SmtpDecoder,
+    MongoDecoder,
 )

@@ -15,6 +15,7 @@ from weaklink.harness.base.install_hints import (
     NFQUEUE_HINT,
     NON_ROOT_HINT,
     apt_install_command,
+    conda_install_command,
     pip_install_command,
 )
 
@@ -197,6 +198,7 @@ DATABASE_PROGRAMS: Mapping[str, tuple[Prerequisite, ...]] = {
         _apt_package("galera", "galera-4"),
         _apt_package("rsync", "rsync"),
     ),
+    "mongodb": (Prerequisite("mongod", conda_install_command("mongodb"), is_command=True),),
 }
 NON_ROOT_DATABASES = frozenset({"postgres", "patroni", "galera"})
 CLIENT_LIBRARIES: Mapping[str, Prerequisite] = {
@@ -209,6 +211,7 @@ CLIENT_LIBRARIES: Mapping[str, Prerequisite] = {
     "postgres": _pip_package("asyncpg", "asyncpg"),
     "patroni": _pip_package("asyncpg", "asyncpg"),
     "galera": _pip_package("asyncmy", "asyncmy"),
+    "mongodb": _pip_package("pymongo", "pymongo"),
 }
 
 

@@ -89,6 +89,7 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
         if workload.native_operations and isinstance(system, ExternalSystem):
             missing = workload.native_operations - system.supports
         supported, unsupported = ", ".join(sorted(system.supports)), ", ".join(sorted(missing))
+        supported = supported or "only custom operations"
         message = f"{plan.system.name!r} does not support {unsupported}: it supports {supported}"
         for f in sorted(missing):
             if similar := get_close_matches(f, sorted(system.supports), n=1):

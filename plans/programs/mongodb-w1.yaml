@@ -2,7 +2,7 @@ title: MongoDB rolls back inserts that an isolated primary acknowledged with w=1
 description: >
   The primary of a three-member replica set is partitioned from the other members. It accepts
   writes until it steps down, and rolls them back when it rejoins. The workload is in
-  mongodb_inserts.py. From conda-forge: mongodb. From PyPI: pymongo.
+  mongodb_inserts.py. From conda-forge: mongodb.
 system:
   command: [mongod, --replSet, rs, --bind_ip, "{address}", --port, "{client}", --dbpath, "{data}", --nounixsocket]
   peer_format: "{address}:{client}"

@@ -14,6 +14,7 @@ from weaklink.harness.contracts.stub_calls import StubTls
 from weaklink.harness.contracts.system import MAX_NODES
 from weaklink.harness.plan.schema import LogRules
 from weaklink.systems.databases.database_options import (
+    DatabaseOptions,
     EtcdServiceOptions,
     GaleraOptions,
     NatsOptions,
@@ -132,6 +133,16 @@ class GaleraService(DatabaseService):
     galera: GaleraOptions | None
 
 
+class MongoService(DatabaseService):
+    """MongoDB as a service.
+
+    Attributes:
+        mongodb: The options of the database.
+    """
+
+    mongodb: DatabaseOptions | None
+
+
 class NatsService(DatabaseService):
     """NATS as a service.
 
@@ -205,6 +216,7 @@ class ZooKeeperService(DatabaseService):
 DatabaseName = Literal[
     "etcd",
     "galera",
+    "mongodb",
     "nats",
     "patroni",
     "postgres",
@@ -216,6 +228,7 @@ DatabaseName = Literal[
 AnyDatabaseService = (
     EtcdService
     | GaleraService
+    | MongoService
     | NatsService
     | PatroniService
     | PostgresService

@@ -7,7 +7,11 @@ from importlib.util import find_spec
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.install_hints import apt_install_command, pip_install_command
+from weaklink.harness.base.install_hints import (
+    apt_install_command,
+    conda_install_command,
+    pip_install_command,
+)
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import all_node_ids
@@ -80,6 +84,7 @@ async def check_programs(
             message = f"system {service_name!r} needs the {kind} {requirement.name}"
             hint = f": {pip_install_command(requirement.pypi)}" if requirement.pypi else ""
             hint = f": {apt_install_command(requirement.package)}" if requirement.package else hint
+            hint = f": {conda_install_command(requirement.conda)}" if requirement.conda else hint
             raise InfrastructureError(
                 f"{host.name}: {message}{hint}",
                 code=ErrorCode.DEPENDENCY_MISSING,

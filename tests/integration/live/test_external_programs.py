@@ -8,7 +8,6 @@ import re
 import shutil
 import subprocess
 import sys
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -158,8 +157,6 @@ def test_third_party_program_has_expected_verdict(name: str, tmp_path: Path) -> 
             r"From (Debian|PyPI|npm|conda-forge): .+", " ".join(map(Path.read_text, related_plans))
         )
         pytest.skip(f"{required} is not installed. {install_hint[0] if install_hint else ''}")
-    if first == "mongodb" and find_spec("pymongo") is None:
-        pytest.skip("pymongo is not installed. From PyPI: pymongo.")
     assert (
         run_until_conclusive(load_plan(ROOT / f"plans/programs/{name}.yaml"), tmp_path).exit_code
         == 0

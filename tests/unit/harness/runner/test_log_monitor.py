@@ -252,6 +252,7 @@ BUG_AND_FAULT_LOG_LINES = {
         "# Guru Meditation: Replica was unable to write command to disk. #server.c:3877",
     ),
     "valkey": ("# === ASSERTION FAILED ===", "=== VALKEY BUG REPORT START: Cut & paste ==="),
+    "mongodb": ("Got signal: 11 (Segmentation fault).", "Got signal: 6 (Aborted)."),
     "rabbitmq": (
         "exception exit: leader_saw_append_entries_rpc_in_same_term",
         "mnesia_event got {inconsistent_database, running_partitioned_network, rabbit@n2}",

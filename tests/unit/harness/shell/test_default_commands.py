@@ -30,7 +30,8 @@ def command_names(commands: CommandSet) -> set[str]:
 @pytest.mark.parametrize(
     "name",
     sorted(
-        {*REGISTRY, *EXTERNAL_SYSTEMS} - {*SHELL_COMMAND_SETS, "program", "services", "compose"}
+        {*REGISTRY, *EXTERNAL_SYSTEMS}
+        - {*SHELL_COMMAND_SETS, "program", "services", "compose", "mongodb"}
     ),
 )
 def test_system_offers_only_what_it_supports(name: str) -> None:

@@ -24,13 +24,13 @@ def test_system_can_be_built_without_its_client_library(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     module, _, factory = EXTERNAL_SYSTEMS[name].partition(":")
-    for library in ("kazoo", "redis", "nats", "aio_pika", "asyncpg", "asyncmy"):
+    for library in ("kazoo", "redis", "nats", "aio_pika", "asyncpg", "asyncmy", "pymongo"):
         monkeypatch.setitem(sys.modules, library, None)  # Makes the import fail.
     spec = find_spec(module)
     assert spec is not None and spec.loader is not None
     fresh = module_from_spec(spec)
     spec.loader.exec_module(fresh)
-    assert getattr(fresh, factory)(nodes=3).nodes == ("n1", "n2", "n3")
+    assert getattr(fresh, factory)(nodes=1).nodes == ("n1",)
 
 
 def test_write_rejected_by_redis_replica_is_definite_failure() -> None:

@@ -42,8 +42,10 @@ def render_launch(system: ExternalSystem, node: str) -> str:
     return "\n".join((*launch.argv, *launch.files.values(), *launch.environment.values()))
 
 
-@pytest.mark.parametrize("replicas", [1, 3])
-@pytest.mark.parametrize("database", DATABASES)
+@pytest.mark.parametrize(
+    ("database", "replicas"),
+    [(it, n) for it in DATABASES for n in (1, 3) if (it, n) != ("mongodb", 3)],
+)
 def test_service_has_only_the_settings_that_it_needs(database: str, replicas: int) -> None:
     system = build_service(database, replicas)
     optional = SettingReason.TEST, SettingReason.WORKLOAD, SettingReason.PLAN
