@@ -115,7 +115,7 @@ def test_https_url_implies_tls(tmp_path: Path) -> None:
 def test_sweep_finds_mail_that_is_sent_twice(tmp_path: Path) -> None:
     plan = write_plan(tmp_path, make_services("smtp", attempts=2))
 
-    result = weaklink.sweep(plan, jobs=1, results_dir=tmp_path / "results")
+    result = weaklink.sweep(plan, jobs=1, fail_fast=True, results_dir=tmp_path / "results")
 
     failed = [str(case) for case in result.cases if case.status == "failed"]
     assert failed and all("end of DATA" in case for case in failed), result.summary
