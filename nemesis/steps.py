@@ -29,6 +29,7 @@ from weaklink.harness.contracts.steps import (
     DEFAULT_GRACE_PERIOD,
     DISK,
     DISK_DESCRIPTIONS,
+    REPEAT_DURATION,
     REPEATABLE_EFFECTS,
     Step,
     StepEffect,
@@ -112,6 +113,8 @@ class StepOptions(FaultOptions, kw_only=True):
         count: How many requests are affected at most, within the fault's duration. The default is
             1, or no limit with a `probability`.
         probability: The probability that a request is affected.
+        only_repeatable: Whether to pass over requests that have no idempotent method, idempotency
+            key or `retry_for`.
         grace_period: For `terminate`, how long the node may take to exit (default: 10s).
     """
 
@@ -123,6 +126,7 @@ class StepOptions(FaultOptions, kw_only=True):
     error: _NonEmpty | int | UnsetType = UNSET
     count: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
     probability: Annotated[float, Meta(gt=0, le=1)] | UnsetType = UNSET
+    only_repeatable: bool = False
     grace_period: PositiveDuration | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
@@ -174,6 +178,7 @@ class StepOptions(FaultOptions, kw_only=True):
             error=str(self.error or DEFAULT_STATUS) if self.effect.is_error else "",
             count=self.count or (None if self.probability else 1),
             probability=self.probability or 1.0,
+            only_repeatable=self.only_repeatable,
             grace_period=self.grace_period or DEFAULT_GRACE_PERIOD,
         )
 
@@ -183,9 +188,8 @@ class StepOptions(FaultOptions, kw_only=True):
 
     def effective_schedule(self) -> ScheduleOptions:
         """Return a schedule that starts the fault once, when the driver reports its step."""
-        duration = self.duration or (
-            LASTING_DURATION if self.effect.is_lasting else DEFAULT_DURATION
-        )
+        default = LASTING_DURATION if self.effect.is_lasting else DEFAULT_DURATION
+        duration = self.duration or (REPEAT_DURATION if self.effect.is_repeat else default)
         return ScheduleOptions(trigger=self.to_fault().trigger, not_before=0, duration=duration)
 
 

@@ -38,6 +38,7 @@ IO_BOUNDARY = (
     "weaklink.harness.client.outcome",
     "weaklink.harness.client.keepalive",
     "weaklink.harness.client.redis",
+    "weaklink.harness.client.service_connection",
     "weaklink.harness.client.sql_session",
     "weaklink.harness.client.text_protocol",
     "weaklink.harness.cluster",

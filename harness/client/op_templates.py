@@ -24,6 +24,7 @@ from msgspec.structs import asdict, replace
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.literal_braces import protect_doubled_braces, restore_braces
 from weaklink.harness.base.options import (
+    Duration,
     KeyOrder,
     OptionCode,
     OptionError,
@@ -31,7 +32,7 @@ from weaklink.harness.base.options import (
     convert_options,
     raise_errors,
 )
-from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.client.requests import RequestKind, ServiceRequest
 from weaklink.harness.contracts.workload import WorkloadOptions
 
 GENERATED_PLACEHOLDER = re.compile(
@@ -62,17 +63,22 @@ class OperationOptions(ServiceRequest):
             if it is rare, or meant to be rejected.
         expect: What the response, or its part at `value_path`, must be: `empty`, `not_empty`, a
             value, `{equals: VALUE}` or a range such as `{min: 0}`. It may contain placeholders.
+        retry_for: How long the client keeps sending this HTTP request again after a transient
+            error or a lost response, as the sender of a webhook does. A sweep also repeats it.
     """
 
     expect: Any = UNSET  # `properties.response_expectations` validates and evaluates it.
     weight: Annotated[float, Meta(gt=0)] = 1.0
     min_ok_ops: Annotated[int, Meta(ge=0)] | None = None
+    retry_for: Duration = 0
     key_order: KeyOrder = ()  # Values are named and generated in the order of the keys.
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield the errors of the request, which may not have `next_page`."""
         yield from super().find_errors()
         yield from self.reject_keys(("next_page",), "applies only to the query of a property")
+        if self.retry_for and self.kind is not RequestKind.HTTP:
+            yield from self.reject_keys(("retry_for",), "applies only to an HTTP request")
 
 
 OperationRequests = OperationOptions | Annotated[list[OperationOptions], Meta(min_length=1)]
@@ -101,6 +107,7 @@ class OperationsOptions(WorkloadOptions):
                 yield from _reject_frequency(path, request, message)
         for path, request in _pair_with_paths((LOGIN,), self.login) if self.login else ():
             yield from _reject_frequency(path, request, "does not apply to the login step")
+            yield from request.reject_keys(("retry_for",), "does not apply to the login step", path)
             if request.expect is not UNSET:
                 message = "does not apply to the login step; use `ok_if` or `fail_if`"
                 yield OptionError((*path, "expect"), message, OptionCode.CONFLICT)

@@ -11,6 +11,7 @@ from urllib.parse import parse_qs, urlsplit
 from msgspec.structs import replace
 
 from weaklink.harness.base.captured_secrets import register_captured_secret
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.json_path import (
     find_path_error,
 )
@@ -26,6 +27,7 @@ from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.op_templates import (
     LOGIN,
     LOGIN_PREFIX,
+    OperationOptions,
     OperationTemplate,
     check_reference,
     find_login_references,
@@ -56,7 +58,8 @@ from weaklink.harness.client.response import (
     capture_fields,
     check_paths,
 )
-from weaklink.harness.client.service_connection import ServiceConnection
+from weaklink.harness.client.retries import find_indeterminate_attempt
+from weaklink.harness.client.service_connection import ClassifiedResponse, ServiceConnection
 from weaklink.harness.client.services import MultiServiceSystem, RequestTarget
 from weaklink.harness.client.sql import (
     check_statements,
@@ -156,9 +159,16 @@ class RequestSender:
     Args:
         resolve_target: Returns the destination of a request.
         placeholders: The placeholders that all requests share, such as the URLs of services.
+        attempt_timeout_s: The time limit of each attempt at a request with `retry_for`.
     """
 
-    def __init__(self, resolve_target: TargetResolver, placeholders: Mapping[str, Any]) -> None:
+    def __init__(
+        self,
+        resolve_target: TargetResolver,
+        placeholders: Mapping[str, Any],
+        attempt_timeout_s: float | None = None,
+    ) -> None:
+        self._attempt_timeout_s = attempt_timeout_s
         self._resolve_target, self._placeholders = resolve_target, placeholders
         # The connections, by operation name and position of the request.
         self._connections: dict[tuple[str, int], ServiceConnection] = {}
@@ -184,8 +194,12 @@ class RequestSender:
         for connection in connections:
             request, is_last = connection.request, connection is connections[-1]
             placeholders = {**self._placeholders, **session.placeholders, **fields}
-            outcome, response = await connection.send(placeholders, session)
-            if check:
+            (outcome, response), retried = await self._send(connection, placeholders, session)
+            outcomes += [replace(it, type=OK) for it in retried]  # Keep their errors.
+            unresolved = find_indeterminate_attempt(retried)
+            if unresolved and outcome.type != OK:
+                outcome = unresolved
+            elif check and (outcome.is_read or not unresolved):
                 outcome = check(request, outcome, response, placeholders)
             checks += outcome.is_checked
             if response and _may_continue(outcome):
@@ -194,7 +208,8 @@ class RequestSender:
                 for value in captured.values() if captures_secrets else ():
                     register_captured_secret(value)
                 if problem:
-                    outcomes.append(_fail_capture(request, response, outcome, problem, is_last))
+                    failure = _fail_capture(request, response, outcome, problem, is_last)
+                    outcomes.append(unresolved or failure)
                     break
             if outcome.is_read and not (is_last or outcome.is_served or outcome.is_declared):
                 outcome = replace(outcome, type=FAIL)  # It only prepared the other requests.
@@ -206,6 +221,16 @@ class RequestSender:
         value = fields if _may_continue(outcome) else op.value
         op = replace(op, value=value, node=nodes[-1] if nodes else op.node)
         return complete_operation(op, outcome, checks=checks, reuses_login=reuses_login)
+
+    async def _send(
+        self, connection: ServiceConnection, placeholders: Mapping[str, Any], session: HttpSession
+    ) -> tuple[ClassifiedResponse, list[RequestOutcome]]:
+        request = connection.request
+        if isinstance(request, OperationOptions) and request.retry_for:
+            return await connection.send_with_retries(
+                placeholders, session, request.retry_for, self._attempt_timeout_s
+            )
+        return await connection.send(placeholders, session), []
 
     def _get_connection(self, name: str, index: int, request: ServiceRequest) -> ServiceConnection:
         if (name, index) not in self._connections:
@@ -251,7 +276,9 @@ def make_sender(
 ) -> RequestSender:
     """Return a sender of routed requests. `node_index` selects among the replicas of a program."""
     resolve = partial(system.resolve_target, addresses=addresses, node_index=node_index)
-    return RequestSender(resolve, system.url_placeholders(addresses))
+    return RequestSender(
+        resolve, system.url_placeholders(addresses), system.client_settings.timeout / SECOND
+    )
 
 
 async def capture_values(

@@ -16,6 +16,8 @@ AFFECTED_REQUEST_F = "http-fault"
 # Marks an injected response to a client. Responses to nodes lack it, because a node could pass it
 # on to a client after the operation has had an effect.
 INJECTED_RESPONSE_HEADER = "weaklink-injected"
+# Marks a client's request that its operation declares as retried, so that a sweep repeats it.
+REPEATABLE_REQUEST_HEADER = "weaklink-repeatable"
 # The former names of effects, which saved histories and old plans contain.
 RENAMED_EFFECTS = {
     "status": "error",

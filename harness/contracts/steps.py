@@ -24,6 +24,7 @@ DEFAULT_GRACE_PERIOD = 10 * SECOND
 TERMINATION_HOLD = SECOND  # The step is still in progress when the program handles the signal.
 CLIENTS = "clients"  # Represents all clients as one end of a link.
 DISK = "disk"  # The receiver of a sync or rename.
+REPEAT_DURATION = 3 * SECOND  # By default, how long the copy of a request may take.
 
 
 class StepKind(StrEnum):
@@ -51,6 +52,8 @@ class StepEffect(StrEnum):
     FRAGMENT_REPLY = "fragment-reply"
     ERROR = "error"
     PERSISTENT_ERROR = "persistent-error"
+    REPEAT = "repeat"
+    REPEAT_CONCURRENTLY = "repeat-concurrently"
     HOLD = "hold"
     LONG_HOLD = "long-hold"
     OUTAGE = "outage"
@@ -65,6 +68,11 @@ class StepEffect(StrEnum):
     def is_crash(self) -> bool:
         """Whether it kills a node or one of its processes."""
         return self.startswith("crash") or self is StepEffect.POWER_LOSS
+
+    @property
+    def is_repeat(self) -> bool:
+        """Whether the receiver gets the request twice."""
+        return self in (StepEffect.REPEAT, StepEffect.REPEAT_CONCURRENTLY)
 
     @property
     def is_error(self) -> bool:
@@ -105,6 +113,8 @@ _REQUEST_EFFECTS = {
     StepEffect.RESET,
     StepEffect.ERROR,
     StepEffect.PERSISTENT_ERROR,
+    StepEffect.REPEAT,
+    StepEffect.REPEAT_CONCURRENTLY,
     StepEffect.HOLD,
     StepEffect.LONG_HOLD,
 }
@@ -124,6 +134,8 @@ _DESCRIPTIONS = {
     StepEffect.PERSISTENT_ERROR: (
         "keep responding with {error}, starting at {request} from {sender} to {receiver}"
     ),
+    StepEffect.REPEAT: "repeat {request} from {sender} to {receiver}",
+    StepEffect.REPEAT_CONCURRENTLY: "send {request} from {sender} to {receiver} twice at once",
     StepEffect.HOLD: "hold {request} from {sender} to {receiver}",
     StepEffect.LONG_HOLD: "hold {request} from {sender} to {receiver} beyond timeouts and leases",
     StepEffect.OUTAGE: "start an outage of {receiver} when {sender} sends {request}",
@@ -177,6 +189,7 @@ class RequestRule(Struct, frozen=True):
         count: How many requests are affected at most, or None for no limit.
         probability: The probability that a matching request is affected.
         is_immediate: Whether it resets the open connections of `links`, and matches no request.
+        only_repeatable: Whether requests that their sender may not repeat are passed over.
     """
 
     tag: str
@@ -191,6 +204,7 @@ class RequestRule(Struct, frozen=True):
     count: int | None = None
     probability: float = 1.0
     is_immediate: bool = False
+    only_repeatable: bool = False
 
 
 class StepFault(Struct, frozen=True):
@@ -199,7 +213,7 @@ class StepFault(Struct, frozen=True):
     Attributes:
         occurrence: The number of the request, counted from 1 since the start of the workload. If
             the fault `is_at_reply`, only requests with a non-empty reply are counted.
-        error: As in `RequestRule`, like `count` and `probability`.
+        error: As in `RequestRule`, like `count`, `probability` and `only_repeatable`.
         grace_period: How long a terminated node may take to exit, in nanoseconds.
     """
 
@@ -209,6 +223,7 @@ class StepFault(Struct, frozen=True):
     error: str = ""
     count: int | None = 1
     probability: float = 1.0
+    only_repeatable: bool = False
     grace_period: Nanos = DEFAULT_GRACE_PERIOD
 
     @property
@@ -252,6 +267,7 @@ class StepFault(Struct, frozen=True):
             occurrence=self.occurrence,
             count=None if self.effect is StepEffect.PERSISTENT_ERROR else self.count,
             probability=self.probability,
+            only_repeatable=self.only_repeatable,
         )
 
 
@@ -278,6 +294,7 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
         time: Nanoseconds since the start of the run. It is set by `find_step_events`.
         is_waiting: Marks an additional event, which says that the sender waits for work here.
         errors: The errors with which the receiver could have replied.
+        is_repeatable: Whether this is a write that its sender may send twice.
         origin: Where a request came from. The cluster replaces it with `is_from_child`.
         is_from_child: Whether the sender may be a process that the node's program has started.
     """
@@ -292,6 +309,7 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
     time: Nanos = -1
     is_waiting: bool = False
     errors: tuple[str, ...] = ()
+    is_repeatable: bool = False
     origin: StepOrigin | None = None
     is_from_child: bool = False
 
@@ -301,12 +319,17 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
 
 
 class StepReached(Struct, frozen=True):
-    """The report that the rule with this `tag` has reached its step, and affects `node`."""
+    """The report that the rule with this `tag` has reached its step, and affects `node`.
+
+    Attributes:
+        skip_reason: Why the effect cannot be applied to the request, or "".
+    """
 
     tag: str
     node: NodeId
     site: str
     origin: StepOrigin
+    skip_reason: str = ""
 
     def to_op(self, fault: StepFault) -> Op:
         """Return the event that triggers the rule's fault."""

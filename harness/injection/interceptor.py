@@ -20,14 +20,16 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 from weaklink.harness.contracts.steps import OTHER_PROTOCOL, RequestRule, StepEffect, StepKind
+from weaklink.harness.injection.repetition import Repetition, RepetitionPort, WriteBarrier
 from weaklink.harness.injection.step_tracker import StepOccurrence, StepTracker
-from weaklink.harness.injection.tls_termination import TlsBridge
+from weaklink.harness.injection.tls_termination import EncryptedCopy, TlsBridge
 from weaklink.harness.injection.traffic_log import label_position
 from weaklink.harness.protocols.connection import UNKNOWN_PROTOCOL, DecodedConnection
 from weaklink.harness.protocols.decoder import Request
+from weaklink.harness.protocols.http1 import Http1Decoder
 
 # A short message in an unknown protocol can look like the beginning of a known one.
 DETECTION_TIMEOUT = 200 * MS
@@ -36,6 +38,7 @@ FRAGMENT_INTERVAL, MAX_FRAGMENTS, FRAGMENTS_PER_CHUNK = 3 * MS, 64, 8
 # Otherwise it would depend on timing whether keepalive works: Linux sends no probe while it
 # retransmits.
 SILENCE_DELAY = 250 * MS
+_WRITE_KINDS = (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE)
 _UTF8_CONTINUATION = re.compile(rb"[\x80-\xbf]")
 
 
@@ -61,15 +64,11 @@ class Forwarding(Struct):
     reset_server: bool = False
 
 
-class InterceptorPort(Protocol):
+class InterceptorPort(RepetitionPort, Protocol):
     """The driver's side of an intercepted connection."""
 
     def forward(self, output: Forwarding) -> None:
         """Execute the interceptor's output."""
-        ...
-
-    def call_later(self, delay: Nanos, callback: Callable[[], None]) -> None:
-        """Call `callback` after `delay` nanoseconds."""
         ...
 
     def random(self) -> float:
@@ -139,6 +138,7 @@ class Interceptor:
         self._must_reset = self._is_closed = False
         self._at_reply_end: dict[Request, Callable[[], object]] = {}
         self._fragments_left = 0
+        self._repetition: Repetition | None = None
         self._undecoded: Request | None = None  # Until the server replies.
         self._position = self._client_requests = 0
         self._asked_at = 0  # The tracker's `client_requests` at the latest request.
@@ -163,6 +163,8 @@ class Interceptor:
             for request in [*self._at_reply_end]:  # The decoder cannot report their ends now.
                 self.on_reply_end(request)
         if not data:
+            if self._repetition and not is_from_client:
+                self._repetition.on_reply_data(b"")
             outbox = self._to_server if is_from_client else self._to_client
             outbox.has_ended |= not outbox.is_discarding
 
@@ -203,27 +205,36 @@ class Interceptor:
         return self._tracker.allows_queries and not self.is_from_clients
 
     def send_to_server(self, data: bytes) -> None:
+        if self._repetition:
+            self._repetition.on_request_data(data)
         self._to_server.write(data)
 
     def send_to_client(self, data: bytes) -> None:
+        if self._repetition:
+            self._repetition.on_reply_data(data)
         if self._fragments_left <= 0:
             self._to_client.write(data)
             return
         for fragment in _split_into_fragments(data):
             self._fragments_left -= 1
-            release = partial(self._release, self._to_client.hold())
+            release = self._start_hold(self._to_client)
             self._port.call_later(len(self._to_client.held) * FRAGMENT_INTERVAL, release)
             self._to_client.write(fragment)
 
     def on_request(self, request: Request) -> str:
         request.site = self.site
         self._asked_at = self._tracker.client_requests
+        barrier = self._tracker.write_barrier
+        if barrier and request.kind in _WRITE_KINDS and not self.is_from_clients:
+            barrier.wait(self._start_hold(self._to_server))
         rule = self._observe(request, is_reply=False)
         return rule.error if rule else ""
 
     def on_reply(self, request: Request, *, status: str = "", is_empty: bool = False) -> None:
         if is_empty or self._asked_at != self._tracker.client_requests:
             self._detect_wait(request, is_empty=is_empty)
+        if self._repetition and self._repetition.request is request:
+            self._repetition.on_reply()
         if not is_empty:
             self._observe(request, is_reply=True, status=status)
 
@@ -295,6 +306,9 @@ class Interceptor:
             case effect if effect.is_crash:
                 self._discard_all()
                 self._tracker.call_on_removal(rule, self._reset)
+            case StepEffect.REPEAT | StepEffect.REPEAT_CONCURRENTLY:
+                self._repeat(rule, occurrence)
+                return
             case StepEffect.RESET:
                 self._reset()
             case StepEffect.LOSE_REPLY:
@@ -342,15 +356,54 @@ class Interceptor:
             self._flush()
 
     def _hold(self, outbox: _Outbox, rule: RequestRule) -> None:
-        release = partial(self._release, outbox.hold())
+        release = self._start_hold(outbox)
         if rule.delay:
             self._port.call_later(rule.delay, release)
         else:
             self._tracker.call_on_removal(rule, release)
 
+    def _start_hold(self, outbox: _Outbox) -> Callable[[], None]:
+        return partial(self._release, outbox.hold())
+
     def _release(self, held: _HeldData) -> None:
         held.is_released = True
         self._flush()
+
+    def _repeat(self, rule: RequestRule, occurrence: StepOccurrence) -> None:
+        tracker, is_concurrent = self._tracker, rule.effect is StepEffect.REPEAT_CONCURRENTLY
+        barrier = WriteBarrier(self._port.call_later)
+
+        def report(obstacle: str) -> None:
+            if obstacle:
+                tracker.report_skip(rule, occurrence, f"the request cannot be repeated: {obstacle}")
+                return
+            tracker.report_effect(rule, occurrence)
+            if is_concurrent:
+                tracker.write_barrier = barrier
+
+        def on_end(must_reset: bool) -> None:
+            self._repetition = None
+            if tracker.write_barrier is barrier:
+                tracker.write_barrier = None
+            if must_reset:
+                self._reset()
+
+        if occurrence.protocol != Http1Decoder.name:
+            report("it is not decoded as HTTP/1")
+        elif self._repetition:
+            report("it is pipelined behind another repeated request")
+        else:
+            self._repetition = Repetition(
+                occurrence.request,
+                self._port.call_later,
+                lambda copy: self._port.send_copy(EncryptedCopy(copy) if self.tls else copy),
+                is_concurrent=is_concurrent,
+                hold_request=partial(self._start_hold, self._to_server),
+                hold_reply=partial(self._start_hold, self._to_client),
+                report=report,
+                on_end=on_end,
+            )
+            tracker.call_on_removal(rule, self._repetition.end)
 
     def _end_fragments(self) -> None:
         self._fragments_left = 0

@@ -25,6 +25,7 @@ from weaklink.harness.contracts.steps import (
 )
 from weaklink.harness.contracts.stub_calls import RunCertificate
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.repetition import WriteBarrier
 from weaklink.harness.injection.tls_termination import TlsTerminator
 from weaklink.harness.injection.traffic_log import TrafficLog
 from weaklink.harness.protocols.decoder import Request, SharedTable
@@ -81,6 +82,7 @@ class _SiteCounts(Struct):
     by_repetition: list[int]
     operation: int = 0  # The value of `client_requests` at the latest occurrence.
     in_operation: int = 0
+    has_repeatable: bool = False
 
 
 class _StepCounts(Struct):
@@ -107,6 +109,7 @@ class StepTracker:
         on_outage_change: Called when the result of `is_refusing` may have changed.
         tls: Selects the connections to decrypt, after `terminate_tls`.
         shared: What the decoders of all connections have learned.
+        write_barrier: Holds the writes of all nodes while a request is repeated concurrently.
     """
 
     def __init__(
@@ -126,6 +129,7 @@ class StepTracker:
         self.on_outage_change: Callable[[], object] = lambda: None
         self._connections: dict[TrackedConnection, DirectedLink] = {}
         self._waiting_steps = set[Step]()
+        self.write_barrier: WriteBarrier | None = None
         self._counts: dict[tuple[Step, bool], _StepCounts] = {}
         self.tls: TlsTerminator | None = None
 
@@ -259,6 +263,11 @@ class StepTracker:
                 )
             )
 
+    def report_skip(self, rule: RequestRule, occurrence: StepOccurrence, reason: str) -> None:
+        """Report why a rule's effect cannot be applied to the step that it has reached."""
+        node = occurrence.link[1]
+        self._on_report(StepReached(rule.tag, node, occurrence.site, occurrence.origin, reason))
+
     def _record(self, step: Step, occurrence: StepOccurrence) -> None:
         is_reply, site, request = occurrence.is_reply, occurrence.site, occurrence.request
         if (counts := self._counts.get((step, is_reply))) is None:
@@ -278,7 +287,10 @@ class StepTracker:
         # Polls repeat without limit. Counting them as first calls keeps them in the history.
         repetition = at_site.in_operation if at_site.in_operation <= MAX_REPETITION else 1
         at_site.by_repetition[repetition] += 1
-        if at_site.by_repetition[repetition].bit_count() == 1:
+        is_repeatable = request.is_repeatable and request.kind is StepKind.WRITE and not is_reply
+        is_first_repeatable = is_repeatable and not at_site.has_repeatable
+        if at_site.by_repetition[repetition].bit_count() == 1 or is_first_repeatable:
+            at_site.has_repeatable |= is_repeatable
             errors = () if is_reply else tuple(sorted(request.errors))
             self._on_report(
                 StepEvent(
@@ -290,6 +302,7 @@ class StepTracker:
                     occurrence.protocol,
                     repetition,
                     errors=errors,
+                    is_repeatable=is_repeatable,
                     origin=None if is_reply or step.receiver == DISK else occurrence.origin,
                 )
             )
@@ -321,6 +334,7 @@ def _is_due(state: _RuleState, request: Request, random: Callable[[], float]) ->
         state.matched >= rule.occurrence
         and (rule.count is None or state.selected < rule.count)
         and (not rule.error or is_status or rule.error in request.errors)
+        and (request.is_repeatable or not rule.only_repeatable)
         and (rule.probability >= 1 or random() < rule.probability)
     )
 

@@ -16,6 +16,7 @@ from weaklink.harness.base.tls_contexts import (
 )
 from weaklink.harness.contracts.stub_calls import RunCertificate
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.repetition import RequestCopy
 from weaklink.harness.protocols.tls import HANDSHAKE_RECORD, TlsEndpoint
 
 
@@ -31,6 +32,29 @@ class TlsTerminator:
         is_trusted = server in self._stubs or OWN_CLIENT_PROTOCOL.encode() in data
         is_handshake = data.startswith(HANDSHAKE_RECORD)
         return TlsBridge(self._context) if is_handshake and is_trusted else None
+
+
+class EncryptedCopy:
+    """A `RequestCopy` that sends another one in its own TLS session."""
+
+    def __init__(self, copy: RequestCopy) -> None:
+        self._copy, self._is_sent = copy, False
+        self._server = TlsEndpoint(get_client_context(), is_server=False)
+
+    def on_connect(self) -> bytes:
+        return self._server.take_output()
+
+    def on_data(self, data: bytes) -> bytes:
+        server = self._server
+        plaintext = server.receive(data)
+        if server.is_established and not self._is_sent:
+            self._is_sent = True
+            server.send(self._copy.on_connect())
+        if plaintext:
+            self._copy.on_data(plaintext)
+        if server.has_ended:
+            self._copy.on_data(b"")
+        return server.take_output()
 
 
 class TlsBridge:

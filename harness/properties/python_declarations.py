@@ -35,6 +35,7 @@ class PythonOperation(Struct, frozen=True):
     timeout: Nanos | None = None
     inputs: tuple[str, ...] = ()
     strict: bool = False
+    retry_for: Nanos = 0
 
     @property
     def dependencies(self) -> frozenset[str]:

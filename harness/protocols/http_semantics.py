@@ -10,7 +10,10 @@ from urllib.parse import parse_qsl
 
 import msgspec
 
-from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
+from weaklink.harness.contracts.request_faults import (
+    INJECTED_RESPONSE_HEADER,
+    REPEATABLE_REQUEST_HEADER,
+)
 from weaklink.harness.contracts.steps import StepKind
 from weaklink.harness.protocols.decoder import ErrorScope, Request
 from weaklink.harness.protocols.labels import MAX_LABEL_LENGTH, mask_identifiers
@@ -18,7 +21,14 @@ from weaklink.harness.protocols.labels import MAX_LABEL_LENGTH, mask_identifiers
 Headers = Mapping[bytes, bytes]  # The names are in lower case.
 
 STATUS_ERRORS = {"503": ErrorScope.PERIOD, "429": ErrorScope.PERIOD}
-IDEMPOTENCY_HEADERS = frozenset((b"idempotency-key", b"x-idempotency-key", b"idempotence-key"))
+IDEMPOTENCY_HEADERS = frozenset(
+    (
+        b"idempotency-key",
+        b"x-idempotency-key",
+        b"idempotence-key",
+        REPEATABLE_REQUEST_HEADER.encode(),
+    )
+)
 _READ_METHODS = frozenset(("GET", "HEAD", "OPTIONS"))
 _IDEMPOTENT_METHODS = _READ_METHODS | {"PUT", "DELETE"}
 _ORIGIN = re.compile(r"^\w+://[^/]*")

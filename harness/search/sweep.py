@@ -225,7 +225,9 @@ class _SweepSource(CaseSource[SweepResult]):
         self.overrides = PlanOverrides(seed=plan.seed, results_dir=overrides.results_dir)
         self._plan_name, self._options, self._executor = plan.name, sweep, executor
         self._targets = sweep_cases.find_sweep_targets(
-            system, is_simulated=plan.driver.deterministic
+            system,
+            is_simulated=plan.driver.deterministic,
+            has_custom_operations=plan.has_custom_operations,
         )
         self._results_dir = overrides.results_dir
         shard = f"-{executor.shard.replace('/', '-of-')}" if executor.shard else ""
@@ -438,7 +440,9 @@ class _SweepSource(CaseSource[SweepResult]):
             notes.insert(0, f"the selection leaves out {pluralize(self._deselected_count, 'case')}")
         if self._options.depth == 1:
             notes.append("races and second faults were not tried: add --depth 2")
-        return notes + sweep_gaps.describe_housekeeping(self._get_coverage())
+        coverage = self._get_coverage()
+        notes += sweep_cases.describe_unrepeated_writes(coverage.recording.steps, self._targets)
+        return notes + sweep_gaps.describe_housekeeping(coverage)
 
     def finish(self, campaign: CampaignResult) -> SweepResult:
         """Write the coverage page, sweep.json and the JUnit file, and return the result."""

@@ -23,6 +23,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.steps import (
     DELIVERY_PREFIX,
     DISK,
+    REPEAT_DURATION,
     Step,
     StepEffect,
     StepEvent,
@@ -40,6 +41,8 @@ DEFAULT_TIME_LIMIT, MAX_RATE = 3 * SECOND, 8.0
 DURATIONS = {
     StepEffect.DELAY_REPLY: 35 * SECOND,
     StepEffect.PERSISTENT_ERROR: 35 * SECOND,
+    StepEffect.REPEAT: REPEAT_DURATION,
+    StepEffect.REPEAT_CONCURRENTLY: REPEAT_DURATION,
     StepEffect.HOLD: 2 * SECOND,
     StepEffect.LONG_HOLD: 35 * SECOND,
     StepEffect.OUTAGE: 35 * SECOND,
@@ -58,6 +61,7 @@ _KIND_COSTS = {
 _EFFECT_COSTS = {
     StepEffect.POWER_LOSS: 1,
     StepEffect.LOSE_REPLY: 1,
+    StepEffect.REPEAT_CONCURRENTLY: 1,
     StepEffect.HOLD: 1,
     StepEffect.CRASH_PROCESS: 1,
     StepEffect.TERMINATE: 2,
@@ -78,6 +82,7 @@ _DISCONNECTIONS, _WAITING_COST = (StepEffect.OUTAGE, StepEffect.SILENCE), 1
 _SECOND_EFFECTS = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY)
 # These test how a connection is handled, so they are tried once for each link and kind of step.
 _CONNECTION_EFFECTS = (StepEffect.FRAGMENT_REPLY, *_DISCONNECTIONS)
+_PUT_OR_DELETE = ("PUT ", "DELETE ")
 _DATASTORES = {decoder.name for decoder in DECODERS if decoder.is_datastore}
 _ERROR_SCOPES = {decoder.name: decoder.errors for decoder in DECODERS}
 
@@ -103,6 +108,7 @@ class PlacedFault(Struct, frozen=True):
             **asdict(self.fault.step),
             "effect": self.fault.effect.value,
             **({"error": self.fault.error} if self.fault.error else {}),
+            **({"only_repeatable": True} if self.fault.effect.is_repeat else {}),
             "occurrence": self.fault.occurrence,
             "duration": serialize_duration(self.duration),
         }
@@ -147,13 +153,18 @@ class SweepTargets(Struct, frozen=True):
     Attributes:
         spared: The services that must not crash, each with the reason. That is "" for a stub.
         has_disks: Whether power failures can be injected.
+        repeats_put_and_delete: Whether the checks allow these to take effect twice. Those of
+            built-in workloads do not: a write that recurs after a later one is not linearizable.
     """
 
     spared: Mapping[str, str]
     has_disks: bool
+    repeats_put_and_delete: bool = False
 
 
-def find_sweep_targets(system: ExternalSystem, *, is_simulated: bool) -> SweepTargets:
+def find_sweep_targets(
+    system: ExternalSystem, *, is_simulated: bool, has_custom_operations: bool = False
+) -> SweepTargets:
     """Return which faults a sweep may inject into a system."""
     spared = {}
     for name, nodes in (system.services or {node: (node,) for node in system.nodes}).items():
@@ -162,7 +173,7 @@ def find_sweep_targets(system: ExternalSystem, *, is_simulated: bool) -> SweepTa
             spared[name] = ""
         elif reason := service.capabilities.excluded_faults.get("kill"):
             spared[name] = reason
-    return SweepTargets(spared, is_simulated)
+    return SweepTargets(spared, is_simulated, has_custom_operations)
 
 
 def make_recording_plan(
@@ -271,6 +282,8 @@ def _awaits_retries(event: StepEvent, effect: StepEffect) -> bool:
     Clients do not retry after the workload. A failed read can make a service repeat a whole job, so
     one of its cases watches too. A crash at a read leaves the same state as one at the next write.
     """
+    if effect.is_repeat:
+        return True
     if event.step.sender == CLIENTS or effect is StepEffect.HOLD:
         return False
     return event.kind is StepKind.WRITE or effect is StepEffect.LOSE_REPLY
@@ -296,7 +309,8 @@ def _select_events(
         firsts = [it for it in group if it.repetition == 1] or group
         is_background = group[-1].time > time_limit + QUIET_PERIOD
         cost = _KIND_COSTS[group[0].kind] + _BACKGROUND_COST * is_background
-        yield select(firsts), cost
+        is_repeatable = any(it.is_repeatable for it in group)  # Operations can share a label.
+        yield replace(select(firsts), is_repeatable=is_repeatable), cost
         if group[0].kind is not StepKind.WRITE or is_background:
             continue
         for repetition, ordinal in _ORDINALS.items():
@@ -357,6 +371,8 @@ def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[S
     is_trusted = event.protocol in _DATASTORES  # To keep what it has acknowledged.
     if event.kind is StepKind.WRITE and (is_from_client or not is_trusted):
         effects += [StepEffect.CRASH_AFTER_REPLY] + [StepEffect.POWER_LOSS] * targets.has_disks
+    if _should_repeat(event, targets):
+        effects += [StepEffect.REPEAT, StepEffect.REPEAT_CONCURRENTLY]
     if is_from_client:
         return effects + [StepEffect.LOSE_REPLY] * (event.kind is StepKind.WRITE)
     effects += [StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER]
@@ -365,6 +381,29 @@ def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[S
     effects += [StepEffect.OUTAGE] + [StepEffect.SILENCE] * (sys.platform == "linux")
     effects += [StepEffect.HOLD] * (depth > 1 and event.kind is not StepKind.SETUP)
     return effects + [StepEffect.LONG_HOLD] * (depth > 1 and event.kind is StepKind.WRITE)
+
+
+def _should_repeat(event: StepEvent, targets: SweepTargets) -> bool:
+    is_allowed = targets.repeats_put_and_delete or not event.step.request.startswith(_PUT_OR_DELETE)
+    is_stub = targets.spared.get(event.step.receiver) == ""  # A copy would test only the stub.
+    return event.is_repeatable and is_allowed and not is_stub
+
+
+def describe_unrepeated_writes(events: Sequence[StepEvent], targets: SweepTargets) -> list[str]:
+    """Return notes on the clients' HTTP writes that a sweep does not repeat."""
+    writes = [it for it in events if it.step.sender == CLIENTS and it.kind is StepKind.WRITE]
+    repeated = {it.step.request for it in writes if _should_repeat(it, targets)}
+    labels = sorted({it.step.request for it in writes} - repeated)
+    if not targets.repeats_put_and_delete:
+        note = "PUT and DELETE were not repeated: a built-in workload expects each to apply once"
+        return [note] * any(it.startswith(_PUT_OR_DELETE) for it in labels)
+    if not (posts := [it for it in labels if it.startswith(("POST ", "PATCH "))]):
+        return []
+    subject = f"{posts[0]} and {len(posts) - 1} more were" if posts[1:] else f"{posts[0]} was"
+    return [
+        f"{subject} not repeated: if clients retry a request, as with a webhook, add "
+        '`retry_for: 1m` to it, or `retry_for="1m"` to its Python operation'
+    ]
 
 
 def _place_faults(

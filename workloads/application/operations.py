@@ -37,6 +37,7 @@ from weaklink.harness.contracts.external_system import (
     NodeAddresses,
     ObservationCallback,
 )
+from weaklink.harness.contracts.request_faults import REPEATABLE_REQUEST_HEADER
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail
 from weaklink.harness.properties.response_expectations import check_response, validate_expectation
@@ -51,7 +52,7 @@ from weaklink.workloads.application.login import LoginStep, SessionKeeper
 class RoutedOperations(NamedTuple):
     """The requests of each operation, and the login step, with their `service` filled in."""
 
-    requests: Mapping[str, Sequence[ServiceRequest]]
+    requests: Mapping[str, Sequence[OperationOptions]]
     login: OperationTemplate | None
     headers: Mapping[str, str]  # The workload's defaults, which these requests already have.
 
@@ -63,7 +64,7 @@ def route_operations(system: MultiServiceSystem, options: Mapping[str, Any]) -> 
         OptionErrors: With paths relative to the workload.
     """
     templates, login = parse_custom_operations(options), parse_login(options)
-    requests: dict[str, Sequence[ServiceRequest]] = {}
+    requests: dict[str, Sequence[OperationOptions]] = {}
     errors: list[OptionError] = []
     headers: Mapping[str, str] = {}
     if templates:
@@ -94,7 +95,8 @@ def _route_template(
             validate_expectation(request)
         known_names += request.capture
     raise_errors(errors)
-    return tuple(add_default_headers(request, headers) for request in resolved)
+    marked = {**headers, REPEATABLE_REQUEST_HEADER: "true"}
+    return tuple(add_default_headers(it, marked if it.retry_for else headers) for it in resolved)
 
 
 class OperationClients:
@@ -103,13 +105,18 @@ class OperationClients:
     def __init__(
         self,
         system: MultiServiceSystem,
-        requests: Mapping[str, Sequence[ServiceRequest]],
+        requests: Mapping[str, Sequence[OperationOptions]],
         login: LoginStep,
     ) -> None:
         self._system, self._requests, self._login = system, requests, login
+        timeout = system.client_settings.timeout
         self.client_settings = ClientSettings(
             read_operations=frozenset(),  # Even a GET may write.
-            timeout=system.client_settings.timeout,
+            timeout=timeout,
+            operation_timeouts={
+                name: timeout + sum(it.retry_for + timeout for it in listed if it.retry_for)
+                for name, listed in requests.items()
+            },
         )
 
     async def open_client(

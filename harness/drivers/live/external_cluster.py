@@ -152,6 +152,7 @@ class ExternalCluster(LiveCluster):
         self._step_origins: dict[str, StepOrigin] = {}
         self._killed_senders: dict[str, NodeId] = {}  # While their faults are active.
         self._step_reached = asyncio.Event()  # Set while a step fault waits for the nemesis.
+        self._step_skip_reasons: dict[str, str] = {}  # By trigger.
         self._bypass_monitor: BypassMonitor | None = None
         self._monitored_starts: list[ClusterMember] = []
         self._damaged_exits: dict[NodeId, RunNote] = {}  # The first of each node.
@@ -274,6 +275,7 @@ class ExternalCluster(LiveCluster):
             report = replace(report, origin=None, is_from_child=is_from_child)
         if isinstance(report, StepReached):
             self._step_reached.set()
+            self._step_skip_reasons[report.tag] = report.skip_reason
             self._step_origins[report.tag] = report.origin
             self.roles.on_observation(report.to_op(self._step_faults[report.tag]))
             if callback := self._step_callbacks.pop(report.tag, None):
@@ -296,6 +298,8 @@ class ExternalCluster(LiveCluster):
     def _mark_step_fault(self, action: MarkStepFault) -> ActionResult:
         tag, evidence = action.fault.trigger, {}
         self._step_reached.clear()
+        if action.is_active and (reason := self._step_skip_reasons.get(tag)):
+            return ActionResult(False, reason)
         if not action.is_active or action.fault.effect.is_crash:  # The node is already down.
             evidence = self.network.interception.remove_rule(tag)
         if action.is_active:

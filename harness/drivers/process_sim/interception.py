@@ -8,6 +8,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.drivers.process_sim.host import SimulatorCore
 from weaklink.harness.drivers.process_sim.tcp import TcpEndpoint, TcpTransport, make_reset
 from weaklink.harness.injection.interceptor import Forwarding, Interceptor
+from weaklink.harness.injection.repetition import RequestCopy
 from weaklink.harness.injection.step_tracker import StepTracker
 
 MIN_CREDIT_BYTES = 1 << 15
@@ -23,8 +24,10 @@ class InterceptedEndpoints:
         simulator: SimulatorCore,
         tcp: TcpTransport,
         random: Callable[[], float],
+        send_copy: Callable[[TcpEndpoint, RequestCopy], Callable[[], None]],
     ) -> None:
         self._client, self._simulator, self._tcp, self.random = client, simulator, tcp, random
+        self._send_copy = send_copy
         self.interceptor = Interceptor((client.host.name, client.peer.host.name), tracker, self)
         self._absorbed = {client: 0, client.peer: 0}  # Bytes that were sent, but not forwarded.
 
@@ -62,6 +65,9 @@ class InterceptedEndpoints:
                 self._tcp.inject_reset(client)
         elif output.reset_client:
             send_to(client, make_reset(client))
+
+    def send_copy(self, copy: RequestCopy) -> Callable[[], None]:
+        return self._send_copy(self._client, copy)
 
     def call_later(self, delay: Nanos, callback: Callable[[], None]) -> None:
         self._simulator.call_at(self._simulator.now + delay, callback)

@@ -34,7 +34,9 @@ from weaklink.harness.injection.link_rules import (
 )
 
 if TYPE_CHECKING:
+    from weaklink.harness.drivers.process_sim.host import GuestMessage
     from weaklink.harness.drivers.process_sim.interception import InterceptedEndpoints
+    from weaklink.harness.injection.repetition import RequestCopy
     from weaklink.harness.injection.step_tracker import StepTracker
 
 LOOPBACK = "127.0.0.1"
@@ -47,6 +49,7 @@ WINDOW_UPDATE_BYTES = 1 << 16  # The sender is notified after this many bytes ha
 EPHEMERAL_PORTS = range(32768, 61000)
 FIRST_ALIAS_PORT = EPHEMERAL_PORTS.stop
 STREAM, DATAGRAM = "stream", "datagram"
+SIMULATOR_PID = -1  # Holds the connections on which requests are repeated.
 
 
 class SocketNetwork(LinkFaults):
@@ -73,6 +76,7 @@ class SocketNetwork(LinkFaults):
         self._intercepted: dict[TcpEndpoint, InterceptedEndpoints] = {}
         self._reencrypted: set[int] = set()  # The endpoints whose data an interceptor encrypts.
         self._aliased_ports: dict[int, int] = {}  # By alias.
+        self._last_copy_id = 0  # Processes choose positive endpoint IDs.
         self.tcp = TcpTransport(simulator, scheduler, self)
         self.connected_hosts: set[str] = set()  # Those that have connected to another host.
         self.handlers: dict[str, Callable[..., Any]] = {
@@ -172,7 +176,7 @@ class SocketNetwork(LinkFaults):
 
         random = self._fault_random(client.host, client.peer.host)
         self._intercepted[client] = self._intercepted[client.peer] = InterceptedEndpoints(
-            client, tracker, self._simulator, self.tcp, random
+            client, tracker, self._simulator, self.tcp, random, self._send_copy
         )
 
     def mask_ciphertext(self, events: Sequence[Any]) -> list[Any]:
@@ -184,6 +188,38 @@ class SocketNetwork(LinkFaults):
             for it in events
         ]
 
+    def _send_copy(self, original: TcpEndpoint, copy: RequestCopy) -> Callable[[], None]:
+        """Implement `RepetitionPort.send_copy` with a connection that no process holds."""
+        self._last_copy_id -= 2
+        local = original.address[0], self._allocate_host_port(original.host)
+        client = TcpEndpoint(self._last_copy_id, original.host, local)
+        server = TcpEndpoint(client.endpoint_id ^ 1, original.peer.host, original.peer.address)
+        if original.endpoint_id in self._reencrypted:
+            self._reencrypted.add(server.endpoint_id)
+
+        def on_event(event: GuestMessage) -> None:
+            if not client.holders:
+                return
+            if event[0] == "open":
+                self.tcp.send_to(server, ("data", server.endpoint_id, copy.on_connect()))
+            elif event[0] == "data":
+                self.tcp.send_to(server, ("taken", server.endpoint_id, len(event[2])))
+                if (data := copy.on_data(event[2])) and client.holders:
+                    self.tcp.send_to(server, ("data", server.endpoint_id, data))
+            elif event[0] in ("over", "fail"):
+                copy.on_data(b"")
+
+        def close() -> None:
+            if client.holders:
+                client.holders.clear()
+                client.is_write_closed = True
+                self.tcp.send_to(server, ("over", server.endpoint_id, True))
+                self._discard_if_unused(client)
+
+        client.on_event = on_event
+        self._open_connection(client, server, SIMULATOR_PID)
+        return close
+
     def _set_call_site(self, process: GuestProcess, endpoint_id: int, site: str) -> None:
         """Record the line of code that sends the next data from one end of a connection."""
         endpoint = self._endpoints[endpoint_id]
@@ -193,6 +229,9 @@ class SocketNetwork(LinkFaults):
     # Ports
 
     def _allocate_port(self, process: GuestProcess) -> int:
+        return self._allocate_host_port(process.host)
+
+    def _allocate_host_port(self, host: VirtualHost) -> int:
         """Allocate an ephemeral port. It is unique across hosts, so 127.0.0.1 can route to it."""
         while True:
             self._last_ephemeral_port = (
@@ -202,9 +241,9 @@ class SocketNetwork(LinkFaults):
             )
             if (
                 self._last_ephemeral_port not in self.loopback_routes
-                and (STREAM, self._last_ephemeral_port) not in process.host.ports
+                and (STREAM, self._last_ephemeral_port) not in host.ports
             ):
-                self._ephemeral_routes[self._last_ephemeral_port] = process.host
+                self._ephemeral_routes[self._last_ephemeral_port] = host
                 return self._last_ephemeral_port
 
     def find_port_owner(self, port: int) -> str | None:
@@ -287,12 +326,15 @@ class SocketNetwork(LinkFaults):
             TcpEndpoint(endpoint_id, process.host, tuple(local)),
             TcpEndpoint(endpoint_id ^ 1, target_host, (address, port)),
         )
-        client.peer, server.peer = server, client
-        client.is_client = True
+        self._open_connection(client, server, process.sim_pid)
         is_exempt = target_host is process.host or (process.host.name == CLIENTS and not is_alias)
         if self.steps is not None and not is_exempt:
             self._intercept(client, self.steps)
-        client.holders.add(process.sim_pid)
+
+    def _open_connection(self, client: TcpEndpoint, server: TcpEndpoint, holder: int) -> None:
+        client.peer, server.peer = server, client
+        client.is_client = True
+        client.holders.add(holder)
         self._endpoints[client.endpoint_id], self._endpoints[server.endpoint_id] = client, server
         delay, is_lost = self.choose_transit(server)
         self._simulator.call_at(self._simulator.now + delay, self._on_syn, client, 0, is_lost)

@@ -17,7 +17,7 @@ from __future__ import annotations
 import errno
 import socket
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
@@ -99,6 +99,7 @@ class TcpEndpoint:
         self.listener: BoundPort | None = None  # The port that accepted the connection.
         self.is_client = False
         self.is_silenced = False  # Whether all packets to it are lost.
+        self.on_event: Callable[[GuestMessage], None] | None = None  # If the simulator holds it.
 
     @property
     def is_orphan(self) -> bool:
@@ -183,6 +184,9 @@ class TcpTransport:
         if endpoint.awaits_accept or not endpoint.received:
             return
         events, endpoint.received = endpoint.received, []
+        if endpoint.on_event:
+            for event in events:
+                endpoint.on_event(event)
         for sim_pid in sorted(endpoint.holders):
             if process := self._simulator.processes.get(sim_pid):
                 self._simulator.deliver(process, events)

@@ -38,6 +38,8 @@ def post(cluster: Cluster, path: str) -> str:
         ({"effect": "crash-after"}, "/child", "no response", 1, 1),
         ({"effect": "terminate", "grace_period": "1m"}, "/inline", "0", 1, 1),
         ({"effect": "error", "error": 429}, "/inline", "no response", 0, 0),
+        ({"effect": "repeat"}, "/inline", "0", 2, 0),
+        ({"effect": "repeat-concurrently"}, "/inline", "0", 2, 0),
         ({"effect": "hold", "duration": "50ms"}, "/inline", "0", 1, 0),
     ],
 )

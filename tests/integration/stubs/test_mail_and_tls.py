@@ -98,6 +98,16 @@ def test_step_fault_applies_inside_tls(tmp_path: Path, stub: str, driver: str) -
     assert read_results(tmp_path, "node.log").count(b"cannot notify") == 1
 
 
+@pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.parametrize("effect", ["repeat", "repeat-concurrently"])
+def test_request_is_repeated_inside_tls(tmp_path: Path, effect: str, driver: str) -> None:
+    nemesis = lose_reply("https") | {"effect": effect, "duration": "3s"}
+    result = run(write_plan(tmp_path, make_services("https"), driver, nemesis=nemesis))
+
+    assert result.exit_code == 1, result
+    assert b"cannot notify" not in read_results(tmp_path, "node.log")
+
+
 @pytest.mark.parametrize("nemesis", [[], lose_reply("https")], ids=["direct", "intercepted"])
 def test_simulation_with_tls_is_deterministic(tmp_path: Path, nemesis: Any) -> None:
     plan = write_plan(tmp_path, make_services("https"), nemesis=nemesis)

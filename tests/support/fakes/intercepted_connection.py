@@ -9,6 +9,7 @@ from typing import Any
 from weaklink.harness.contracts.nemesis import DisruptRequests
 from weaklink.harness.contracts.steps import StepEffect
 from weaklink.harness.injection.interceptor import Forwarding, Interceptor
+from weaklink.harness.injection.repetition import RequestCopy
 from weaklink.harness.injection.step_tracker import StepTracker
 
 
@@ -20,6 +21,8 @@ class FakeConnection:
         self.affected: list[Any] = []
         self.faults = StepTracker({}, self.affected.append)
         self.random = Random(0).random
+        self.copies: list[RequestCopy] = []
+        self.open_copies: set[RequestCopy] = set()
         self.timers: list[tuple[int, Callable[[], object]]] = []
         self.interceptor = Interceptor(self.link, self.faults, self)
         self.received = Forwarding()
@@ -35,6 +38,11 @@ class FakeConnection:
 
     def call_later(self, delay: int, callback: Callable[[], object]) -> None:
         self.timers.append((delay, callback))
+
+    def send_copy(self, copy: RequestCopy) -> Callable[[], None]:
+        self.copies.append(copy)
+        self.open_copies.add(copy)
+        return lambda: self.open_copies.discard(copy)
 
     def run_timers(self) -> Forwarding:
         """Return what the two ends receive as time passes."""

@@ -127,6 +127,7 @@ class OperationMark(Struct, frozen=True):
     min_ok_ops: int | None
     timeout: Nanos | None
     strict: bool
+    retry_for: Nanos
 
 
 class PropertyMark(Struct, frozen=True):
@@ -149,6 +150,7 @@ def operation(
     min_ok_ops: int | None = None,
     timeout: str | None = None,
     strict: bool = False,
+    retry_for: str | None = None,
 ) -> Callable[[F], F]: ...
 def operation(
     function: Any = None,
@@ -159,6 +161,7 @@ def operation(
     min_ok_ops: int | None = None,
     timeout: str | None = None,
     strict: bool = False,
+    retry_for: str | None = None,
 ) -> Any:
     """Mark a method of a `User` as an operation.
 
@@ -173,6 +176,8 @@ def operation(
         min_ok_ops: How often it must succeed. By default, the plan's `thresholds.min_ok_ops`, or 1.
         timeout: Its time limit, such as "10s". By default, the system's `timeout`.
         strict: Whether its assertions must hold even if a fault made one of its requests fail.
+        retry_for: How long `self.http` keeps sending a request again after a transient error or a
+            lost response, such as "1m". A sweep also repeats the operation's writes.
 
     Returns:
         The method, or a decorator for it.
@@ -186,7 +191,8 @@ def operation(
     if min_ok_ops is not None and (not isinstance(min_ok_ops, int) or min_ok_ops < 0):
         raise ValueError(f"min_ok_ops: expected 0 or a positive integer, got {min_ok_ops!r}")
     limit = None if timeout is None else _parse_period("timeout", timeout)
-    mark = OperationMark(weight, bool(read_only), min_ok_ops, limit, bool(strict))
+    period = 0 if retry_for is None else _parse_period("retry_for", retry_for)
+    mark = OperationMark(weight, bool(read_only), min_ok_ops, limit, bool(strict), period)
     return _apply_mark(function, "operation(weight=3)", mark)
 
 

@@ -97,7 +97,8 @@ class UserClientFactory:
 
     def get_timeout_s(self, name: str) -> float:
         """Return the time limit of an operation, in seconds."""
-        return (self.operations[name].timeout or self._timeout) / SECOND
+        operation = self.operations[name]
+        return ((operation.timeout or self._timeout) + operation.retry_for) / SECOND
 
     async def open(self, urls: ServiceUrls) -> UserClient:
         """Start a user. Users start one at a time, so that their set-up steps cannot conflict.
@@ -192,7 +193,12 @@ class UserClient:
         assert session is not None
         if op.index != self._last_index:
             self._last_index, self._unique_numbers = op.index, []
-        activity = Activity(timeout_s, self._unique_numbers, is_operation=True)
+        activity = Activity(
+            timeout_s,
+            self._unique_numbers,
+            is_operation=True,
+            retry_for_s=operation.retry_for / SECOND,
+        )
         inputs = {
             name: OperationRecord(deepcopy(extract_input(op.value, name)), OK)
             for name in operation.inputs

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.client.request_outcome import RequestOutcome, is_served_status
 from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
-from weaklink.harness.history.op import OK
+from weaklink.harness.history.op import INFO, OK
 from weaklink.workloads.application.users.assertions import is_instrumented
 from weaklink.workloads.application.users.http_tracking import RequestLog
 from weaklink.workloads.application.users.session import CallResult
@@ -43,6 +43,12 @@ def relate_assertion_to_errors(
         later = [*zip(exchanges, outcomes, strict=True)][index + 1 :]
         is_repeated = any(it.identity == exchange.identity and end.type == OK for it, end in later)
         if error.is_served or (is_repeated and error.needs_login):
+            continue
+        if exchange.is_resent:
+            # Unless another request followed, the assertion is about the response to a duplicate.
+            has_moved_on = is_repeated and exchanges[-1].request is not exchange.request
+            if exchange.is_write and error.type == INFO and not has_moved_on:
+                handled.append(False)
             continue
         # If the repetition is the last request, the assertion may compare the two responses.
         is_retried_write = is_repeated and exchange.is_write

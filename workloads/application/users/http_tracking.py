@@ -54,6 +54,7 @@ class HttpExchange:
     Attributes:
         is_accepted: Whether the user has declared that the response is a success.
         is_asserted: Whether an `assert` held after the response, and before the next request.
+        is_resent: Whether `retry_for` sent the request again, unknown to the user's code.
     """
 
     def __init__(self, request: httpx.Request, login_paths: Collection[str] = ()) -> None:
@@ -61,7 +62,7 @@ class HttpExchange:
         self._thread = threading.current_thread()
         self.response: httpx.Response | None = None
         self.error: Exception | None = None
-        self.is_accepted = self.is_asserted = False
+        self.is_accepted = self.is_asserted = self.is_resent = False
 
     @property
     def is_write(self) -> bool:

@@ -151,7 +151,7 @@ def describe_operations(user_class: type[User]) -> tuple[PythonOperation, ...]:
         assert isinstance(mark, OperationMark)
         inputs = tuple(_list_required_parameters(method)[1:])
         settings = mark.weight, mark.read_only, mark.min_ok_ops, mark.timeout
-        operations.append(PythonOperation(name, *settings, inputs, mark.strict))
+        operations.append(PythonOperation(name, *settings, inputs, mark.strict, mark.retry_for))
     if all(operation.inputs for operation in operations):
         problem = "every operation takes another operation as a parameter, so none can run first"
         raise _definition_error(user_class, problem)

@@ -23,6 +23,7 @@ from weaklink.harness.client.request_outcome import (
     combine_outcomes,
     may_be_truncated,
 )
+from weaklink.harness.client.retries import find_indeterminate_attempt
 from weaklink.harness.history.op import FAIL, INFO, OK
 from weaklink.harness.history.operation_report import SUSPECTED_ERROR
 from weaklink.harness.properties.python_declarations import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
@@ -62,6 +63,10 @@ def classify_operation(
     """
     outcomes = requests.list_outcomes()
     outcome = combine_outcomes(outcomes)
+    if (error or outcome.type != OK) and not (assertion or is_read_only):
+        resent = (it.classify() for it in requests.exchanges[:] if it.is_resent)
+        if unresolved := find_indeterminate_attempt(resent):
+            return replace(unresolved, needs_login=outcome.needs_login)
     if isinstance(error, Rejected | Indeterminate):
         return _apply_declaration(error, outcome)
     if outcome.type == OK and error is None:

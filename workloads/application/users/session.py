@@ -29,6 +29,8 @@ from weaklink.harness.base.request_trace import trace_http_request, trace_http_r
 from weaklink.harness.base.tls_contexts import get_client_context
 from weaklink.harness.client.http_session import AnyOriginPolicy
 from weaklink.harness.client.request_outcome import SAFE_METHODS, is_served_status
+from weaklink.harness.client.retries import RETRY_INTERVAL_S, should_retry
+from weaklink.harness.contracts.request_faults import REPEATABLE_REQUEST_HEADER
 from weaklink.harness.history.node_state import NodeId
 from weaklink.workloads.application.users.api import ApiMisuseError, User
 from weaklink.workloads.application.users.assertions import (
@@ -106,6 +108,7 @@ class Activity:
         timeout_s: The time limit, in seconds.
         unique_numbers: The numbers that `User.unique` returns first. New ones are appended.
         is_operation: Whether the call may record fields.
+        retry_for_s: For how much of `timeout_s` requests are retried. The rest limits each attempt.
 
     Attributes:
         status_checks: How many assertions held that only test the status of the call's own write.
@@ -118,7 +121,9 @@ class Activity:
         unique_numbers: list[int] | None = None,
         *,
         is_operation: bool = False,
+        retry_for_s: float = 0,
     ) -> None:
+        self.retry_for_s, self.retry_deadline = retry_for_s, time.monotonic() + retry_for_s
         self.timeout_s, self.deadline = timeout_s, time.monotonic() + timeout_s
         self.unique_numbers = [] if unique_numbers is None else unique_numbers
         self.unique_count = self.status_checks = self.result_checks = 0
@@ -204,8 +209,30 @@ class _TrackingTransport(httpx.HTTPTransport):
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
         activity = self._session.activity
-        exchange = activity.begin_request(request, self._session.login_paths)
-        remaining_s = max(0.001, activity.deadline - time.monotonic())
+        if not activity.retry_for_s:
+            return self._send(activity, activity.begin_request(request, self._session.login_paths))
+        request.headers[REPEATABLE_REQUEST_HEADER] = "true"
+        request.read()  # A streamed body could be sent only once.
+        while True:
+            exchange = activity.begin_request(request, self._session.login_paths)
+            try:
+                response = self._send(activity, exchange)
+                if not should_retry(
+                    exchange.classify(), activity.retry_deadline - time.monotonic()
+                ):
+                    return response
+                response.close()
+            except httpx.TransportError:
+                if not should_retry(
+                    exchange.classify(), activity.retry_deadline - time.monotonic()
+                ):
+                    raise
+            exchange.is_resent = True
+            time.sleep(RETRY_INTERVAL_S)
+
+    def _send(self, activity: Activity, exchange: HttpExchange) -> httpx.Response:
+        request, attempt_s = exchange.request, activity.timeout_s - activity.retry_for_s
+        remaining_s = max(0.001, min(attempt_s, activity.deadline - time.monotonic()))
         timeouts = {
             phase: min(limit or self._request_timeout_s, remaining_s)
             for phase, limit in request.extensions.get("timeout", {}).items()

@@ -18,11 +18,13 @@ from weaklink.harness.history.node_state import NodeId
 
 if TYPE_CHECKING:
     from weaklink.harness.injection.interceptor import Forwarding
+    from weaklink.harness.injection.repetition import RequestCopy
     from weaklink.harness.injection.step_tracker import StepTracker
 
 CHUNK_BYTES, MAX_HELD_BYTES = 1 << 16, 1 << 22
 RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # The value of SO_LINGER.
 IP_MINTTL, MAX_TTL = 21, 255
+CopySender = Callable[["RequestCopy"], Callable[[], object]]  # As `RepetitionPort.send_copy`.
 
 
 def reset_connection(writer: asyncio.StreamWriter) -> None:
@@ -74,10 +76,11 @@ class InterceptedConnection:
         writers: Sequence[asyncio.StreamWriter],
         tracker: StepTracker,
         random: Callable[[], float],
+        send_copy: CopySender,
     ) -> None:
         from weaklink.harness.injection.interceptor import Interceptor
 
-        self.random = random
+        self.random, self._send_copy = random, send_copy
         self.to_server, self.to_client = InterceptedStream(), InterceptedStream()
         self._interceptor = Interceptor(link, tracker, self)
         self._has_output = asyncio.Event()
@@ -122,6 +125,9 @@ class InterceptedConnection:
         if output.reset_server:
             reset_connection(self._writers[1])
 
+    def send_copy(self, copy: RequestCopy) -> Callable[[], object]:
+        return self._send_copy(copy)
+
     def call_later(self, delay: Nanos, callback: Callable[[], None]) -> None:
         asyncio.get_running_loop().call_later(delay / SECOND, callback)
 
@@ -142,10 +148,13 @@ class RelayInterception:
         link: DirectedLink,
         writers: Sequence[asyncio.StreamWriter],
         random: Callable[[], float],
+        send_copy: CopySender,
     ) -> InterceptedConnection | None:
         """Return the state of a new connection on `link`, or None if nothing is intercepted."""
         return (
-            InterceptedConnection(link, writers, self._tracker, random) if self._tracker else None
+            InterceptedConnection(link, writers, self._tracker, random, send_copy)
+            if self._tracker
+            else None
         )
 
     def open(

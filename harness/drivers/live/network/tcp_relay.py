@@ -6,7 +6,9 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import Callable, Collection, Coroutine, Sequence
+from functools import partial
 from random import Random
+from typing import TYPE_CHECKING
 
 from weaklink.harness.contracts.nemesis import (
     DirectedLink,
@@ -21,6 +23,9 @@ from weaklink.harness.drivers.live.network.relay_interception import (
     reset_connection,
 )
 from weaklink.harness.history.node_state import NodeId
+
+if TYPE_CHECKING:
+    from weaklink.harness.injection.repetition import RequestCopy
 
 LISTEN_BACKLOG = 128
 
@@ -162,9 +167,29 @@ class RelayGroup:
 
     def _start_forwarding(self, link: DirectedLink, target: Address, sock: socket.socket) -> None:
         """Forward an accepted connection to `target` in a background task."""
-        task = asyncio.create_task(self._forward_connection(link, target, sock))
+        self._start_task(self._forward_connection(link, target, sock))
+
+    def _start_task(self, coroutine: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
+
+    def _start_copy(
+        self, link: DirectedLink, target: Address, copy: RequestCopy
+    ) -> Callable[[], object]:
+        return self._start_task(self._send_copy(link, target, copy)).cancel
+
+    async def _send_copy(self, link: DirectedLink, target: Address, copy: RequestCopy) -> None:
+        with contextlib.suppress(OSError):
+            await self._wait_until_healed(link)
+            reader, writer = await self._connect(link, target)
+            with contextlib.closing(writer):
+                self.sources[writer.get_extra_info("sockname")[1]] = link[0]
+                writer.write(copy.on_connect())
+                while data := await reader.read(CHUNK_BYTES):
+                    _write_if_open(writer, copy.on_data(data) or b"")
+        copy.on_data(b"")
 
     async def _forward_connection(
         self, link: DirectedLink, target: Address, sock: socket.socket
@@ -178,7 +203,7 @@ class RelayGroup:
                 self.sources[upstream_writer.get_extra_info("sockname")[1]] = link[0]
                 try:
                     await self._forward_streams(
-                        link, (reader, writer), (upstream_reader, upstream_writer)
+                        link, target, (reader, writer), (upstream_reader, upstream_writer)
                     )
                 finally:
                     upstream_writer.transport.abort()
@@ -191,13 +216,18 @@ class RelayGroup:
         """Connect to `target` on behalf of the link's source, or raise OSError."""
         return await asyncio.open_connection(*target)
 
-    async def _forward_streams(self, link: DirectedLink, client: Streams, server: Streams) -> None:
+    async def _forward_streams(
+        self, link: DirectedLink, target: Address, client: Streams, server: Streams
+    ) -> None:
         """Forward both directions of a connection, until both have ended or one fails."""
         from_client: asyncio.StreamReader | InterceptedStream = client[0]
         from_server: asyncio.StreamReader | InterceptedStream = server[0]
         pumps = []
         writers = client[1], server[1]
-        if connection := self.interception.create_connection(link, writers, self._rng.random):
+        send_copy = partial(self._start_copy, link, target)
+        if connection := self.interception.create_connection(
+            link, writers, self._rng.random, send_copy
+        ):
             pumps += [
                 connection.read(client[0], is_from_client=True),
                 connection.read(server[0], is_from_client=False),

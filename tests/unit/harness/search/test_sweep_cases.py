@@ -17,7 +17,7 @@ from weaklink.harness.contracts.steps import (
 )
 from weaklink.harness.injection.step_tracker import StepOccurrence, StepTracker
 from weaklink.harness.protocols.decoder import Request
-from weaklink.harness.search.sweep_cases import SweepTargets, list_cases
+from weaklink.harness.search.sweep_cases import SweepTargets, describe_unrepeated_writes, list_cases
 
 
 def list_crashes(operations: Iterable[list[str]]) -> list[tuple[str, int, str]]:
@@ -111,3 +111,30 @@ def test_connection_is_lost_first_where_a_worker_waits_and_once_per_kind(waiting
     faults = [case.faults[0].fault for case in cases]
     outages = [it.step.request for it in faults if it.effect is StepEffect.OUTAGE]
     assert outages == [waiting, "INCR a", "GET c"]
+
+
+@pytest.mark.parametrize(
+    ("label", "repeatable", "targets", "is_repeated"),
+    [
+        ("POST /a", [], SweepTargets({}, False, repeats_put_and_delete=True), False),
+        ("POST /a", [3, 7], SweepTargets({}, False, repeats_put_and_delete=True), True),
+        ("POST /a", [2], SweepTargets({"api": ""}, False, repeats_put_and_delete=True), False),
+        ("PUT /a", [2], SweepTargets({}, False, repeats_put_and_delete=True), True),
+        ("PUT /a", [2], SweepTargets({}, False), False),
+    ],
+)
+def test_write_is_either_repeated_or_noted(
+    label: str, repeatable: list[int], targets: SweepTargets, is_repeated: bool
+) -> None:
+    reports: list[object] = []
+    tracker = StepTracker({}, reports.append)
+    tracker.start_recording([])
+    for number in range(1, 9):
+        request = Request(label, StepKind.WRITE, is_repeatable=number in repeatable)
+        tracker.observe(StepOccurrence(("clients", "api"), request, ""), lambda: 0)
+    events = [it for it in reports if isinstance(it, StepEvent)]
+
+    faults = [case.faults[0] for case in list_cases(events, targets, SECOND, depth=1)]
+    specs = [it.to_spec().options for it in faults if it.fault.effect.is_repeat]
+    assert [it["only_repeatable"] for it in specs] == [True, True] * is_repeated
+    assert bool(describe_unrepeated_writes(events, targets)) != is_repeated
