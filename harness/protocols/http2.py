@@ -42,6 +42,7 @@ _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _DATA, _HEADERS, _RST_STREAM, _SETTINGS, _PUSH_PROMISE = 0, 1, 3, 4, 5
 _WINDOW_UPDATE, _CONTINUATION = 8, 9
 _END_STREAM, _ACK, _END_HEADERS, _PADDED, _PRIORITY = 0x1, 0x1, 0x4, 0x8, 0x20
+_NO_ERROR = bytes(4)
 _FRAME_HEADER = struct.Struct("!IBI")  # The length shares the first field with the type.
 _MAX_PAYLOAD_BYTES = 1 << 14  # Every peer accepts this much.
 _HEADER_TABLE_SIZE_SETTING, _DEFAULT_HEADER_TABLE_BYTES, _MAX_HEADER_TABLE_BYTES = 1, 4096, 1 << 24
@@ -96,7 +97,7 @@ class Http2Decoder(Decoder):
         self._last_stream_id = self._unacknowledged_settings = 0
         self._unanswered: dict[int, Request] = {}
         self._answered: dict[int, Request] = {}
-        self._rejected: dict[int, bool] = {}  # Whether the client may continue to send.
+        self._rejected: dict[int, _InjectedFrame | None] = {}  # With the response, until it is due.
         self._unsent: list[_InjectedFrame] = []
 
     @staticmethod
@@ -165,9 +166,9 @@ class Http2Decoder(Decoder):
             self.observer.on_reply_end(request)
 
     def _reject(self, frame: _Frame, error: str) -> None:
-        """Respond at once, since a streaming client may wait for that before it sends more.
+        """Respond after a body of known length, since many clients do not expect it earlier.
 
-        A gRPC server also resets the stream. Some other clients would take that for a failure.
+        A streaming client may wait for the response, so it gets it at once, followed by a reset.
         """
         stream_id, is_grpc = frame.stream_id, error in _GRPC_ERRORS
         status = 200 if is_grpc else int(error)
@@ -177,19 +178,29 @@ class Http2Decoder(Decoder):
             **make_injected_headers(status, is_for_client=self.observer.is_from_clients),
         }
         block = _encode_literals((name.encode(), value.encode()) for name, value in headers.items())
-        self._rejected[stream_id] = not is_grpc
-        self._send_to_client(_InjectedFrame(_HEADERS, _END_HEADERS | _END_STREAM, stream_id, block))
-        if is_grpc and not frame.ends_stream:
-            self._send_to_client(_InjectedFrame(_RST_STREAM, 0, stream_id, bytes(4)))  # NO_ERROR
+        response = _InjectedFrame(_HEADERS, _END_HEADERS | _END_STREAM, stream_id, block)
+        names = dict(frame.fields)
+        if frame.ends_stream or (b"content-length" in names and b"expect" not in names):
+            self._rejected[stream_id] = response
+        else:
+            self._rejected[stream_id] = None
+            self._send_to_client(response, _InjectedFrame(_RST_STREAM, 0, stream_id, _NO_ERROR))
+
+    def _discard_client_frame(self, frame: _Frame) -> None:
+        self.client.drop(frame.size)
+        response = self._rejected[frame.stream_id]
+        if frame.type == _DATA and frame.size > _FRAME_HEADER.size:
+            credit = (frame.size - _FRAME_HEADER.size).to_bytes(4)
+            self._send_to_client(_InjectedFrame(_WINDOW_UPDATE, 0, 0, credit))
+            if response and not frame.ends_stream:
+                self._send_to_client(_InjectedFrame(_WINDOW_UPDATE, 0, frame.stream_id, credit))
+        if response and frame.ends_stream:
+            self._rejected[frame.stream_id] = None
+            self._send_to_client(response)
 
     def _pass_client_frame(self, frame: _Frame) -> None:
         if frame.stream_id in self._rejected:
-            self.client.drop(frame.size)
-            if frame.type == _DATA and frame.size > _FRAME_HEADER.size:
-                credit = (frame.size - _FRAME_HEADER.size).to_bytes(4)
-                self._send_to_client(_InjectedFrame(_WINDOW_UPDATE, 0, 0, credit))
-                if self._rejected[frame.stream_id] and not frame.ends_stream:
-                    self._send_to_client(_InjectedFrame(_WINDOW_UPDATE, 0, frame.stream_id, credit))
+            self._discard_client_frame(frame)
         elif self._rejected and frame.type == _HEADERS:
             self.client.drop(frame.size)
             self.client.inject(_encode_without_table(frame))

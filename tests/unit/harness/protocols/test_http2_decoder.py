@@ -94,6 +94,18 @@ def test_injected_errors_keep_tables_and_windows_consistent(seed: int, table_siz
     assert peers.server.outbound_flow_control_window == peers.client.inbound_flow_control_window
 
 
+def test_injected_response_waits_for_an_upload_but_not_for_a_stream() -> None:
+    peers = Peers(Random(0))
+    upload, _ = peers.open("/fail/503", ("content-length", "1"))
+    stream, _ = peers.open("/fail/503")
+    peers.transfer_all()
+    assert [*peers.find_headers(events.ResponseReceived)] == [stream]
+    peers.client.send_data(upload, b"x", end_stream=True)
+    peers.transfer_all()
+    assert [*peers.find_headers(events.ResponseReceived)] == [stream, upload]
+    assert [it.stream_id for it in peers.received if isinstance(it, events.StreamReset)] == [stream]
+
+
 def test_headers_larger_than_a_frame_arrive_after_an_injected_error() -> None:
     peers = Peers(Random(0))
     peers.open("/fail/503")
