@@ -9,7 +9,6 @@ See https://www.postgresql.org/docs/current/protocol-flow.html.
 
 from __future__ import annotations
 
-import functools
 import re
 import struct
 from collections import deque
@@ -46,7 +45,6 @@ _HEADER, _NUMERIC_HEADER = struct.Struct("!cI"), struct.Struct("!BI")
 _VERSION_3, _CANCEL_REQUEST = b"\0\3\0", b"\x04\xd2\x16\x2e"
 _ENCRYPTION_REQUESTS = (b"\x04\xd2\x16\x2f", b"\x04\xd2\x16\x30")
 _MAX_NAME_BYTES = 63  # The server ignores the rest of a statement's or portal's name.
-_MANY_ROWS_BYTES = 8192
 _MALFORMED = "a PostgreSQL message is malformed"
 # A function that returns a table's row, such as the next job, returns only NULLs if there is none.
 _NULL_ROW = re.compile(rb"..(?:\xff{4}){2,}+", re.DOTALL)
@@ -433,9 +431,6 @@ def _read_messages(stream: Stream, handlers: Mapping[bytes, _Handler | None]) ->
 
 def _skip_rows(buffer: bytearray, start: int) -> int:
     """Return the end of the consecutive rows at `start`, which may be beyond the buffer."""
-    if len(buffer) - start >= _MANY_ROWS_BYTES:
-        rows = _compile_short_rows(buffer[start + 4] // 16 * 16 + 8).match(buffer, start)
-        start = rows.end() if rows else start
     unpack, row_type = _NUMERIC_HEADER.unpack_from, ord("D")
     try:
         while True:
@@ -445,14 +440,6 @@ def _skip_rows(buffer: bytearray, start: int) -> int:
             start += length + 1
     except struct.error:
         return start
-
-
-@functools.cache
-def _compile_short_rows(typical_length: int) -> re.Pattern[bytes]:
-    """Return a pattern that skips rows of similar lengths faster than a loop does."""
-    lengths = sorted(range(4, 256), key=lambda length: abs(length - typical_length))
-    rows = b"|".join(rb"\x%02x.{%d}+" % (length, length - 4) for length in lengths)
-    return re.compile(rb"(?>D\0\0\0(?:%b))++" % rows, re.DOTALL)
 
 
 def _read_strings(stream: Stream, start: int, end: int) -> list[bytes]:
