@@ -311,7 +311,7 @@ def _select_events(
         cost = _KIND_COSTS[group[0].kind] + _BACKGROUND_COST * is_background
         is_repeatable = any(it.is_repeatable for it in group)  # Operations can share a label.
         yield replace(select(firsts), is_repeatable=is_repeatable), cost
-        if group[0].kind is not StepKind.WRITE or is_background:
+        if group[0].kind in (StepKind.READ, StepKind.SETUP) or is_background:
             continue
         for repetition, ordinal in _ORDINALS.items():
             repeats = [it for it in group if it.repetition == repetition]
@@ -362,6 +362,9 @@ def _group_events(events: Iterable[StepEvent]) -> dict[tuple[Step, str, bool], l
 
 def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[StepEffect]:
     """Return the effects that make sense for a kind of step."""
+    if event.kind is StepKind.UNCOMMITTED_WRITE and event.repetition > 1:
+        # Other faults end the transaction as at the first call. After an error, a program goes on.
+        return [StepEffect.ERROR] * (event.step.sender != CLIENTS)
     if event.step.receiver == DISK:
         return [StepEffect.CRASH_BEFORE] + [StepEffect.POWER_LOSS] * targets.has_disks
     effects = [StepEffect.CRASH_RECEIVER]

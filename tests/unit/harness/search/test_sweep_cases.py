@@ -43,6 +43,15 @@ def test_each_call_of_an_operation_that_repeats_a_request_gets_a_fault() -> None
     assert crashes == [("POST /entries", 3, ""), ("POST /entries", 4, "second call")]
 
 
+def test_second_call_inside_a_transaction_gets_only_errors() -> None:
+    step, kind = Step("api", "db", "UPDATE accounts"), StepKind.UNCOMMITTED_WRITE
+    first = StepEvent(step, kind, 1, protocol="mysql", errors=("deadlock",))
+    events = [first, replace(first, occurrence=2, repetition=2)]
+    cases = list_cases(events, SweepTargets({}, has_disks=False), SECOND, depth=1)
+    faults = [case.faults[0].fault for case in cases]
+    assert [it.error for it in faults if it.occurrence == 2] == ["deadlock"]
+
+
 def test_occasional_repetition_gets_no_fault() -> None:
     operations = [["SET a"]] * 20 + [["SET a", "SET a"]]
     assert list_crashes(operations) == [("SET a", 2, "")]
