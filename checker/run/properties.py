@@ -59,6 +59,7 @@ class PropertyChecker:
         is_live: Whether the run was live. It then watched only briefly, and the result says so.
         has_own_user: Whether the login generates values, so that queries have a separate user.
         has_long_watch: Whether the plan leaves `settle` at the long default of a simulation.
+        has_lasting_faults: Whether a fault may cause a hang. The result says how long it waited.
     """
 
     def __init__(
@@ -69,8 +70,10 @@ class PropertyChecker:
         is_live: bool = False,
         has_own_user: bool = False,
         has_long_watch: bool = False,
+        has_lasting_faults: bool = False,
     ) -> None:
         self._recovery_time, self._is_live = recovery_time, is_live
+        self._reports_wait = is_live or has_lasting_faults
         self.name = prop.name
         self._property, self._has_own_user = prop, has_own_user
         self._has_long_watch = has_long_watch and prop.settle > 0 and not prop.sets_settle
@@ -243,7 +246,7 @@ class PropertyChecker:
         is_eventual = self._property.kind is PropertyKind.EVENTUALLY
         waited = format_duration(progress_timeout(self._property, failure))
         when = f"still after {waited}" if is_eventual else f"at {format_duration(time)}"
-        if is_eventual and self._is_live and may_be_late(self._property, failure):
+        if is_eventual and self._reports_wait and may_be_late(self._property, failure):
             data = data | {"warning": _suggest_longer_wait(self._property)}
         cause = f"{failure.message}, {when}"
         hint = f"; {failure.hint}" if failure.hint else ""
@@ -293,9 +296,10 @@ def _question_hang(prop: Property, failure: Assessment) -> Finding:
 
 
 def _suggest_longer_wait(prop: Property) -> str:
-    setting = format_duration_setting(prop, "within", max(120 * SECOND, 4 * prop.within))
+    waited = max(prop.within, prop.max_delay)
+    setting = format_duration_setting(prop, "within", max(120 * SECOND, 4 * waited))
     return (
-        f"the run waited {format_duration(prop.within)} for progress; if the work may only be "
+        f"the run waited {format_duration(waited)} for progress; if the work may only be "
         f"late, set `{setting}` in `eventually`"
     )
 

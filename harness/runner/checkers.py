@@ -81,6 +81,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
             is_live=is_live,
             has_own_user=bool(login and login.expressions),
             has_long_watch=not is_live and plan.settle is None,
+            has_lasting_faults=has_lasting_faults(plan),
         )
         for prop in built.properties
     }

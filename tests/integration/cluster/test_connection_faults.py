@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import httpx
@@ -65,3 +66,23 @@ def test_reset_needs_an_open_connection(cluster: Cluster) -> None:
             cluster.reset("app", "db")
         connect(cluster, "idle")
         assert cluster.reset("db").evidence == {"connections": 1}
+
+
+@pytest.mark.live
+@pytest.mark.needs("system: postgres")
+def test_locks_of_a_silent_transaction_are_held_until_the_fault_ends() -> None:
+    psycopg = pytest.importorskip("psycopg")
+    plan = {"system": {"services": {"db": {"postgres": {}}}}}
+    lock = "select pg_try_advisory_xact_lock(1)"
+    with (
+        weaklink.start(plan, "driver=live") as cluster,
+        closing(psycopg.connect(cluster.url("db"))) as holder,
+        psycopg.connect(cluster.url("db"), autocommit=True) as other,
+    ):
+        assert holder.execute(lock).fetchone() == (True,)
+        with cluster.step_fault("clients", "db", "SELECT FROM pg_class", effect="silence"):
+            holder.pgconn.send_query(b"select 1 from pg_class")
+            holder.close()  # As after a timeout in the client.
+            cluster.run("1s")
+            assert other.execute(lock).fetchone() == (False,)
+        cluster.run(until=lambda: other.execute(lock).fetchone() == (True,))

@@ -122,7 +122,7 @@ def test_python_workload_finds_double_charge(engine: EngineSession) -> None:
 @on_engines(DOCKER_GROUP)
 def test_parallel_sweep_finds_double_charge(engine: EngineSession) -> None:
     engine.write_files({**LEDGER, "plan.yaml": PLAN_WITHOUT_FAULTS})
-    result = engine.run("weaklink", "sweep", "plan.yaml", "--jobs=2", BUG="twice")
+    result = engine.run("weaklink", "sweep", "plan.yaml", "--jobs=2", "--fail-fast", BUG="twice")
     assert result.returncode == EXIT_FAILED and "every order is charged once" in result.stdout
 
 

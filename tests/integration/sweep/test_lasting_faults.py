@@ -94,6 +94,7 @@ def test_hang_fails_beyond_ten_minutes_or_a_limit(tmp_path: Path, mode: str, lim
     result = run_shop(tmp_path, mode, make_step_fault("silence"), limit)
     assert result.exit_code == EXIT_FAILED
     assert result.results["charged"].has_code(FindingCode.PROPERTY_ITEMS_MISSING)
+    assert ("10 s" if limit else "600 s") in result.results["charged"].data["warning"]
     assert result.results["availability"].has_code(FindingCode.SERVICE_STOPPED)
 
 
