@@ -245,7 +245,7 @@ def test_sweep_names_the_step_of_a_double_charge_and_saves_its_plan(
 
     (group,) = load_triage(tmp_path / "results").groups
     assert group.state == "new" and group.failure_report
-    assert f"s: {failed[0]}\n" in group.failure_report.read_text().replace("\\<", "<")
+    assert f"s: {failed[0]} (evidence" in group.failure_report.read_text().replace("\\<", "<")
 
     monkeypatch.chdir(tmp_path)
     saved = Path(re.findall(r"Reproduce: .* run (\S+)", output)[-1])
