@@ -14,7 +14,12 @@ cache = redis.from_url(os.environ["REDIS_URL"], socket_timeout=5, decode_respons
 
 def connect():
     return psycopg.connect(
-        os.environ["DATABASE_URL"], autocommit=True, connect_timeout=5, keepalives_idle=10
+        os.environ["DATABASE_URL"],
+        autocommit=True,
+        connect_timeout=5,
+        keepalives_idle=10,
+        keepalives_interval=5,
+        tcp_user_timeout=30_000,
     )
 
 
