@@ -32,6 +32,7 @@ def run_forever(step):
                     step(db)
         except (psycopg.Error, redis.RedisError) as error:
             logging.warning("reconnecting: %s", error)
+            cache.connection_pool.disconnect()  # The server may have become a replica.
             time.sleep(1)
 
 
@@ -54,9 +55,15 @@ def ship(db, order_id):
     db.execute("insert into shipments values (%s) on conflict do nothing", [order_id])
 
 
+def reconnect_after_failover(error):
+    cache.connection_pool.disconnect(inuse_connections=False)
+    return str(error), 503
+
+
 def main(app, work=None):
     """Run the role that the command line names: `worker`, or `api HOST PORT`."""
     if sys.argv[1] == "worker":
         run_forever(work)
     else:
+        app.register_error_handler(redis.ReadOnlyError, reconnect_after_failover)
         app.run(sys.argv[2], int(sys.argv[3]))
