@@ -69,6 +69,7 @@ class OperationAssertionChecker:
         is_python: Whether the operations are written in Python. This selects the remedies.
         placement: The node of each client. A node with damaged files need not serve its clients.
         allows_outage: Whether the other nodes need not serve theirs then either.
+        has_lasting_faults: Whether a fault may leave a connection broken. This selects a remedy.
     """
 
     name = "operation-assertions"
@@ -82,7 +83,9 @@ class OperationAssertionChecker:
         is_python: bool = False,
         placement: ClientPlacement = UNKNOWN_PLACEMENT,
         allows_outage: bool = False,
+        has_lasting_faults: bool = False,
     ) -> None:
+        self._has_lasting_faults = has_lasting_faults
         self._placement, self._allows_outage = placement, allows_outage
         self._operations, self._recovery_time = operations, recovery_time
         self._live_clients, self._is_python = live_clients, is_python
@@ -219,12 +222,18 @@ class OperationAssertionChecker:
         parts = op.error if isinstance(op.error, list | tuple) else [op.code or op.type]
         error = ": ".join(map(str, parts[op.code in (ASSERTION_FAILED, UNEXPLAINED_EXCEPTION) :]))
         times = "once" if len(calls) == 1 else f"{len(calls):,} times, first"
-        message = f"`{op.f}` {_SUMMARIES[code]} ({times} at {op.time / SECOND:.1f} s): {error}"
+        summary = _SUMMARIES[code]
         remedy = suggest_remedy(code, op, is_python=self._is_python)
         delays = [windows.measure_time_since_fault(call.invoke.time) for call in calls]
         follows_faults = code is FindingCode.OPERATION_NOT_SERVED and all(delays)
         quiet_time = last_call.invoke.time - calls[-1].invoke.time
-        if follows_faults and len(calls) > 1 and quiet_time < _MIN_QUIET_SHARE * delays[-1]:
+        if follows_faults and self._has_lasting_faults:
+            summary = f"still failed {max(delays) / SECOND:.0f} s after the fault"
+            remedy = (
+                "A pool may have kept a read-only or dead connection. Look for the cause in the "
+                "logs of the nodes. Set `recovery_time` to how long such errors may last."
+            )
+        elif follows_faults and len(calls) > 1 and quiet_time < _MIN_QUIET_SHARE * delays[-1]:
             remedy = (
                 "These errors followed a fault, and continued until the end of the run, so the "
                 "system has probably not recovered. Look for the cause in the logs of the nodes. "
@@ -235,6 +244,7 @@ class OperationAssertionChecker:
                 " If the system needs longer to recover from a fault, add "
                 f"`recovery_time: {max(delays) // SECOND + 2}s` to the plan."
             )
+        message = f"`{op.f}` {summary} ({times} at {op.time / SECOND:.1f} s): {error}"
         return code.finding(message, remedy=remedy, operation=op.f, error=op.code, count=len(calls))
 
 

@@ -20,7 +20,7 @@ def suggest_remedy(code: FindingCode, op: Op, *, is_python: bool) -> str:
         line = (
             f'`@weaklink.operation(timeout="30s")` on `{op.f}`'
             if is_python
-            else "`timeout: 30s` on the service that receives it"
+            else "`timeout: 30s` in the plan's `system`"
         )
         return f"{_SEE_LOGS} If the operation may take this long, set {line}."
     return _suggest_python(code, op) if is_python else _suggest_yaml(code, op)

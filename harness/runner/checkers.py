@@ -67,6 +67,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
         checkers[OperationAssertionChecker.name] = OperationAssertionChecker(
             list_declared_operations(built, required_ops),
             plan.recovery_time,
+            has_lasting_faults=has_lasting_faults(plan),
             live_clients=0 if plan.driver.deterministic else plan.concurrency,
             placement=placement,
             allows_outage=allows_outage,

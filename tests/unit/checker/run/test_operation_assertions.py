@@ -106,6 +106,11 @@ def test_suggested_recovery_time_excuses_late_errors() -> None:
     assert check(*rows, recovery_time=9 * SECOND).verdict == "valid"
 
 
+def test_late_errors_after_a_lasting_fault_are_attributed_to_it() -> None:
+    (finding,) = check(*KILL, *each_second("..uu.u.u.u.u.."), has_lasting_faults=True).findings
+    assert "after the fault" in finding.message and "fail_if" not in finding.remedy
+
+
 def test_errors_until_the_end_are_not_offered_a_declaration() -> None:
     remedy = check(*KILL, *each_second("..uu.u.u.u.u.u")).findings[0].remedy
     assert "probably not recovered" in remedy and "fail_if" not in remedy
