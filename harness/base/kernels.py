@@ -1,6 +1,6 @@
 """Load the compiled kernels, if they were built from the current sources.
 
-A *kernel* is an inner loop of the checker or of a history reader. Each kernel module is ordinary
+A *kernel* is an inner loop of a checker, a reader or a decoder. Each kernel module is ordinary
 Python in Cython's pure-Python mode, and hatch_build.py compiles it when Weaklink is installed. The
 name of each extension module contains a digest of all kernel sources. After a source is edited, the
 old extensions are therefore not found, and the sources run uncompiled until they are built again.
@@ -39,6 +39,7 @@ KERNEL_MODULES = (  # The slowest to compile come first.
     "weaklink.checker.linearizability.monitors.register_zones",
     "weaklink.checker.linearizability.search.native.depth_first_kernel",
     "weaklink.harness.history.formats.cell_kernels",
+    "weaklink.harness.protocols.postgres_kernels",
 )
 # Cython generates this module. It has the support code that each kernel would otherwise repeat.
 SHARED_MODULE = "weaklink.harness.base.cython_shared"

@@ -29,6 +29,7 @@ from weaklink.harness.protocols.decoder import (
     Stream,
     UndecodableError,
 )
+from weaklink.harness.protocols.postgres_kernels import skip_rows
 from weaklink.harness.protocols.sql import (
     DEADLOCK,
     READ_ONLY,
@@ -41,6 +42,7 @@ from weaklink.harness.protocols.sql import (
     parse_statements,
 )
 
+_HEADER = struct.Struct("!cI")
 _HEADER, _NUMERIC_HEADER = struct.Struct("!cI"), struct.Struct("!BI")
 _VERSION_3, _CANCEL_REQUEST = b"\0\3\0", b"\x04\xd2\x16\x2e"
 _ENCRYPTION_REQUESTS = (b"\x04\xd2\x16\x2f", b"\x04\xd2\x16\x30")
@@ -320,7 +322,7 @@ class PostgresDecoder(Decoder):
             if self._has_null_row:
                 return 0
             self._report_reply()
-        return end - _skip_rows(buffer, end)
+        return end - skip_rows(buffer, end)
 
     def _on_completion(self, start: int, end: int) -> int:
         if self._pending[0].is_hidden:
@@ -427,19 +429,6 @@ def _read_messages(stream: Stream, handlers: Mapping[bytes, _Handler | None]) ->
             stream.forward(start)
             start = 0
         yield needed
-
-
-def _skip_rows(buffer: bytearray, start: int) -> int:
-    """Return the end of the consecutive rows at `start`, which may be beyond the buffer."""
-    unpack, row_type = _NUMERIC_HEADER.unpack_from, ord("D")
-    try:
-        while True:
-            kind, length = unpack(buffer, start)
-            if kind != row_type or length < 4:
-                return start
-            start += length + 1
-    except struct.error:
-        return start
 
 
 def _read_strings(stream: Stream, start: int, end: int) -> list[bytes]:

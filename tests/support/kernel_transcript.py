@@ -27,6 +27,7 @@ from weaklink.checker.models.register import CasRegisterModel
 from weaklink.checker.transactions.isolation_levels import LEVELS
 from weaklink.checker.transactions.solver import check_level
 from weaklink.harness.history.history import History
+from weaklink.harness.protocols.postgres_kernels import skip_rows
 
 WORK_LIMIT = 300  # for each frontier search
 
@@ -37,6 +38,8 @@ def record_transcript(seeds: list[int]) -> list[str]:
 
 
 def _run_kernels(seed: int) -> Iterator[Any]:
+    rows = bytearray(b"D\0\0\0\5x" * 3 + b"D" + Random(seed).randbytes(4))
+    yield [skip_rows(rows[:end], 0) for end in range(len(rows) + 1)]
     rng = Random(seed)
     for values in (None, rng.choice((3, 30))):
         # With 60 clients, bit 63 is in use. With 90, a mask has two words.
