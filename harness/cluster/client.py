@@ -279,11 +279,18 @@ class Cluster(FaultInjector):
             if require_effect and not injected.evidence:
                 message = f"did not {fault.describe()}, because that step was not reached"
                 raise FaultError(
-                    message, code=ErrorCode.FAULT_WITHOUT_EFFECT, hint=STEP_NOT_REACHED_HINT
+                    message, code=ErrorCode.FAULT_WITHOUT_EFFECT, hint=self._explain_miss(fault)
                 )
 
         self.faults.append(InjectedFault(fault.describe(), self.now, heal))
         return self.faults[-1]
+
+    def _explain_miss(self, fault: StepFault) -> str:
+        for flow in self._call("list_undecoded_flows"):
+            if (flow.sender, flow.receiver) == (fault.step.sender, fault.step.receiver):
+                reason = flow.reason or "the protocol is unknown or encrypted"
+                return f"{STEP_NOT_REACHED_HINT}. Some of this traffic is not decoded: {reason}"
+        return STEP_NOT_REACHED_HINT
 
     def _find_step_problem(self, fault: StepFault) -> str:
         step, names = fault.step, [*(self._system.services or self.nodes)]

@@ -50,6 +50,7 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.contracts.system import System
+from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.drivers.live.backend_selection import replicas_share_addresses
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
@@ -246,6 +247,10 @@ class ClusterSession:
     async def end_step_fault(self, fault: StepFault) -> list[ActionResult]:
         """Heal a fault of `arm_step_fault`, and return the results of its actions."""
         return await self._step_faults.pop(fault.trigger).end()
+
+    async def list_undecoded_flows(self) -> list[TrafficFlow]:
+        """Return the traffic whose steps are labeled only by their position."""
+        return self._cluster.network.interception.list_undecoded_flows()
 
     async def apply(self, actions: Sequence[Action]) -> list[ActionResult]:
         """Apply actions of one type, and return their results. Wait for restarted nodes."""

@@ -150,6 +150,7 @@ class ExternalCluster(LiveCluster):
         self._step_faults = {fault.trigger: fault for fault in self._config.step_faults}
         self._step_callbacks: dict[str, Callable[[NodeId], None]] = {}
         self._step_origins: dict[str, StepOrigin] = {}
+        self._is_child_by_origin: dict[StepOrigin, bool] = {}
         self._killed_senders: dict[str, NodeId] = {}  # While their faults are active.
         self._step_reached = asyncio.Event()  # Set while a step fault waits for the nemesis.
         self._step_skip_reasons: dict[str, str] = {}  # By trigger.
@@ -269,10 +270,7 @@ class ExternalCluster(LiveCluster):
 
     def _on_interception_report(self, report: InterceptionReport) -> None:
         if isinstance(report, StepEvent) and (origin := report.origin):
-            # Only a run without faults is used to derive cases.
-            process = None if self._step_faults else self._get_sender_tree(origin.node)
-            is_from_child = process is not None and process.may_be_child(origin.handle)
-            report = replace(report, origin=None, is_from_child=is_from_child)
+            report = replace(report, origin=None, is_from_child=self._is_from_child(origin))
         if isinstance(report, StepReached):
             self._step_reached.set()
             self._step_skip_reasons[report.tag] = report.skip_reason
@@ -282,6 +280,13 @@ class ExternalCluster(LiveCluster):
                 callback(report.node)
         else:
             self.roles.on_observation(report.to_op())
+
+    def _is_from_child(self, origin: StepOrigin) -> bool:
+        # The lookup delays the request, and only a run without faults is used to derive cases.
+        if origin not in self._is_child_by_origin and not self._step_faults:
+            tree = self._get_sender_tree(origin.node)
+            self._is_child_by_origin[origin] = tree is not None and tree.may_be_child(origin.handle)
+        return self._is_child_by_origin.get(origin, False)
 
     def _get_sender_tree(self, node: NodeId) -> SupportsSenderKill | None:
         process = self._nodes[node].process if node in self._nodes else None

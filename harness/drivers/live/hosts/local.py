@@ -328,7 +328,7 @@ class LocalProcess:
                 os.killpg(self.pid, signum)
 
     def may_be_child(self, handle: int) -> bool:
-        return process_tree.find_connection_owner(self.root, handle) not in (None, self.pid)
+        return process_tree.may_belong_to_child(self.pid, handle)
 
     async def kill_sender(self, handle: int) -> bool:
         return process_tree.kill_connection_owner(self.root, handle) is not None

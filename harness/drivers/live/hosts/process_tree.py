@@ -99,27 +99,38 @@ def kill_trees(roots: Collection[TreeRoot], excluded_session: int | None = None)
     return segments
 
 
-def find_connection_owner(root: TreeRoot, port: int) -> int | None:
-    """Return the pid of the process in a tree that has connected from a TCP port, if any.
+def may_belong_to_child(pid: int, port: int) -> bool:
+    """Return whether a process has children, and has not itself connected from a TCP port."""
+    with contextlib.suppress(OSError):  # Reading the table of sockets takes much longer.
+        paths = [f"/proc/{pid}/task/{it}/children" for it in os.listdir(f"/proc/{pid}/task")]
+        if os.path.exists(paths[0]) and not any(map(_read_proc_file, paths)):
+            return False
+    sockets = _find_sockets(pid, port)
+    return bool(sockets) and sockets.isdisjoint(_list_open_files(pid))
+
+
+def kill_connection_owner(root: TreeRoot, port: int) -> int | None:
+    """Kill the process in a tree that has connected from a TCP port, and return its pid, if any.
 
     A child that has only inherited the socket is not its owner.
     """
-    tables = (_read_proc_file(f"/proc/{root[0]}/net/{name}") for name in ("tcp", "tcp6"))
-    rows = (line.split() for table in tables for line in table.splitlines()[1:])
-    sockets = {b"socket:[%b]" % row[9] for row in rows if row[1].endswith(b":%04X" % port)}
+    sockets = _find_sockets(root[0], port)
     holders = {
         pid: process.parent
         for pid, process in _TreeScanner([root]).scan().items()
         if not sockets.isdisjoint(_list_open_files(pid))
     }
-    return next((pid for pid, parent in holders.items() if parent not in holders), None)
+    owner = next((pid for pid, parent in holders.items() if parent not in holders), None)
+    _send_signal(signal.SIGKILL, [owner] if owner else [])
+    return owner
 
 
-def kill_connection_owner(root: TreeRoot, port: int) -> int | None:
-    """Send SIGKILL to the result of `find_connection_owner`, and return it."""
-    if (pid := find_connection_owner(root, port)) is not None:
-        _send_signal(signal.SIGKILL, [pid])
-    return pid
+def _find_sockets(pid: int, port: int) -> set[bytes]:
+    """Return the file names of the open sockets with a local port, in a process's network."""
+    tables = (_read_proc_file(f"/proc/{pid}/net/{name}") for name in ("tcp", "tcp6"))
+    rows = (line.split() for table in tables for line in table.splitlines()[1:])
+    inodes = {row[9] for row in rows if row[1].endswith(b":%04X" % port)}
+    return {b"socket:[%b]" % inode for inode in inodes - {b"0"}}
 
 
 def has_marked_process(session: int, roots: Collection[TreeRoot]) -> bool:
