@@ -32,7 +32,7 @@ INSTALLED = "installed"
 # had nothing to lose because the program had correctly synced them.
 _NO_PACKET_EFFECT = "did not delay, drop, duplicate or reorder any message"
 _NO_REQUEST_EFFECT = (
-    "affected no request (only plain HTTP/1 with its links, method and path is recognized)"
+    "affected no request (only decoded HTTP with its links, method and path is recognized)"
 )
 REQUIRED_EVIDENCE: dict[str, tuple[str, ...]] = {
     "partition": ("dropped no message", "dropped", "unused"),
