@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 
 import asyncpg
 import uvicorn
+from fastapi import Response
 
 FIXED = {"buggy": False, "fixed": True}[os.environ["VERSION"]]
 
@@ -20,6 +21,12 @@ async def lifespan(app):
         yield
 
 
+async def reconnect_after_failover(request, error):
+    await request.app.state.pool.expire_connections()
+    return Response(str(error), 503)
+
+
 def serve(app):
     """Serve `app` at the host and port on the command line."""
+    app.add_exception_handler(asyncpg.ReadOnlySQLTransactionError, reconnect_after_failover)
     uvicorn.run(app, host=sys.argv[1], port=int(sys.argv[2]))

@@ -36,6 +36,7 @@ async def main():
                 await relay(pool)
             except Exception as error:
                 logging.warning("retrying: %r", error)
+                await pool.expire_connections()  # The server may have become a replica.
             await asyncio.sleep(1)
 
 
