@@ -7,6 +7,7 @@ This module decides how the stub responds, without I/O. The driver serves the re
 from __future__ import annotations
 
 import json
+import math
 import re
 import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -290,12 +291,22 @@ def _decompress(body: bytes, encoding: str) -> bytes:
 
 
 def _parse_json(body: bytes) -> Any:
-    """Return a body as JSON data, or None. urllib and curl label JSON as a form by default."""
+    """Return a body as JSON data, or None. urllib and curl label JSON as a form by default.
+
+    A value that a history cannot hold must not hide the others: NaN becomes a string, and half of a
+    surrogate pair becomes "?".
+    """
     try:
-        msgspec.json.decode(body)  # It rejects what a history cannot hold, such as NaN.
-        return json.loads(body, parse_int=_parse_integer)
+        data = json.loads(
+            body, parse_int=_parse_integer, parse_float=_parse_float, parse_constant=str
+        )
+        return msgspec.json.decode(json.dumps(data, ensure_ascii=False).encode(errors="replace"))
     except (*JSON_DECODE_ERRORS, ValueError):
         return None
+
+
+def _parse_float(digits: str) -> float | str:
+    return number if math.isfinite(number := float(digits)) else digits
 
 
 def _parse_integer(digits: str) -> int | str:

@@ -99,9 +99,15 @@ def test_compressed_body_is_decoded(encoding: str, body: bytes, expected: Any) -
 
 @pytest.mark.parametrize(
     ("body", "expected"),
-    [("[NaN]", None), ('"\\ud800"', None), ("[" * 5000, None), (f"[{2**64}]", [str(2**64)])],
+    [
+        ("[NaN, 1e999, 1.5]", ["NaN", "1e999", 1.5]),
+        ("\ufeff[1]", [1]),
+        ('"\\ud800"', "?"),
+        ("[" * 5000, None),
+        (f"[{2**64}]", [str(2**64)]),
+    ],
 )
-def test_body_that_a_history_cannot_hold_is_not_parsed(body: str, expected: Any) -> None:
+def test_values_that_a_history_cannot_hold_are_replaced(body: str, expected: Any) -> None:
     assert send(make_stub({"POST /c": None}), "POST /c", body).json == expected
 
 
