@@ -49,8 +49,8 @@ class ResponseDigest:
             for event in () if self.has_ended else _parse(self._parser, data):
                 if isinstance(event, h11.Response):
                     self._status = event.status_code
-                    location = dict(event.headers).get(b"location", b"")
-                    self._hash.update(b"%d %b\n" % (self._status, location))
+                    headers = sorted(it for it in event.headers if it[0] != b"date")
+                    self._hash.update(b"%d %a\n" % (self._status, headers))
                 elif isinstance(event, h11.Data):
                     self._hash.update(event.data)
                 elif isinstance(event, h11.EndOfMessage):
@@ -64,7 +64,7 @@ class ResponseDigest:
         return 400 <= self._status < 500 and self._status != HTTPStatus.REQUEST_TIMEOUT
 
     def equals(self, other: ResponseDigest) -> bool:
-        """Return whether both are complete, and have the same status, Location and body."""
+        """Return whether both are complete, and differ at most in their dates."""
         are_complete = self._is_complete and other._is_complete
         return are_complete and self._hash.digest() == other._hash.digest()
 

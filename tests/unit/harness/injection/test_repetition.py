@@ -40,6 +40,7 @@ def connect(fault: StepFault, chunk_size: int = 1 << 16) -> FakeConnection:
         (reply(409), reply(500), False),
         (reply(200, b"duplicate"), reply(200, b"created"), False),
         (reply(303, b"", b"Location: /error"), reply(303, b"", b"Location: /done"), False),
+        (reply(200, b"", b"ETag: v1"), reply(200, b"", b"ETag: v2"), False),
         (reply(409), b"", False),
         (reply(409), b"garbage\r\n\r\n", False),
     ],
