@@ -168,7 +168,11 @@ def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
 
 
 def _not_scheduled_finding(kind: str) -> Finding:
-    remedy = "If the program has changed, run `weaklink sweep` to list its steps."
+    remedy = (
+        "`weaklink sweep --list` shows the steps, and the errors that each can get. Compare the "
+        "fault's `request`, and its `error`, which is 503 by default. Also check that no other "
+        "fault stops the request first."
+    )
     return FindingCode.FAULT_NOT_SCHEDULED.finding(
         _describe_not_scheduled([kind]), remedy=remedy if kind == "step" else "", fault=kind
     )

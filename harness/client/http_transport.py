@@ -195,13 +195,14 @@ class _HttpStream:
         content: list[bytes] = []
         while not isinstance(event := protocol.next_event(), h11.EndOfMessage):
             if event is h11.NEED_DATA:
-                protocol.receive_data(await self._reader.read(READ_CHUNK_BYTES))
+                data = await self._reader.read(READ_CHUNK_BYTES)
+                if not data and response is None:
+                    raise ConnectionResetError("the connection was closed without a response")
+                protocol.receive_data(data)
             elif isinstance(event, h11.Response):
                 response = event
             elif isinstance(event, h11.Data):
                 content.append(bytes(event.data))
-            elif isinstance(event, h11.ConnectionClosed):
-                raise ConnectionResetError("the connection was closed without a response")
         if protocol.our_state is h11.DONE and protocol.their_state is h11.DONE:
             protocol.start_next_cycle()
         return httpx.Response(

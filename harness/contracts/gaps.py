@@ -70,10 +70,11 @@ class Gap(Struct, frozen=True):
         """The remedy, followed by how to accept the gap unless it is accepted already."""
         return self.remedy if self.is_accepted else self.to_finding().remedy
 
-    def format_lines(self) -> list[str]:
-        """Return the paragraph about a gap of a whole search."""
+    def format_lines(self, *, has_failure: bool = False) -> list[str]:
+        """Return the paragraph about a gap of a whole search. A failed one cannot pass anyway."""
         heading = f"Not checked: {self}" if self.is_accepted else f"UNKNOWN  {self}"
-        return [heading, *(f"  {line}" for line in self.advice.splitlines())]
+        advice = self.remedy if has_failure else self.advice
+        return [heading, *(f"  {line}" for line in advice.splitlines())]
 
     def to_finding(self) -> Finding:
         """Return the gap as the reason for an unknown verdict."""

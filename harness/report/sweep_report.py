@@ -150,7 +150,7 @@ def format_text(
             lines.append(f"  Failure:   {results_dir / first.directory / 'failure.md'}")
         lines += [f"  Reproduce: {first.reproduce}", ""]
     for gap in gaps:
-        lines += [*gap.format_lines(), ""]
+        lines += [*gap.format_lines(has_failure=any(it.status == "failed" for it in reports)), ""]
     lines += [*(f"Note: {note}." for note in notes), format_totals(reports, gaps)]
     return "\n".join(lines)
 

@@ -241,7 +241,7 @@ class _SweepSource(CaseSource[SweepResult]):
         self._recorded: RunResult | None = None
         self._cases: dict[str, SweepCase] = {}
         self._has_other_shards = self._is_stopped = False
-        self._deselected_count = 0
+        self._deselected_count, self._unmatched = 0, list[str]()
         self._idle = ObservedActivity()
         self._junit_path = options.junit_path
         self._runs: dict[str, RunResult] = {}  # The latest run of each case, by its description.
@@ -277,6 +277,8 @@ class _SweepSource(CaseSource[SweepResult]):
             self._options.depth,
         )
         cases = list_cases(self._options.selection.includes)
+        parts = self._options.selection.split_by_value()
+        self._unmatched = [option for option, part in parts if not list_cases(part.includes)]
         self._deselected_count = len({*list_cases()} - {*cases})
         self._has_other_shards = not all(map(self._is_in_shard, cases))
         self._add_cases(it.failed_case for it in self._state.results.values() if it.failed_case)
@@ -422,6 +424,7 @@ class _SweepSource(CaseSource[SweepResult]):
             ],
             has_other_shards=self._has_other_shards,
             has_deselected_cases=bool(self._deselected_count),
+            unmatched_options=self._unmatched,
             is_stopped=self._is_stopped,
             client_count=self._recording.concurrency,
             has_containers=self._recording.system.name == COMPOSE,

@@ -84,6 +84,7 @@ class SweepCoverage(Struct, frozen=True, kw_only=True):
         cases: The cases of this shard.
         has_other_shards: Whether some cases belong to other shards.
         has_deselected_cases: Whether the user's selection leaves out some cases.
+        unmatched_options: The options of that selection that match no case.
         is_stopped: Whether the user had the sweep stop at a failure.
         client_count: The plan's `concurrency`.
         has_containers: Whether the services are containers.
@@ -95,6 +96,7 @@ class SweepCoverage(Struct, frozen=True, kw_only=True):
     cases: Sequence[CaseCoverage]
     has_other_shards: bool = False
     has_deselected_cases: bool = False
+    unmatched_options: Sequence[str] = ()
     is_stopped: bool = False
     client_count: int
     has_containers: bool = False
@@ -156,6 +158,12 @@ def _find_case_gaps(coverage: SweepCoverage) -> Iterator[Gap]:
         elif coverage.has_deselected_cases:
             remedy = "No case matches the selection. `--list` without it shows all cases."
         yield Gap(GapCode.NO_FAULT_INJECTED, "the sweep injected no fault", remedy)
+    elif coverage.unmatched_options:
+        yield Gap(
+            GapCode.NO_FAULT_INJECTED,
+            f"no selected case matches {', '.join(coverage.unmatched_options)}",
+            "Correct or remove that option. `--list --depth 2` shows all cases.",
+        )
     has_races = any(it.case.faults[0].fault.effect.is_hold for it in coverage.cases)
     if has_races and coverage.client_count == 1:
         yield _SINGLE_CLIENT

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+import shlex
+from collections.abc import Collection, Iterator, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.contracts.nemesis import CLIENTS
@@ -49,6 +51,12 @@ class CaseSelection(Struct, frozen=True):
             and (not self.steps or any(it.lower() in text for it in self.steps))
             and all(map(self._includes_effect, case.faults))
         )
+
+    def split_by_value(self) -> Iterator[tuple[str, CaseSelection]]:
+        """Yield each value as a command-line option, with the selection narrowed to it."""
+        for name in ("services", "steps", "effects"):
+            for value in getattr(self, name):
+                yield f"--{name[:-1]} {shlex.quote(value)}", replace(self, **{name: [value]})
 
     def _includes_effect(self, placed: PlacedFault) -> bool:
         names = {placed.fault.effect, placed.fault.error}

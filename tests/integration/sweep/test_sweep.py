@@ -411,4 +411,6 @@ def test_cases_can_be_listed_selected_and_stopped_at_a_failure(
 
     assert main([*command, "--step", "/refunds"]) == EXIT_UNKNOWN
     assert "No case matches" in capsys.readouterr().out
+    assert main([*command, "--effect", "fragment-reply", "--effect", "deadlock"]) == EXIT_UNKNOWN
+    assert "matches --effect deadlock" in capsys.readouterr().out
     assert main([*command, "--skip-effect", "crash"]) == EXIT_USAGE
