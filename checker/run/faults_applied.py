@@ -19,7 +19,9 @@ from weaklink.harness.analysis.fault_intervals import (
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.nemesis import COUNT_TARGETS, find_fault_kind, resolve_count
+from weaklink.harness.contracts.request_faults import BrokenConnection, find_open_broken_connections
 from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
 
@@ -110,7 +112,16 @@ class FaultsAppliedChecker:
         if problems and self._required:
             cause = _describe_problems(problems)
             return CheckResult(Verdict.UNKNOWN, cause, data, findings=tuple(problems))
-        return CheckResult(Verdict.VALID, None, data)
+        kept = find_open_broken_connections(history.ops) if "step" in self._expected_kinds else ()
+        return CheckResult(Verdict.VALID, None, data, gaps=(*map(_make_connection_gap, kept),))
+
+
+def _make_connection_gap(kept: BrokenConnection) -> Gap:
+    return Gap(
+        GapCode.BROKEN_CONNECTION_KEPT,
+        f"{kept.source} never closed its {kept.error} connection to {kept.target}",
+        "It will fail again whenever a pool hands it out. Discard connections after this error.",
+    )
 
 
 def _check_overlap(history: History, faults: Sequence[FaultInterval]) -> Finding | None:

@@ -28,6 +28,7 @@ class GapCode(StrEnum):
     STUB_NOT_CALLED = "stub-not-called"
     RECOVERY_NOT_CHECKED = "recovery-not-checked"
     ERRORS_NOT_STOPPED = "errors-not-stopped"
+    BROKEN_CONNECTION_KEPT = "broken-connection-kept"
     NO_READ_AFTER_CORRUPTION = "no-read-after-corruption"
 
     # Campaigns

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 
 import msgspec
@@ -13,6 +14,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import WATCH, Op, observation
 
 AFFECTED_REQUEST_F = "http-fault"
+BROKEN_CONNECTION_F = "broken-connection"
 # Marks an injected response to a client. Responses to nodes lack it, because a node could pass it
 # on to a client after the operation has had an effect.
 INJECTED_RESPONSE_HEADER = "weaklink-injected"
@@ -62,7 +64,30 @@ class AffectedRequest(Struct, frozen=True, omit_defaults=True):
         return observation(AFFECTED_REQUEST_F, msgspec.to_builtins(self), node=self.target)
 
 
-InterceptionReport = AffectedRequest | StepEvent | StepReached
+class BrokenConnection(Struct, frozen=True):
+    """The report that a connection has got an error that stays with it, or has then been closed."""
+
+    source: NodeId
+    target: NodeId
+    error: str
+    is_closed: bool = False
+
+    def to_op(self) -> Op:
+        """Return the event that records this in a history."""
+        return observation(BROKEN_CONNECTION_F, msgspec.to_builtins(self), node=self.source)
+
+
+def find_open_broken_connections(ops: Iterable[Op]) -> list[BrokenConnection]:
+    """Return the kinds of broken connection that are still open at the end of a history."""
+    counts = Counter[BrokenConnection]()
+    for op in ops:
+        if op.process == WATCH and op.f == BROKEN_CONNECTION_F:
+            connection = msgspec.convert({**op.value, "is_closed": False}, BrokenConnection)
+            counts[connection] += -1 if op.value["is_closed"] else 1
+    return [*+counts]
+
+
+InterceptionReport = AffectedRequest | BrokenConnection | StepEvent | StepReached
 
 
 def find_affected_requests(ops: Iterable[Op]) -> list[AffectedRequest]:

@@ -28,7 +28,7 @@ from weaklink.harness.injection.step_tracker import StepOccurrence, StepTracker
 from weaklink.harness.injection.tls_termination import EncryptedCopy, TlsBridge
 from weaklink.harness.injection.traffic_log import label_position
 from weaklink.harness.protocols.connection import UNKNOWN_PROTOCOL, DecodedConnection
-from weaklink.harness.protocols.decoder import Request
+from weaklink.harness.protocols.decoder import ErrorScope, Request
 from weaklink.harness.protocols.http1 import Http1Decoder
 
 # A short message in an unknown protocol can look like the beginning of a known one.
@@ -294,6 +294,8 @@ class Interceptor:
         )
         if rule := self._tracker.observe(occurrence, self._port.random):
             self._apply(rule, occurrence)
+            if decoder and decoder.errors.get(rule.error) is ErrorScope.CONNECTION:
+                self._tracker.report_broken(self, rule.error)
         return rule
 
     def _apply(self, rule: RequestRule, occurrence: StepOccurrence) -> None:

@@ -9,9 +9,14 @@ from typing import Protocol
 from urllib.parse import unquote
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
-from weaklink.harness.contracts.request_faults import AffectedRequest, InterceptionReport
+from weaklink.harness.contracts.request_faults import (
+    AffectedRequest,
+    BrokenConnection,
+    InterceptionReport,
+)
 from weaklink.harness.contracts.steps import (
     DISK,
     OTHER_PROTOCOL,
@@ -128,6 +133,7 @@ class StepTracker:
         self.shared = SharedTable()
         self.on_outage_change: Callable[[], object] = lambda: None
         self._connections: dict[TrackedConnection, DirectedLink] = {}
+        self._broken: dict[TrackedConnection, BrokenConnection] = {}
         self._waiting_steps = set[Step]()
         self.write_barrier: WriteBarrier | None = None
         self._counts: dict[tuple[Step, bool], _StepCounts] = {}
@@ -175,6 +181,14 @@ class StepTracker:
     def remove_connection(self, connection: TrackedConnection) -> None:
         """Forget a connection that has ended, or was never established."""
         self._connections.pop(connection, None)
+        if broken := self._broken.pop(connection, None):
+            self._on_report(replace(broken, is_closed=True))
+
+    def report_broken(self, connection: TrackedConnection, error: str) -> None:
+        """Record that a connection will keep getting `error` until it is removed."""
+        if connection in self._connections and connection not in self._broken:
+            self._broken[connection] = BrokenConnection(*self._connections[connection], error)
+            self._on_report(self._broken[connection])
 
     def start_outage(self, rule: RequestRule, node: NodeId) -> None:
         """Reset the connections to a node, and refuse new ones until the rule is removed."""

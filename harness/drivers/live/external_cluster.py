@@ -151,6 +151,7 @@ class ExternalCluster(LiveCluster):
         self._step_callbacks: dict[str, Callable[[NodeId], None]] = {}
         self._step_origins: dict[str, StepOrigin] = {}
         self._is_child_by_origin: dict[StepOrigin, bool] = {}
+        self._has_recorded_traffic = False
         self._killed_senders: dict[str, NodeId] = {}  # While their faults are active.
         self._step_reached = asyncio.Event()  # Set while a step fault waits for the nemesis.
         self._step_skip_reasons: dict[str, str] = {}  # By trigger.
@@ -256,6 +257,7 @@ class ExternalCluster(LiveCluster):
             self._bypass_monitor = None
 
     async def record_traffic(self) -> None:
+        self._has_recorded_traffic = True
         monitor = self._bypass_monitor
         if self._config.records_steps and not self._step_faults:
             flows = self.network.interception.list_undecoded_flows()
@@ -269,6 +271,8 @@ class ExternalCluster(LiveCluster):
         self.network.interception.add_rule(fault.to_rule())
 
     def _on_interception_report(self, report: InterceptionReport) -> None:
+        if self._has_recorded_traffic:  # The shutdown of the nodes is not part of the test.
+            return
         if isinstance(report, StepEvent) and (origin := report.origin):
             report = replace(report, origin=None, is_from_child=self._is_from_child(origin))
         if isinstance(report, StepReached):

@@ -98,6 +98,51 @@ def test_hang_fails_beyond_ten_minutes_or_a_limit(tmp_path: Path, mode: str, lim
     assert result.results["availability"].has_code(FindingCode.SERVICE_STOPPED)
 
 
+# After an error, it uses a new connection. The old one stays in its pool, unless it is discarded.
+POOLING_API = """\
+import redis, sys
+from http.server import BaseHTTPRequestHandler, HTTPServer
+_, port, url, mode = sys.argv
+pool = [redis.from_url(url)]
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        try:
+            pool[-1].incr("orders")
+        except redis.ReadOnlyError:
+            if mode == "discard":
+                pool.pop().close()
+            pool.append(redis.from_url(url))
+        self.send_response(204)
+        self.end_headers()
+HTTPServer(("", int(port)), Handler).serve_forever()
+"""
+
+
+@pytest.mark.parametrize("driver", ["sim", pytest.param("live", marks=pytest.mark.real)])
+@pytest.mark.parametrize(("mode", "gaps"), [("keep", ["broken-connection-kept"]), ("discard", [])])
+def test_read_only_connection_that_a_pool_hides_does_not_pass(
+    tmp_path: Path, driver: str, mode: str, gaps: list[str]
+) -> None:
+    command = [sys.executable, "api.py", "{client}", "{db}", mode]
+    plan = {
+        "system": {
+            "services": {
+                "db": "valkey",
+                "api": {"command": command, "files": {"api.py": POOLING_API}},
+            }
+        },
+        "workload": {"operations": {"order": {"post": "/"}}},
+        "checkers": ["availability"],
+        "nemesis": make_step_fault("error", receiver="db", error="read-only"),
+        "driver": driver,
+        "rate": 10,
+        "time_limit": "3s",
+    }
+    result = run_plan(build.load_plan(plan), RunOptions(results_dir=tmp_path))
+    assert [gap.code for gap in result.gaps] == gaps
+    assert result.exit_code == (EXIT_UNKNOWN if gaps else EXIT_OK), result.summary
+
+
 @pytest.mark.real
 def test_live_hang_without_a_limit_is_unknown(tmp_path: Path) -> None:
     result = run_shop(tmp_path, "hang", make_step_fault("silence"), driver="live", time_limit="15s")
