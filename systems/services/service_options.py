@@ -245,7 +245,7 @@ class ServicesOptions(Options):
 
     Attributes:
         services: The services, by name. In any of them, `{db}` is the URL of the service `db`.
-        timeout: The time limit of one operation.
+        timeout: The time limit of one operation. A longer `timeout` on any service raises it.
     """
 
     services: Annotated[Mapping[ServiceName, ServiceSpec], Meta(min_length=1)]

@@ -13,8 +13,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
-from msgspec.structs import replace
+from msgspec.structs import fields, replace
 
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
@@ -88,7 +89,8 @@ class ServicesSystem(ServiceGroup):
             adapters = _build_services(services, jobs)
         raise_errors(errors)
         requests = {name: it for name, it in services.items() if isinstance(it, OneshotRequest)}
-        super().__init__(adapters, start_groups, jobs, requests, options.timeout)
+        timeout = max(options.timeout, *map(_find_custom_timeout, services.values()))
+        super().__init__(adapters, start_groups, jobs, requests, timeout)
 
 
 def _check_names(services: Collection[str], jobs: Collection[str]) -> Iterator[OptionError]:
@@ -99,6 +101,14 @@ def _check_names(services: Collection[str], jobs: Collection[str]) -> Iterator[O
             yield OptionError(("services", name), message, OptionCode.CONFLICT)
     if len(jobs) == len(services):
         yield OptionError(("services",), "at least one service must not be `oneshot`")
+
+
+def _find_custom_timeout(service: ServiceOptions) -> Nanos:
+    """Return a service's `timeout`, or 0 if that is absent or the default."""
+    options = service.database()[1] if isinstance(service, DatabaseService) else service
+    timeout: Nanos = getattr(options, "timeout", 0)
+    is_default = any(it.name == "timeout" and it.default == timeout for it in fields(options))
+    return 0 if is_default else timeout
 
 
 def _build_services(

@@ -7,6 +7,7 @@ from typing import Any, get_args, get_type_hints
 
 import pytest
 
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.base.plugins import import_object
@@ -234,3 +235,18 @@ def test_property_query_requires_service_that_supports_it() -> None:
     assert plan_issues(properties=[{"name": "a", "always": {**query, "service": "queue"}}]) == [
         ("properties.0.always.service", "unsupported")
     ]
+
+
+@pytest.mark.parametrize(
+    ("system", "seconds"),
+    [
+        ({"services": {**SHOP_SERVICES, "mailer": {"command": ["mail"], "timeout": "30s"}}}, 30),
+        ({"services": {**SHOP_SERVICES, "db": {"postgres": {"timeout": "20s"}}}}, 20),
+        ({"services": SHOP_SERVICES, "timeout": "2s"}, 2),
+        ({"command": ["api", "{client}"], "timeout": "30s"}, 30),
+    ],
+)
+def test_operations_get_the_longest_timeout_in_the_plan(system: object, seconds: int) -> None:
+    built = ResolvedPlan(load_plan(shop_plan(system=system))).unbound_system
+    assert isinstance(built, ServicesSystem)
+    assert built.client_settings.timeout == seconds * SECOND
