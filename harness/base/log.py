@@ -100,7 +100,7 @@ def redact(text: str) -> str:
     """Return `text` with registered secrets and the passwords in URLs masked, as `***`."""
     for redactor in tuple(_redactors):
         text = redactor(text)
-    return _URL_PASSWORD.sub(r"\1***@", text)
+    return _URL_PASSWORD.sub(r"\1***@", text) if "@" in text else text
 
 
 def register_secret(secret: str) -> None:

@@ -88,7 +88,7 @@ class Http1Decoder(Decoder):
             head = _REQUEST_HEAD.match(buffer) or (
                 yield from _await_head(client, _REQUEST_HEAD, _REQUEST_START)
             )
-            method, target, size = head[1].decode(), head[2].decode("latin-1"), head.end()
+            method, target, size = head[1].decode(), head[2].decode(errors="replace"), head.end()
             headers = _parse_headers(head[0])
             length, body = _find_body_length(headers, default=0), b""
             expects_continue = length != 0 and b"expect" in headers

@@ -225,7 +225,7 @@ def _describe_stream(headers: Headers) -> Request:
     method, target = headers[b":method"], headers.get(b":path") or headers[b":authority"]
     if not method.isalpha():
         raise UndecodableError(_MALFORMED)
-    request = describe_request(method.decode(), target.decode("latin-1"), headers)
+    request = describe_request(method.decode(), target.decode(errors="replace"), headers)
     if _is_grpc(headers):
         request.errors = _GRPC_ERRORS
         if _GRPC_METHOD.fullmatch(request.path):  # Digits in these names are not values.

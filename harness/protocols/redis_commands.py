@@ -77,7 +77,7 @@ def describe_command(name: bytes, words: Sequence[bytes], shared: SharedTable) -
 
 def mask_word(word: bytes) -> str:
     """Return a key or channel as it appears in a label."""
-    return mask_identifiers(word.decode("latin-1"))
+    return mask_identifiers(word.decode(errors="replace"))
 
 
 @functools.lru_cache(maxsize=1024)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from weaklink.harness.base.log import redacting
 from weaklink.harness.protocols.labels import mask_identifiers
 
 
@@ -21,6 +22,15 @@ from weaklink.harness.protocols.labels import mask_identifiers
         ("cache:https://admin:p@ss@db.example/a", "cache:https://*@db.example/a"),
         ("/v1/charges/ch_3MtwBwLkdIwHu7ix28a3tqPa", "/v1/charges/ch_*"),
         ("Job_5f2b8c9d0e1f2a3b4c5d6e7f", "Job_*"),
+        ("/bot123:AAH-SECRETT_x1/send", "/*:*/send"),
+        ("key_x1-QWERTY_lock", "key_*_lock"),
+        ("WP_2_POSTS:Shop_7_orderItems", "WP_*_POSTS:Shop_*_orderItems"),
+        ("/cart;jsessionid=ABC:node/items", "/cart;*/items"),
+        ("cache:/x?token=abc&next=/home/ann", "cache:/x?*"),
+        ("auth:token=VALUE:hits", "auth:token=*:hits"),
+        ('memo:{"user": "ann lee smith"}', "memo:*"),
+        ("login:pass!word:tries", "login:*:tries"),
+        ("to:jose\u0301.lee@example.com", "to:*"),
     ],
 )
 def test_value_is_masked_as_a_whole(text: str, expected: str) -> None:
@@ -41,3 +51,8 @@ def test_value_is_masked_as_a_whole(text: str, expected: str) -> None:
 )
 def test_name_is_kept(name: str) -> None:
     assert mask_identifiers(name) == name
+
+
+def test_known_secret_is_masked_before_its_parts() -> None:
+    with redacting(lambda text: text.replace("correct-horse-9", "${TOKEN}")):
+        assert mask_identifiers("/hooks/correct-horse-9/send") == "/hooks/*/send"

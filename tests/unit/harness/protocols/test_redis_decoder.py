@@ -9,7 +9,9 @@ from weaklink.harness.protocols.decoder import SharedTable
 
 
 def command(*words: str) -> bytes:
-    return "".join([f"*{len(words)}\r\n", *(f"${len(it)}\r\n{it}\r\n" for it in words)]).encode()
+    return "".join(
+        [f"*{len(words)}\r\n", *(f"${len(it.encode())}\r\n{it}\r\n" for it in words)]
+    ).encode()
 
 
 def pipeline(text: str) -> bytes:
@@ -27,6 +29,7 @@ def find_replies(commands: str, replies: bytes) -> list[tuple[object, ...]]:
     ("commands", "expected"),
     [
         ("lpush jobs:7 payload", "write: LPUSH jobs:*"),
+        ("DEL bücher:josé@bücher.de", "write: DEL bücher:*"),
         ("AUTH password", "setup: AUTH"),
         ("ECHO secret", "setup: ECHO"),
         ("NEWCOMMAND secret", "write: NEWCOMMAND"),
