@@ -204,6 +204,10 @@ class Interceptor:
     def allows_queries(self) -> bool:
         return self._tracker.allows_queries and not self.is_from_clients
 
+    @property
+    def persistent_error(self) -> str:
+        return self._tracker.find_persistent_error(self._link)
+
     def send_to_server(self, data: bytes) -> None:
         if self._repetition:
             self._repetition.on_request_data(data)

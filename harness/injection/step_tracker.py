@@ -202,6 +202,16 @@ class StepTracker:
         """Return whether the driver must refuse the intercepted connections to a node."""
         return any(state.absent_node == node for state in self._rules.values())
 
+    def find_persistent_error(self, link: DirectedLink) -> str:
+        """Return the error of a `persistent-error` that has started on a link, or ""."""
+        for state in self._rules.values():
+            rule = state.rule
+            if state.selected and rule.step and rule.effect is StepEffect.PERSISTENT_ERROR:
+                services = [self._services.get(node, node) for node in link]
+                if services == [rule.step.sender, rule.step.receiver]:
+                    return rule.error
+        return ""
+
     def _abort_connections(self, is_selected: Callable[[DirectedLink], bool]) -> int:
         return sum(it.abort() for it, link in [*self._connections.items()] if is_selected(link))
 

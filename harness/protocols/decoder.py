@@ -77,6 +77,11 @@ class RequestObserver(Protocol):
         """Whether the decoder may ask the server for settings that determine `Request.errors`."""
         ...
 
+    @property
+    def persistent_error(self) -> str:
+        """The error that all requests between the two services get at present, or ""."""
+        ...
+
     def on_request(self, request: Request) -> str:
         """Observe a request, before the bytes that make the server execute it are forwarded.
 

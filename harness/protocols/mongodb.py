@@ -33,7 +33,7 @@ _Document = Mapping[str, Any]
 _READ_ONLY = "read-only"
 _HEADER = struct.Struct("<IIIII")  # The length, ID, request's ID, opcode and flags.
 _OP_REPLY, _OP_QUERY, _OP_COMPRESSED, _OP_MSG = 1, 2004, 2012, 2013
-_MORE_TO_COME = 2
+_HAS_CHECKSUM, _MORE_TO_COME = 1, 2
 _FIRST_HEADER = re.compile(rb"..\0\0....\0{4}[\xd4\xdd]\x07\0\0", re.DOTALL)
 _EXAMPLE_HEADER = _HEADER.pack(0, 0, 0, _OP_MSG, 0)
 _FIRST_FIELD = re.compile(rb"....(?:\x02(\w+)\0....([^\0]*)|.(\w+))\0", re.DOTALL)
@@ -131,8 +131,8 @@ class MongoDecoder(Decoder):
     def _make_error(self, command: _Document) -> _Document:
         """Return the reply of a primary that has stepped down.
 
-        The known topology version tells the driver that its monitor is up to date. With a newer
-        one, the driver would wait for an announcement that the server never makes.
+        After a single error, the known topology version lets the driver retry at once, as if the
+        election were over. Another version makes it wait until `hello` reports a primary.
         """
         error = {
             "ok": 0.0,
@@ -144,22 +144,32 @@ class MongoDecoder(Decoder):
             error["errorLabels"] = ["TransientTransactionError"]
         elif "txnNumber" in command:
             error["errorLabels"] = ["RetryableWriteError"]
-        return {"topologyVersion": self._topology_version, **error}
+        is_secondary = self.observer.persistent_error == _READ_ONLY
+        version = _make_secondary_version() if is_secondary else self._topology_version
+        return {"topologyVersion": version, **error}
 
     def read_server(self) -> Reader:
         server = self.server
         while True:
             message = yield from _read_message(server.buffer)
             if not (awaited := self._pending.pop(message.request_id, None)):
-                server.forward(message.size)
+                self._forward_reply(message)
             elif awaited.replacement:
                 server.drop(message.size)
                 server.inject(_encode_message(message.id, message.request_id, awaited.replacement))
             else:
                 self._start_reply(awaited, message)
-                server.forward(message.size)
+                self._forward_reply(message)
                 yield 0
                 self.observer.on_reply_end(awaited.request)
+
+    def _forward_reply(self, message: _MongoMessage) -> None:
+        if "setName" in message.body and self.observer.persistent_error == _READ_ONLY:
+            original = bytes(self.server.buffer[: message.size])
+            self.server.drop(message.size)
+            self.server.inject(_demote_hello(original, message.body))
+        else:
+            self.server.forward(message.size)
 
     def _start_reply(self, awaited: _AwaitedReply, message: _MongoMessage) -> None:
         request, body = awaited.request, message.body if message.is_complete else {}
@@ -213,6 +223,28 @@ def _make_substitute(command: _Document) -> _Document:
         return {"ping": 1, "$db": "admin"}
     fields = {name: command[name] for name in _TRANSACTION_FIELDS if name in command}
     return {"abortTransaction": 1, **fields, "$db": "admin"}  # As a primary does on stepping down.
+
+
+def _make_secondary_version() -> _Document:
+    """Return a topology version of another process, so that the real one never looks stale."""
+    import bson
+
+    return {"processId": bson.ObjectId(bytes(12)), "counter": bson.Int64(0)}
+
+
+def _demote_hello(original: bytes, body: _Document) -> bytes:
+    """Turn a reply to `hello` into that of a secondary that knows no primary."""
+    import bson
+
+    hello = {name: it for name, it in body.items() if name not in ("primary", "electionId")}
+    for name in ("isWritablePrimary", "ismaster"):
+        if hello.get(name):
+            hello |= {name: False, "secondary": True, "topologyVersion": _make_secondary_version()}
+    _, message_id, request_id, opcode, flags = _HEADER.unpack_from(original)
+    data = original[_HEADER.size :]
+    data = data.removesuffix(_skip_to_body(data, opcode)) + bson.encode(hello)
+    flags &= ~_HAS_CHECKSUM
+    return _HEADER.pack(_HEADER.size + len(data), message_id, request_id, opcode, flags) + data
 
 
 def _read_message(buffer: bytearray) -> Generator[int, None, _MongoMessage]:

@@ -270,12 +270,12 @@ class MysqlDecoder(Decoder):
         error = self.observer.on_request(request)
         session.is_demoted |= error == READ_ONLY
         if session.is_demoted:
-            if any(it.needs_primary for it in statements):
+            if statements and session.resolve(statements[0]).needs_primary:
                 error = READ_ONLY
                 for statement in statements:
                     session.discount_write(statement)
-            elif any(it.asks_role for it in statements):  # The server would claim to be writable.
-                self.observer.close()
+            elif any(it.asks_role or it.needs_primary or it.may_write for it in statements):
+                self.observer.close()  # The server would act as a primary.
         if not error:
             self._pending.append(_PendingCommand(self._parse_results, request, statements))
         return error

@@ -240,6 +240,8 @@ class PostgresDecoder(Decoder):
 
     def _on_function_call(self, start: int, end: int) -> None:
         self.observer.on_request(request := self._session.describe(UNKNOWN_STATEMENTS))
+        if self._session.is_demoted:
+            self.observer.close()
         self._expect(_PendingReply(request))
 
     def _on_copy_end(self, start: int, end: int) -> None:
@@ -266,12 +268,9 @@ class PostgresDecoder(Decoder):
 
     def _check_demoted_request(self, statements: Sequence[SqlStatement]) -> bool:
         """Return whether to make a request read-only. Disconnect if its reply would mislead."""
-        if any(it.asks_role for it in statements):
+        if any(it.asks_role for it in statements) or _may_escape_read_only(statements):
             self.observer.close()
-        matters = any(
-            it.kind is not StepKind.SETUP or it.verb in ("SHOW", "SELECT") for it in statements
-        )
-        return matters and not _ends_transaction(statements[0])
+        return any(map(_depends_on_read_only, statements)) and not _ends_transaction(statements[0])
 
     def _query_isolation(self, start: int) -> int:
         """Ask for the default isolation level if needed, and return how many bytes were forwarded.
@@ -409,6 +408,25 @@ def _encode(kind: bytes, body: bytes) -> bytes:
 
 def _ends_transaction(statement: SqlStatement) -> bool:
     return statement.verb in ("COMMIT", "END", "ROLLBACK", "ABORT")
+
+
+def _depends_on_read_only(statement: SqlStatement) -> bool:
+    return statement.kind is not StepKind.SETUP or statement.verb in ("SHOW", "SELECT")
+
+
+def _may_escape_read_only(statements: Sequence[SqlStatement]) -> bool:
+    """Return whether a request might write although it starts in a read-only transaction."""
+    is_read_only = True
+    for it in statements:
+        if it.verb in ("CALL", "DO"):  # A procedure can commit, and continue.
+            return True
+        if it.verb in ("BEGIN", "START", "SET"):
+            is_read_only &= "READ WRITE" not in it.text and "READ_ONLY" not in it.text
+        elif _ends_transaction(it) or it.verb in ("PREPARE", "RELEASE", "RESET"):
+            is_read_only = False
+        if not is_read_only and _depends_on_read_only(it):
+            return True
+    return False
 
 
 def _read_messages(stream: Stream, handlers: Mapping[bytes, _Handler | None]) -> Reader:

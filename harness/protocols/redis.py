@@ -7,8 +7,9 @@ See https://redis.io/docs/latest/develop/reference/protocol-spec/.
 
 from __future__ import annotations
 
+import itertools
 import re
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Generator, Mapping
 from typing import ClassVar
 
@@ -72,12 +73,14 @@ class _PendingCommand(Struct):
         request: None if the reply is not reported.
         arguments: Their number. The server confirms each argument of SUBSCRIBE separately.
         replacement: What the client receives instead of the reply. b"" closes the connection.
+        queue_errors: The errors with which a server can refuse to add it to a transaction.
     """
 
     name: bytes
     request: Request | None
     arguments: int
     replacement: bytes | None = None
+    queue_errors: tuple[str, ...] = ()
 
 
 class _Transaction:
@@ -86,13 +89,31 @@ class _Transaction:
     def __init__(self) -> None:
         self._labels: dict[StepKind, list[str]] = {}
         self._errors = set[str]()
+        self._queued = Counter[str]()  # How many accepted commands each error applies to.
+        self._size = 0
 
-    def add(self, name: bytes, command: RedisCommand) -> None:
+    def add(self, command: RedisCommand, pending: _PendingCommand) -> None:
         labels = self._labels.setdefault(command.kind, [])
         if len(labels) < _MAX_TRANSACTION_LABELS and command.label not in labels:
             labels.append(command.label)
         # A replica does not refuse EXEC because of a script, which may never write.
-        self._errors.update((LOADING,) if name in SCRIPTS else command.errors)
+        pending.queue_errors = (LOADING,) if pending.name in SCRIPTS else command.errors
+        self._errors.update(pending.queue_errors)
+        for error in pending.queue_errors:
+            self._queued[error] += 1
+        self._size += 1
+
+    def refuse(self, pending: _PendingCommand, error: str) -> None:
+        if error in pending.queue_errors and pending.replacement is None:
+            pending.replacement = b"-%b\r\n" % _MESSAGES[error]
+            self._queued.subtract(pending.queue_errors)
+
+    def abort(self, unanswered: deque[_PendingCommand], error: str) -> bytes:
+        """Let the error start at the first unanswered command, and return the reply to EXEC."""
+        for pending in itertools.islice(reversed(unanswered), self._size):
+            self.refuse(pending, error)
+        cause = b": " + _MESSAGES[error] if self._queued[error] else b" previous errors."
+        return b"-EXECABORT Transaction discarded because of%b\r\n" % cause
 
     def describe(self) -> Request:
         kind = next(kind for kind in StepKind if kind in self._labels)
@@ -138,13 +159,16 @@ class RedisDecoder(Decoder):
         name = head.words[0].upper()
         self._check_decodable(name, head.words)
         command = describe_command(name, head.words, self.shared)
-        request = self._make_request(name, command)
-        error = self.observer.on_request(request) if request else ""
-        arguments = len(head.words) + head.remaining - 1
-        self._pending.append(
-            pending := _PendingCommand(name, None if error else request, arguments)
-        )
-        self._is_read_only |= error == READ_ONLY
+        pending = _PendingCommand(name, None, len(head.words) + head.remaining - 1)
+        transaction, persistent = self._transaction, self.observer.persistent_error
+        if request := self._make_request(command, pending):
+            error = self.observer.on_request(request)
+        else:
+            error = persistent if persistent in command.errors else ""
+        pending.request = None if error else request
+        self._pending.append(pending)
+        if READ_ONLY in (error, persistent):
+            self._is_read_only |= error == READ_ONLY or command.kind is StepKind.WRITE
         if self._is_read_only and READ_ONLY in command.errors:
             error = error or READ_ONLY
         if not error and (not self._is_read_only or name in SAME_ON_REPLICA):
@@ -152,11 +176,14 @@ class RedisDecoder(Decoder):
         if name in SCRIPTS and error == READ_ONLY:
             self._forbid_script_writes(name, head)
             return True
-        if error:
-            prefix = b"EXECABORT Transaction discarded because of: " if name == b"EXEC" else b""
-            pending.replacement = b"-%b%b\r\n" % (prefix, _MESSAGES[error])
-        else:  # A replica's reply cannot be imitated, but a failover may also close connections.
+        if not error:  # A replica's reply cannot be imitated, but a failover may close connections.
             pending.replacement = b""
+        elif not transaction:
+            pending.replacement = b"-%b\r\n" % _MESSAGES[error]
+        elif name == b"EXEC":
+            pending.replacement = transaction.abort(self._pending, error)
+        else:
+            transaction.refuse(pending, error)
         self.client.inject(_DISCARD if name == b"EXEC" else _UNKNOWN_COMMAND)
         return False
 
@@ -170,14 +197,15 @@ class RedisDecoder(Decoder):
         if len(self._pending) >= MAX_TABLE_SIZE:
             raise UndecodableError("a Redis pipeline is too long")
 
-    def _make_request(self, name: bytes, command: RedisCommand) -> Request | None:
+    def _make_request(self, command: RedisCommand, pending: _PendingCommand) -> Request | None:
+        name = pending.name
         if name == b"MULTI":
             self._transaction = self._transaction or _Transaction()
         elif name in (b"DISCARD", b"RESET"):
             self._transaction = None
         if not (transaction := self._transaction):
             return Request(*command)
-        transaction.add(name, command)
+        transaction.add(command, pending)
         if name != b"EXEC":
             return None
         self._transaction = None

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import functools
 import re
+from collections import deque
 from collections.abc import Sequence
 from enum import Enum, IntEnum, auto
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.contracts.steps import StepKind
 from weaklink.harness.protocols.decoder import Request
@@ -19,6 +21,7 @@ from weaklink.harness.protocols.labels import mask_identifiers
 
 DEADLOCK, SERIALIZATION_FAILURE, READ_ONLY = "deadlock", "serialization-failure", "read-only"
 _MAX_COMBINED_LABELS, _MAX_TRACKED_WRITES, _MAX_CACHED_BYTES, _MAX_COMMENT_DEPTH = 3, 16, 8192, 8
+_MAX_TEMPORARY_TABLES = 1024
 _NAME = r'([\w.$"]+|\?)'
 _VERB = re.compile(r"[( ]*([A-Za-z]*)")
 _WRITE = re.compile(
@@ -50,9 +53,25 @@ _DDL_VERBS = frozenset(("CREATE", "ALTER", "DROP", "TRUNCATE", "RENAME", "GRANT"
 _TWO_PHASE_COMMIT = re.compile(r"(PREPARE TRANSACTION|COMMIT PREPARED)\b", re.IGNORECASE)
 _LONG_NUMBER = re.compile(r"[0-9](?<!\w.)[0-9]+")
 _SETTING_STRING = re.compile(r".(serializable|repeatable read|\w*(_isolation|read_only)).", re.I)
+_STATEMENT_WRAPPER = re.compile(r"^(SET STATEMENT .*? FOR|BEGIN NOT ATOMIC) ", re.IGNORECASE)
+_WORD = re.compile(r"[\w$]+")
 # The following patterns apply to text in upper case.
 _LOCKING_CLAUSE = re.compile(r" FOR (NO KEY |KEY )?(UPDATE|SHARE)\b| LOCK IN SHARE MODE")
 _EXPLICIT_LOCK = re.compile(r"LOCK |SELECT PG_ADVISORY_(XACT_)?LOCK")
+_TEMPORARY_TABLE = re.compile(
+    r'(?:CREATE|SELECT .*? INTO) (?:\w+ ){0,2}?(?:TEMP(?:ORARY)? (?:TABLE )?|"?PG_TEMP\.)'
+    r'(?:IF NOT EXISTS )?(?:[\w$"]+\.)?"?([\w$]+)'
+)
+_CALL = re.compile(r'(?<![\w$."])([\w$."]++) ?\(')
+_HARMLESS_CALLS = frozenset(  # Keywords and built-in functions. Any other name may be a routine's.
+    """ABS ALL AND ANY AS AVG BETWEEN BY CAST CHAR COALESCE CONCAT CONNECTION_ID CONVERT CONVERT_TZ
+    COUNT CURRENT_TIMESTAMP CURRENT_USER DATABASE DATE DATE_ADD DATE_FORMAT DATE_SUB DECIMAL
+    DISTINCT ELSE EXISTS EXTRACT FOUND_ROWS FROM GREATEST GROUP_CONCAT HAVING IF IFNULL IN INDEX
+    JOIN JSON_EXTRACT JSON_UNQUOTE LAST_INSERT_ID LEAST LENGTH LOWER MAX MIN MONTH NOT NOW NULLIF ON
+    OR OVER REPLACE ROUND ROW_COUNT ROW_NUMBER SCHEMA SELECT SUBSTRING SUM THEN TRIM UNION
+    UNIX_TIMESTAMP UPPER USER USING UTC_TIMESTAMP VERSION WHEN WHERE YEAR""".split()
+)
+_OTHER_WRITE = re.compile(r"^SET (PASSWORD|DEFAULT ROLE)|\bNEXT VALUE FOR\b")
 _ROLE_QUERY = re.compile(r"\b(PG_IS_IN_RECOVERY|IN_HOT_STANDBY|(INNODB_|SUPER_)?READ_ONLY)\b")
 
 
@@ -108,7 +127,9 @@ class SqlStatement(Struct, frozen=True):
         can_wait: Whether it waits for the locks of other transactions.
         needs_primary: Whether a read-only server is certain to reject it.
         asks_role: Whether it asks if the server is a replica.
-        modes: The text of a statement with a `change`, in upper case and without values.
+        text: The statement in upper case, without values.
+        targets: Words among which are the names of the tables that it changes or locks.
+        temporary_table: The name of the temporary table that it creates, or "".
     """
 
     verb: str
@@ -120,7 +141,18 @@ class SqlStatement(Struct, frozen=True):
     needs_primary: bool = False
     asks_role: bool = False
     change: _SessionChange | None = None
-    modes: str = ""
+    text: str = ""
+    targets: frozenset[str] = frozenset()
+    temporary_table: str = ""
+
+    @property
+    def may_write(self) -> bool:
+        """Whether it is not known to be harmless, like a query that calls a stored function."""
+        return (
+            self.kind is StepKind.WRITE
+            or not _HARMLESS_CALLS.issuperset(_CALL.findall(self.text))
+            or bool(_OTHER_WRITE.search(self.text))
+        )
 
 
 UNKNOWN_STATEMENTS = (SqlStatement("EXECUTE", "EXECUTE", StepKind.WRITE),)
@@ -175,6 +207,7 @@ def _replace_token(token: re.Match[str]) -> str:
 
 
 def _describe_statement(sql: str) -> SqlStatement:
+    sql = _STATEMENT_WRAPPER.sub("", sql)
     start = _VERB.match(sql)
     assert start is not None
     verb = mask_identifiers(start[1]).upper() or "SQL"
@@ -188,6 +221,10 @@ def _describe_statement(sql: str) -> SqlStatement:
     takes_locks = modifies or locks_rows or bool(_EXPLICIT_LOCK.match(text))
     is_ddl = verb in _DDL_VERBS and " TEMPORARY " not in text
     change = _SESSION_CHANGE.match(text)
+    targets = text if takes_locks or is_ddl or verb == "LOAD" else ""
+    if modifies and (write := _WRITE.search(text)):
+        targets = write[3]
+    temporary = _TEMPORARY_TABLE.match(text) if "TEMP" in text else None
     return SqlStatement(
         verb,
         label,
@@ -200,7 +237,9 @@ def _describe_statement(sql: str) -> SqlStatement:
         and not modifies
         and bool(_ROLE_QUERY.search(text)),
         change=_SessionChange[str(change.lastgroup)] if change else None,
-        modes=text[:200] if change else "",
+        text=text,
+        targets=frozenset(_WORD.findall(targets)),
+        temporary_table=temporary[1] if temporary else "",
     )
 
 
@@ -231,6 +270,7 @@ class _OpenTransaction(Struct):
     is_read_only: bool = False
     is_aborted: bool = False
     holds_locks: bool = False
+    modifies_shared_table: bool = False
     writes: dict[str, int] = {}  # How often each label may have changed something.
 
 
@@ -251,13 +291,25 @@ class SqlSession:
         self.default_isolation: Isolation | None = None
         self._is_mysql, self._has_set_isolation = is_mysql, False
         self._transaction: _OpenTransaction | None = None
+        self._temporary_tables = deque[str](maxlen=_MAX_TEMPORARY_TABLES)
+
+    def resolve(self, statement: SqlStatement) -> SqlStatement:
+        """Return what a statement does in this session, whose temporary tables no other can use."""
+        if statement.temporary_table and statement.temporary_table not in self._temporary_tables:
+            self._temporary_tables.append(statement.temporary_table)
+        targets = statement.targets
+        if "PG_TEMP" not in targets and targets.isdisjoint(self._temporary_tables):
+            return statement
+        return replace(
+            statement, modifies=False, locks_rows=False, can_wait=False, needs_primary=False
+        )
 
     def describe(self, statements: Sequence[SqlStatement]) -> Request:
         """Apply the statements of one request, and name it after the most important ones."""
         if len(statements) == 1:
-            errors = self._list_errors(statements[0])
-            return Request(*self._apply(statements[0]), errors)
-        parts = [*map(self._apply, statements)] or [("ping", StepKind.SETUP)]
+            errors = self._list_errors(statement := self.resolve(statements[0]))
+            return Request(*self._apply(statement), errors)
+        parts = [self._apply(self.resolve(it)) for it in statements] or [("ping", StepKind.SETUP)]
         kind = min((kind for _, kind in parts), key=[*StepKind].index)
         labels = [*dict.fromkeys(label for label, other in parts if other is kind)]
         return Request(", ".join(labels[:_MAX_COMBINED_LABELS]), kind)
@@ -301,7 +353,9 @@ class SqlSession:
             return statement.locks_rows and level is Isolation.REPEATABLE_READ
         if statement.modifies or statement.locks_rows:
             return True
-        has_written = any(it.partition(" ")[0] in _PREPOSITIONS for it in transaction.writes)
+        has_written = transaction.modifies_shared_table and any(
+            it.partition(" ")[0] in _PREPOSITIONS for it in transaction.writes
+        )
         is_commit = statement.change is _SessionChange.COMMIT
         return has_written and (is_commit or statement.kind is StepKind.READ)
 
@@ -309,11 +363,12 @@ class SqlSession:
         label, kind = statement.label, statement.kind
         if statement.change and (written := self._apply_change(statement)):
             return f"COMMIT of {written}", StepKind.WRITE
-        if self._is_mysql and statement.verb in _DDL_VERBS and statement.needs_primary:
+        if self._is_mysql and statement.verb in _DDL_VERBS and " TEMPORARY " not in statement.text:
             self._end_transaction()
         elif kind is not StepKind.SETUP and (self._transaction or not self.autocommits):
             transaction = self._transaction = self._transaction or _OpenTransaction()
             transaction.holds_locks |= statement.can_wait or statement.locks_rows
+            transaction.modifies_shared_table |= statement.modifies
             if kind is StepKind.WRITE:
                 if label in transaction.writes or len(transaction.writes) < _MAX_TRACKED_WRITES:
                     transaction.writes[label] = transaction.writes.get(label, 0) + 1
@@ -327,17 +382,17 @@ class SqlSession:
             case _SessionChange.BEGIN:
                 written = self._end_transaction() if self._is_mysql else ""
                 self._transaction = self._transaction or _OpenTransaction()
-                _set_modes(self._transaction, statement.modes)
+                _set_modes(self._transaction, statement.text)
             case _SessionChange.COMMIT | _SessionChange.ROLLBACK:
                 written = self._end_transaction()
-                if transaction and "AND CHAIN" in statement.modes:
+                if transaction and "AND CHAIN" in statement.text:
                     self._transaction = _OpenTransaction(
                         transaction.isolation, transaction.is_read_only
                     )
             case _SessionChange.ENABLE_AUTOCOMMIT if not self.autocommits:
                 written, self.autocommits = self._end_transaction(), True
             case _SessionChange.SET_TRANSACTION if transaction:
-                _set_modes(transaction, statement.modes)
+                _set_modes(transaction, statement.text)
             case _SessionChange.SET_DEFAULT_ISOLATION:
                 self.default_isolation, self._has_set_isolation = None, True
             case _SessionChange.RESET if self._has_set_isolation:

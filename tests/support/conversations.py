@@ -27,6 +27,7 @@ class Transcript:
     """
 
     is_from_clients = allows_queries = False
+    persistent_error = ""
 
     def __init__(
         self, choose_error: ErrorChooser = lambda request: "", shared: SharedTable | None = None

@@ -11,7 +11,8 @@ import pytest
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
-from tests.support.conversations import decoding_proxy
+from tests.support.conversations import Transcript, decoding_proxy
+from tests.support.live.sql_servers import wait_until
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.port_reservation import find_free_ports
 from weaklink.harness.protocols.decoder import Request
@@ -139,3 +140,21 @@ def test_driver_repeats_a_transaction_after_one_error(db: Any, port: int, label:
     with decoding_proxy(port, choose) as (proxy, _), MongoClient[Any](URL.format(proxy)) as client:
         client.start_session().with_transaction(write)
     assert (len(attempts), describe_state(db)) == (2, [0, 1, 1])
+
+
+def test_driver_sees_a_secondary_during_a_persistent_error(
+    db: Any, port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def describe_role(client: Any) -> object:
+        hello = client.admin.command("hello")
+        return sorted(hello), hello["isWritablePrimary"], hello["secondary"]
+
+    with decoding_proxy(port) as (proxy, _), MongoClient[Any](URL.format(proxy)) as client:
+        assert client.is_primary
+        with monkeypatch.context() as patch:
+            patch.setattr(Transcript, "persistent_error", "read-only")
+            wait_until(lambda: not client.is_primary)
+            injected = describe_role(client)
+        wait_until(lambda: client.is_primary)
+    db.client.admin.command("replSetStepDown", 600, force=True, secondaryCatchUpPeriodSecs=0)
+    assert injected == describe_role(db.client)

@@ -103,7 +103,7 @@ def test_deadlock(run: Runner, server: SqlServer, opening: str) -> None:
         if request.label == "UPDATE b":  # InnoDB spares the larger transaction.
             rival = ["begin", *["insert into c values (1)"] * 9, UPDATE_B, UPDATE_A, "rollback"]
             pool.submit(run_asyncmy, server.port, rival)
-            waits = "select 1 from information_schema.innodb_lock_waits"
+            waits = "show status where variable_name = 'Innodb_row_lock_current_waits' and value"
             wait_until(lambda: run_asyncmy(server.port, [waits])[0])
         return ""
 
@@ -119,6 +119,7 @@ def test_deadlock(run: Runner, server: SqlServer, opening: str) -> None:
 def test_read_only(run: Runner, server: SqlServer) -> None:
     script = ["begin", READ, UPDATE_A, "select @@in_transaction", "commit", UPDATE_B, "truncate a"]
     script += ["select n from a for update", "select n from a lock in share mode", READ]
+    script += [f"set statement max_statement_time = 5 for {UPDATE_B}", "select max(n) from a"]
     injected = run(script, inject_once("UPDATE a", "read-only"))
     run_asyncmy(server.port, ["set global read_only = 1"])
     assert injected[5].startswith("1290")
@@ -142,3 +143,21 @@ def test_messages_of_several_packets_are_streamed(server: SqlServer, tmp_path: P
     assert failure.startswith("1213")
     assert results == [[text], [], [0, 0, 7]]
     assert transcripts[0].events[-1] == ("end", "SELECT FROM a")
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        f"execute immediate '{UPDATE_B}'",
+        f"begin not atomic {UPDATE_B}; end",
+        "select bump() from a",
+        "set @n = 1 + bump()",
+        "do bump()",
+    ],
+)
+def test_read_only_connection_cannot_write(server: SqlServer, write: str) -> None:
+    function = f"create or replace function bump() returns int begin {UPDATE_B}; return 1; end"
+    assert run_asyncmy(server.port, [function]) == [[]]
+    with decoding_proxy(server.port, inject_once("UPDATE a", "read-only")) as (port, _):
+        assert run_asyncmy(port, [UPDATE_A, write])[1].startswith(("1290", "2013"))
+    assert run_asyncmy(server.port, [READ]) == [[0, 0]]

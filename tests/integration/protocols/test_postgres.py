@@ -181,3 +181,23 @@ def test_large_messages_are_streamed(server: SqlServer, error: str, code: str) -
     assert str(failure).startswith(code)
     assert results == [[text], [0, 0]]
     assert transcripts[0].connection.decoder
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        f"rollback; {UPDATE_B}",
+        f"begin read write; {UPDATE_B}; commit",
+        f"select 1; commit; {UPDATE_B}",
+        f"set transaction_read_only = off; {UPDATE_B}",
+        f"reset transaction_read_only; {UPDATE_B}",
+        f"do $$ begin commit; {UPDATE_B}; end $$",
+    ],
+)
+def test_read_only_connection_cannot_write(
+    server: SqlServer, rival: Connection, write: str
+) -> None:
+    with decoding_proxy(server.port, inject("UPDATE a", "read-only")) as (port, _):
+        result = [*run_psycopg(URL.format(port), [UPDATE_A, write])][1]
+    assert "OperationalError" in str(result)
+    assert rival.execute(READ).fetchall() == [(0,), (0,)]

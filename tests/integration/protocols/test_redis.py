@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 import redis
 
-from tests.support.conversations import ErrorChooser, decoding_proxy
+from tests.support.conversations import ErrorChooser, Transcript, decoding_proxy
 from weaklink.harness.drivers.live.port_reservation import find_free_ports
 from weaklink.harness.protocols.redis_commands import READS, WRITES
 
@@ -156,7 +156,7 @@ def test_error_at_exec_discards_the_transaction(admin: Any, port: int, error: st
         with provoke(admin, error):
             real += send("EXEC; EXEC")
     with decoding_proxy(port, choose_where_offered(error)) as (proxy, _), connect(proxy) as send:
-        assert send("MULTI; INCR n; EXEC; EXEC") == real
+        assert send("MULTI; INCR n") + send("EXEC; EXEC") == real
     assert admin.get("n") == b"1"
 
 
@@ -166,3 +166,27 @@ def test_read_only_connection_never_acts_as_a_primary(admin: Any, port: int, com
     with decoding_proxy(port, choose) as (proxy, _), connect(proxy) as send:
         errors = [reply.partition(":")[0] for reply in send(f"INCR n; {command}")]
     assert errors == ["ReadOnlyError", "ConnectionError"]
+
+
+@pytest.mark.parametrize("error", ["read-only", "loading"])
+def test_pipelined_transaction_is_refused_while_queued(admin: Any, port: int, error: str) -> None:
+    commands = "MULTI; GET n; INCR n; DEL n; EXEC; EXEC"
+    with connect(port) as send, provoke(admin, error):
+        real = send(commands)
+    with decoding_proxy(port, choose_where_offered(error)) as (proxy, _), connect(proxy) as send:
+        assert send(commands) == real
+    assert admin.get("n") == b"1"
+
+
+@pytest.mark.parametrize("error", ["read-only", "loading"])
+@pytest.mark.parametrize("write", ["INCR n", f'EVAL "{SCRIPT}" 0'])
+def test_persistent_error_applies_inside_a_transaction(
+    admin: Any, port: int, monkeypatch: pytest.MonkeyPatch, error: str, write: str
+) -> None:
+    commands = ["MULTI", write, "EXEC"]
+    with connect(port) as send, provoke(admin, error):
+        real = [*map(send, commands)]
+    monkeypatch.setattr(Transcript, "persistent_error", error)
+    with decoding_proxy(port, choose_where_offered(error)) as (proxy, _), connect(proxy) as send:
+        assert [*map(send, commands)] == real
+    assert admin.get("n") == b"1"

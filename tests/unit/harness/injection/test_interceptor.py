@@ -253,8 +253,12 @@ def test_persistent_error_spreads_to_the_link_until_it_ends(connection: FakeConn
         add_step_fault(connection, "persistent-error", error="503"),
         GET.replace(b"/a", b"/b"),
     )
+    assert not connection.interceptor.persistent_error
     assert list_deliveries(connection, [other, GET, other, GET]) == [True, False, False, False]
+    assert connection.interceptor.persistent_error == "503"
+    assert not connection.faults.find_persistent_error(("other1", "other2"))
     connection.faults.remove_rule(tag)
+    assert not connection.interceptor.persistent_error
     assert list_deliveries(connection, [GET]) == [True]
 
 

@@ -61,6 +61,13 @@ def test_mysql_statement_is_labeled(sql: str, expected: str) -> None:
     [
         ("select * from a", ""),
         ("select f()", ""),
+        ("create temp table z (n int); update z set n = 1", ""),
+        ('create temporary table if not exists "z"(n int); select * from z for update', ""),
+        ("select 1 into temp z; delete from Z", ""),
+        ("create table pg_temp.z (n int); delete from z", ""),
+        ("delete from pg_temp.z", ""),
+        ("begin isolation level serializable; delete from pg_temp.z; commit", ""),
+        ("create temp table z (n int); insert into a select * from z", "read-only"),
         ("insert into a values (1)", "read-only"),
         ("update a set n = 1", "deadlock read-only"),
         ("select * from a for update skip locked", "read-only"),
