@@ -191,7 +191,9 @@ class AvailabilityChecker:
                 return _explain_hang(overdue[0], watched)
             return _explain_permanent_disruption(overdue, analysis.faults_end, watched)
         if ongoing:
-            return _explain_undecided_disruption(ongoing[0])
+            damage = self._find_lasting_damage(analysis) if self._has_custom_operations else ()
+            violation = next((it for it in damage if isinstance(it, Violation)), None)
+            return violation or _explain_undecided_disruption(ongoing[0])
         recovery_ns = analysis.time_to_recover()
         if not faults:
             data["evidence"] = "no faults to recover from"
@@ -232,7 +234,7 @@ class AvailabilityChecker:
         self, analysis: RecoveryAnalysis
     ) -> Iterator[Violation | Finding | Gap]:
         """Yield the signs that custom operations recovered only in part, the most serious first."""
-        lasting = [*analysis.find_lasting_errors()]
+        lasting = [*analysis.find_lasting_errors(allow_late_recovery=self._allow_late_recovery)]
         for found in () if self._allow_late_recovery else lasting:
             undeclared = [op for op in found.completions if not op.declared]
             if min(len(undeclared), found.earlier_attempts) >= MIN_FAILED_ATTEMPTS:

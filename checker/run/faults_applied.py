@@ -126,6 +126,8 @@ def _make_connection_gap(kept: BrokenConnection) -> Gap:
 
 def _check_overlap(history: History, faults: Sequence[FaultInterval]) -> Finding | None:
     """Return a finding if there were faults, but no operation was in progress during any."""
+    if any(fault.kind == "step" for fault in faults):
+        return None  # It interrupted a request, which may belong to a job that outlasts its client.
     # A reset takes no time. It affects the operations that use the connections later.
     if all(fault.kind == "reset" for fault in faults) or any(
         counts.attempted_during_faults for counts in count_operations(history, faults).values()

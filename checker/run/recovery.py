@@ -258,12 +258,15 @@ class RecoveryAnalysis:
                     if len({reference.value_of(a.invoke) for a in old}) >= MIN_BASELINE_OPS:
                         yield from _find_new_rejection(group, old, fault_free)
 
-    def find_lasting_errors(self) -> Iterator[LastingErrors]:
+    def find_lasting_errors(self, *, allow_late_recovery: bool) -> Iterator[LastingErrors]:
         """Yield the errors that began with the faults, and continue after the limit.
 
-        Timeouts are left out, because a busy machine causes them too.
+        Timeouts are left out, because a busy machine causes them too. With `allow_late_recovery`,
+        so are the errors up to the end of the last disruption.
         """
-        deadline = max([self.faults_end + self._limit, *(d.last_failure for d in self.disruptions)])
+        deadline = self.faults_end + self._limit
+        if allow_late_recovery:
+            deadline = max([deadline, *(found.last_failure for found in self.disruptions)])
         return self._find_new_errors(
             [(deadline, sys.maxsize)], lambda a: not a.served and a.completion.code != "timeout"
         )

@@ -53,10 +53,15 @@ class ExcusedErrorTracker:
         recovery_time: How long a fault's window lasts after the fault, in nanoseconds.
         samples_all: Whether to ask for a sample of every operation after the last fault, even if no
             outcome is suspicious.
+        may_relapse: Whether to ask for a sample after the window of each operation that has failed.
+            A pool may keep a broken connection, and use it only when requests overlap.
     """
 
-    def __init__(self, recovery_time: Nanos, *, samples_all: bool = True) -> None:
+    def __init__(
+        self, recovery_time: Nanos, *, samples_all: bool = True, may_relapse: bool = False
+    ) -> None:
         self._recovery_time, self._samples_all = recovery_time, samples_all
+        self._may_relapse = may_relapse
         self._operations: defaultdict[str, _OperationRecord] = defaultdict(_OperationRecord)
         self._early_errors: set[tuple[str, str]] = set()  # (operation, code) before any fault.
         self._invoked_at: dict[ProcessId, Nanos] = {}
@@ -121,7 +126,7 @@ class ExcusedErrorTracker:
         window_end = (self._resumed_at or self._disturbed_at) + self._recovery_time
 
         def is_sampled(record: _OperationRecord) -> bool:
-            if record.has_relapsed:
+            if record.has_relapsed or (self._may_relapse and record.has_failed):
                 return record.after_window >= SAMPLE_SIZE or now > window_end + SAMPLE_TIME
             if record.is_rejected or self._samples_all:
                 return record.after_fault >= SAMPLE_SIZE or now > window_end

@@ -19,7 +19,7 @@ from weaklink.harness.mutation.op_semantics import find_custom_read_ops, is_read
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.watch_periods import LIVE_LASTING_FAULT_WATCH, SIMULATED_MAX_DELAY
 from weaklink.harness.runner.driver_options import get_max_events
-from weaklink.harness.runner.lasting_faults import has_lasting_faults
+from weaklink.harness.runner.lasting_faults import has_connection_errors, has_lasting_faults
 from weaklink.harness.runner.plan_builder import BuiltPlan
 from weaklink.nemesis.package import NemesisPackage
 
@@ -68,7 +68,9 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         # A step may be reached before the first response.
         awaits_startup = runs_processes and plan.ops is None and not plan.tracks_steps
         # The many cases of a sweep must stay short unless something is suspicious.
-        tracker = ExcusedErrorTracker(limit, samples_all=not plan.tracks_steps)
+        tracker = ExcusedErrorTracker(
+            limit, samples_all=not plan.tracks_steps, may_relapse=has_connection_errors(plan)
+        )
         main = gen.until_recovered(
             stoppable(ops),
             nemesis,

@@ -11,16 +11,22 @@ from weaklink.harness.plan.schema import Plan
 
 def has_lasting_faults(plan: Plan) -> bool:
     """Return whether a plan has a lasting effect, or an error that stays with its connection."""
+    effects = [effect for effect in StepEffect if effect.is_lasting]
+    steps = [fault.options for fault in plan.nemesis if fault.name == "step"]
+    return any(it.get("effect") in effects for it in steps) or has_connection_errors(plan)
+
+
+def has_connection_errors(plan: Plan) -> bool:
+    """Return whether a plan injects an error that stays with its connection."""
     if not (steps := [fault.options for fault in plan.nemesis if fault.name == "step"]):
         return False
     from weaklink.harness.protocols.decoder import ErrorScope
     from weaklink.harness.protocols.registry import DECODERS
 
-    effects = [effect for effect in StepEffect if effect.is_lasting]
     errors = [
         name
         for decoder in DECODERS
         for name, scope in decoder.errors.items()
         if scope is ErrorScope.CONNECTION
     ]
-    return any(it.get("effect") in effects or it.get("error") in errors for it in steps)
+    return any(it.get("error") in errors for it in steps)

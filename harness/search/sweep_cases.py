@@ -254,13 +254,40 @@ def list_cases(
             if effect in _DISCONNECTIONS and event.step in waiting:
                 step, case_cost = event.step, _WAITING_COST
                 key = step.sender, step.receiver, step.request.partition(" ")[0], effect
-            case = SweepCase((placed,), case_cost, _awaits_retries(event, effect))
+            timed = _postpone_until_warm(placed, event, events, time_limit)
+            case = SweepCase((timed,), case_cost, _awaits_retries(event, effect))
             cases.append((case, key))
     distinct: dict[Hashable, SweepCase] = {}
     for case, key in sorted(cases, key=lambda it: (it[0].cost, it[0].faults[0].time)):
         if is_selected(case):
             distinct.setdefault(key, case)
     return [*distinct.values()]
+
+
+def _postpone_until_warm(
+    placed: PlacedFault, event: StepEvent, events: Sequence[StepEvent], time_limit: Nanos
+) -> PlacedFault:
+    """Move a fault that tests a pool or a recovery to the last occurrence in the workload.
+
+    Connections and child processes have been reused by then. The availability check also needs
+    requests that were served before the fault, to attribute later errors to it.
+    """
+    fault = placed.fault
+    scope = _ERROR_SCOPES[event.protocol][fault.error] if fault.effect.is_error else None
+    tests_pool = fault.effect is StepEffect.CRASH_PROCESS or scope is ErrorScope.CONNECTION
+    if not (tests_pool or fault.effect.is_lasting):
+        return placed
+    later = [
+        it
+        for it in events
+        if event.time < it.time < time_limit + QUIET_PERIOD
+        and replace(it, occurrence=event.occurrence, time=event.time) == event
+    ]
+    candidates = [it for it in later if it.time < time_limit]
+    if event.occurrence == 1 and not candidates:
+        candidates = later[:1]  # A slow program may repeat the step only after the workload.
+    last = [event, *candidates][-1]
+    return PlacedFault(replace(fault, occurrence=last.occurrence), placed.site, last.time)
 
 
 def _get_equivalence_key(event: StepEvent, placed: PlacedFault) -> Hashable:

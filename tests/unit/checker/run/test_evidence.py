@@ -9,6 +9,7 @@ import pytest
 from tests.support.builders.histories import build_history, ok_op, pending_op
 from tests.unit.checker.run.test_faults_applied import partition_events
 from tests.unit.checker.run.test_thresholds import failed_op, run_checker
+from tests.unit.harness.analysis.test_fault_intervals import nemesis_op
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.build import build_recheck_checkers, load_plan
@@ -124,3 +125,9 @@ def test_plan_without_properties_needs_another_check(keys: Any, codes: list[str]
 def test_some_operation_must_overlap_a_fault(attempt: list[Any], codes: list[str]) -> None:
     result = check(make_plan(), ORDERED, PARTITION, attempt, name="faults-applied")
     assert list_codes(result) == codes
+
+
+def test_fault_at_a_step_of_a_background_job_needs_no_overlapping_operation() -> None:
+    fault = nemesis_op(10, "start-step", "installed"), nemesis_op(20, "stop-step", "healed")
+    result = check(make_plan(), ORDERED, *fault, name="faults-applied")
+    assert (result.verdict, result.data["step"]["installed"]) == (Verdict.VALID, 1)

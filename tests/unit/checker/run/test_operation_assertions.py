@@ -141,6 +141,8 @@ def test_declaration_does_not_hide_errors_that_a_fault_started(letters: str, gap
         ("......r.r.r.r.....", 13_000, ["operation-response-unclassified"]),
         ("..r...r.r.r.r.", None, []),
         ("......" + 8 * "...u", None, ["recovered-partly"]),
+        ("......" + 8 * "...u" + "uuuuu", None, ["recovered-partly"]),
+        ("......" + 8 * "...u" + "uuuuu..", None, ["recovered-partly"]),
         ("..u..." + 8 * "...u", None, []),
         ("......" + 8 * "...t", None, []),
     ],

@@ -17,10 +17,12 @@ from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, invoke, ok
 LAST_RESTART = 8 * SECOND
 
 
-def run_with_kills(seed: int, *, is_damaged: bool, samples_all: bool) -> History:
+def run_with_kills(
+    seed: int, *, is_damaged: bool, samples_all: bool, may_relapse: bool = False
+) -> History:
     """Kill a server twice. If it is damaged, every tenth read fails from a random time on."""
     rng, events, reads = Random(seed), list[Op](), 0
-    tracker = ExcusedErrorTracker(5 * SECOND, samples_all=samples_all)
+    tracker = ExcusedErrorTracker(5 * SECOND, samples_all=samples_all, may_relapse=may_relapse)
     damaged_at = rng.randrange(2 * SECOND, LAST_RESTART if samples_all else 4 * SECOND)
     faults = {2 * SECOND: "kill", 3 * SECOND: "start", 7 * SECOND: "kill", LAST_RESTART: "start"}
     is_down, now = False, 0
@@ -54,3 +56,8 @@ def test_lasting_damage_shows_outside_the_windows(samples_all: bool, seeds: Seed
 def test_clean_run_ends_with_the_last_window(samples_all: bool, extension: int) -> None:
     history = run_with_kills(0, is_damaged=False, samples_all=samples_all)
     assert history.end_time <= LAST_RESTART + extension
+
+
+def test_clients_continue_beyond_the_window_if_a_pool_may_hide_a_broken_connection() -> None:
+    history = run_with_kills(0, is_damaged=False, samples_all=False, may_relapse=True)
+    assert 10 * SECOND < history.end_time - LAST_RESTART < 16 * SECOND

@@ -92,7 +92,23 @@ def test_second_occurrence_is_hit_unless_only_the_first_is_during_the_workload(
         for number, time in enumerate(times_s, 1)
     ]
     cases = list_cases(events, SweepTargets({}, has_disks=False), 3 * SECOND, depth=1)
-    assert {case.faults[0].fault.occurrence for case in cases} == {occurrence}
+    faults = [case.faults[0].fault for case in cases]
+    assert {it.occurrence for it in faults if not it.effect.is_lasting} == {occurrence}
+
+
+@pytest.mark.parametrize(
+    ("times_s", "occurrence"), [((0, 1, 2, 5), 4), ((0, 1, 5), 2), ((0, 5, 6), 2), ((0, 60), 1)]
+)
+def test_faults_that_test_pools_and_recovery_hit_a_late_occurrence(
+    times_s: tuple[int, ...], occurrence: int
+) -> None:
+    insert = StepEvent(Step("api", "db", "INSERT INTO orders"), StepKind.WRITE, 1, protocol="mysql")
+    insert = replace(insert, errors=("read-only",), is_from_child=True)
+    events = [replace(insert, occurrence=2**i, time=at * SECOND) for i, at in enumerate(times_s)]
+    cases = list_cases(events, SweepTargets({}, has_disks=False), 3 * SECOND, depth=1)
+    hit = {it.effect: it.occurrence for it in (case.faults[0].fault for case in cases)}
+    effects = StepEffect.OUTAGE, StepEffect.ERROR, StepEffect.CRASH_PROCESS
+    assert {hit[effect] for effect in effects} == {occurrence}
 
 
 @pytest.mark.parametrize("waiting", ["BLPOP jobs", "LPOP jobs", "deliver jobs"])
