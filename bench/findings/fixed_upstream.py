@@ -12,6 +12,9 @@ equivalent of `weaklink sweep PLAN --driver sim` on the buggy version until the 
 most 100 runs. `--fixed` fuzzes the fixed version, continuing from the last recorded seed. Without
 any of these options, only the tables are written.
 
+A bug with a `case` runs live, where a whole sweep can take hours. It is not fuzzed. `--sweep`
+lists all its cases, and runs the first matching one with both versions.
+
 After changing a plan, delete its lines from the TSV file. Failed runs are saved in
 results/fixed-upstream/; inspect them to confirm that they show the intended bug.
 """
@@ -27,15 +30,18 @@ import shutil
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from datetime import date
+from functools import partial
+from itertools import count, islice
 from pathlib import Path
+from typing import NamedTuple
 from unittest import mock
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -68,16 +74,21 @@ class UpstreamBug(Struct, frozen=True, forbid_unknown_fields=True):
     library: str
     what: str
     source: str
-    python: str
     buggy: list[str]
     fixed: list[str]
     plan: str
+    python: str = ""
+    case: str = ""
     shows: str = ""
     prepare: str = ""
 
     @property
     def name(self) -> str:
         return f"{self.library}-{parse_version(self.buggy)}"
+
+    @property
+    def driver(self) -> str:
+        return "live" if self.case else "sim"
 
 
 class FuzzBatch(Struct, frozen=True):
@@ -97,6 +108,14 @@ class FuzzBatch(Struct, frozen=True):
     cpu_s: int
     reproductions: int  # The number of runs that showed the bug.
     failures: str
+
+
+class SearchRun(NamedTuple):
+    """A run, with its seed or its index in a sweep, and the command that performs it."""
+
+    seed: int
+    plan: Plan
+    command: str
 
 
 def main() -> int:
@@ -120,22 +139,10 @@ def main() -> int:
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     new_batches = []
     for bug in (bug for bug in bugs if not args.bugs or {bug.name, bug.library} & {*args.bugs}):
-        previous_runs = sum(
-            batch.runs
-            for batch in load_batches()
-            if (batch.bug, batch.release) == (bug.name, FIXED)
-        )
-        seeds = {
-            BUGGY: range(10**6 * args.buggy),
-            SWEPT: range(MAX_SWEEP_RUNS * args.sweep),
-            FIXED: range(previous_runs, previous_runs + args.fixed),
-        }
-        for release in filter(seeds.get, seeds):
-            new_batches.append(
-                search_version(bug, release, seeds[release], 60 * args.minutes, args.results)
-            )
+        for batch in search_bug(bug, args):
+            new_batches.append(batch)
             with RUN_LOG_PATH.open("a") as file:
-                print(*astuple(new_batches[-1]), sep="\t", file=file)
+                print(*astuple(batch), sep="\t", file=file)
     write_tables()
     return int(
         any(
@@ -143,6 +150,26 @@ def main() -> int:
             for batch in new_batches
         )
     )
+
+
+def search_bug(bug: UpstreamBug, args: argparse.Namespace) -> Iterator[FuzzBatch]:
+    """Yield the result of each search that the command line selects."""
+    search = partial(search_version, bug, max_cpu_s=60 * args.minutes, results=args.results)
+    if bug.case:
+        if args.sweep:
+            run = find_case(bug)
+            yield search(SWEPT, [run], run.seed)
+            with use_release(bug, FIXED):  # A loaded plan contains the value of NODE_PATH.
+                plan = replace(run.plan, system=load_recording_plan(bug).system)
+            yield search(FIXED, [run._replace(plan=plan)], run.seed)
+        return
+    if args.buggy:
+        yield search(BUGGY, generate_fuzz_runs(bug, count()), 0)
+    if args.sweep:
+        yield search(SWEPT, islice(generate_sweep_runs(bug), MAX_SWEEP_RUNS), 0)
+    if args.fixed:
+        start = sum(it.runs for it in load_batches() if (it.bug, it.release) == (bug.name, FIXED))
+        yield search(FIXED, generate_fuzz_runs(bug, range(start, start + args.fixed)), start)
 
 
 def load_bugs() -> dict[str, list[UpstreamBug]]:
@@ -161,14 +188,14 @@ def load_batches() -> list[FuzzBatch]:
 
 
 def parse_version(requirements: Sequence[str]) -> str:
-    return requirements[0].partition("==")[2]
+    return re.split("==|@", requirements[0])[-1]
 
 
-def ensure_virtualenv(bug: UpstreamBug, release: str) -> Path:
-    """Create or reuse a virtual environment for a release, and return its `bin` directory.
+def install_release(bug: UpstreamBug, release: str) -> Path:
+    """Install a release unless it is cached, and return its directory for PATH or NODE_PATH.
 
     Raises:
-        FileNotFoundError: If the required Python version is not installed.
+        FileNotFoundError: If npm or the required Python version is not installed.
         CalledProcessError: If the installation fails.
     """
     requirements = bug.fixed if release == FIXED else bug.buggy
@@ -178,41 +205,50 @@ def ensure_virtualenv(bug: UpstreamBug, release: str) -> Path:
         / f"{bug.library}-{parse_version(requirements)}-{digest}"
     )
     if not (directory / "ready").exists():
-        pyenv_pythons = Path.home().glob(f".pyenv/versions/{bug.python}.*/bin/python")
-        python = next(pyenv_pythons, f"python{bug.python}")
         shutil.rmtree(directory, ignore_errors=True)
-        subprocess.run([python, "-m", "venv", directory], check=True)
-        pip = [directory / "bin/pip", "install", "-q", "--disable-pip-version-check"]
-        subprocess.run([*pip, *requirements], check=True)
+        if bug.python:
+            pyenv_pythons = Path.home().glob(f".pyenv/versions/{bug.python}.*/bin/python")
+            python = next(pyenv_pythons, f"python{bug.python}")
+            subprocess.run([python, "-m", "venv", directory], check=True)
+            install = [f"{directory}/bin/pip", "install", "-q", "--disable-pip-version-check"]
+        else:
+            install = ["npm", "install", f"--prefix={directory}", "--ignore-scripts", "--no-audit"]
+        subprocess.run([*install, *requirements], check=True)
         subprocess.run(bug.prepare, shell=True, cwd=directory, check=True)
         (directory / "ready").touch()
-    return directory / "bin"
+    return directory / ("bin" if bug.python else "node_modules")
+
+
+@contextmanager
+def use_release(bug: UpstreamBug, release: str) -> Iterator[str]:
+    """Make runs use a release, and yield the shell assignment that does the same."""
+    name, directory = "PATH" if bug.python else "NODE_PATH", install_release(bug, release)
+    with mock.patch.dict(os.environ, {name: f"{directory}:{os.environ.get(name, '')}"}):
+        yield f"{name}={directory}:${name}"
 
 
 def search_version(
-    bug: UpstreamBug, release: str, seeds: range, max_cpu_s: float, results: Path
+    bug: UpstreamBug,
+    release: str,
+    runs: Iterable[SearchRun],
+    first_seed: int,
+    max_cpu_s: float,
+    results: Path,
 ) -> FuzzBatch:
-    """Fuzz or sweep one release of a library until the seeds or the CPU time run out.
+    """Test one release of a library until the runs or the CPU time are used up.
 
     The search also stops on Ctrl-C and, for the buggy release, at the first reproduction.
     """
-    saved_path, bin_dir = os.environ["PATH"], ensure_virtualenv(bug, release)
-    os.environ["PATH"] = f"{bin_dir}{os.pathsep}{saved_path}"
-    exit_codes, failures, reproductions, start_cpu_s = (
-        Counter[int](),
-        dict[str, int](),
-        0,
-        read_cpu_seconds(),
-    )
-    try:
-        generate = generate_sweep_runs if release == SWEPT else generate_fuzz_runs
-        for seed, plan, repro_command in generate(bug, seeds):
+    exit_codes, failures, reproductions = Counter[int](), dict[str, int](), 0
+    with use_release(bug, release) as assignment, suppress(KeyboardInterrupt):
+        start_cpu_s = read_cpu_seconds()
+        for seed, plan, repro_command in runs:
             result = run_catching_errors(
                 plan,
                 RunOptions(
                     results_dir=results / f"{bug.name}-{release}",
-                    command=f"PATH={bin_dir}:$PATH {repro_command}",
-                    retention=Retention.FAILURES,
+                    command=f"{assignment} {repro_command}",
+                    retention=Retention.HISTORIES if bug.case else Retention.FAILURES,
                     known_failures=failures,
                 ),
             )
@@ -220,18 +256,16 @@ def search_version(
             if result.exit_code not in (EXIT_OK, EXIT_UNKNOWN):
                 failures.setdefault(result.signature, seed)
                 is_match = bool(bug.shows and re.search(bug.shows, result.signature))
-                if is_match and release == SWEPT:  # Another bug may violate the same property.
+                # Another bug may violate the same property.
+                if is_match and release == SWEPT and not bug.case:
                     is_match = not fails_with_fixed_version(bug, plan)
                 reproductions += is_match
             cpu_s = read_cpu_seconds() - start_cpu_s
-            run = f"run {seed} ({plan.title})" if release == SWEPT else f"seed {seed}"
-            print(f"{bug.name} {release}, {run}, {cpu_s:.0f} s: {result.signature}", flush=True)
+            run = f"run {seed} ({plan.title})" if plan.record_steps else f"seed {seed}"
+            outcome = result.signature or "passed"
+            print(f"{bug.name} {release}, {run}, {cpu_s:.0f} s: {outcome}", flush=True)
             if cpu_s >= max_cpu_s or (reproductions and release != FIXED):
                 break
-    except KeyboardInterrupt:
-        pass
-    finally:
-        os.environ["PATH"] = saved_path
     counts = (
         exit_codes.total(),
         exit_codes[EXIT_OK],
@@ -242,37 +276,50 @@ def search_version(
     summary = "; ".join(
         f"seed {seed}: {' '.join(signature.split())}" for signature, seed in failures.items()
     )
-    return FuzzBatch(str(date.today()), bug.name, release, seeds.start, *counts, summary)
+    return FuzzBatch(str(date.today()), bug.name, release, first_seed, *counts, summary)
 
 
-def generate_fuzz_runs(bug: UpstreamBug, seeds: range) -> Iterator[tuple[int, Plan, str]]:
-    """Yield each seed, with its plan and the command that runs it."""
+def generate_fuzz_runs(bug: UpstreamBug, seeds: Iterable[int]) -> Iterator[SearchRun]:
+    """Yield the run that `weaklink fuzz` generates for each seed."""
     plans = [load_built_plan(ROOT / bug.plan, ["driver=sim"]).plan]
     for seed in seeds:
         command = f"weaklink fuzz {bug.plan} --driver sim --max-time 0s --seed {seed}"
-        yield seed, generate_plan(plans, seed), command
+        yield SearchRun(seed, generate_plan(plans, seed), command)
 
 
-def generate_sweep_runs(bug: UpstreamBug, indices: range) -> Iterator[tuple[int, Plan, str]]:
-    """Yield the first runs of a default sweep, like `generate_fuzz_runs`. `indices` start at 0."""
-    recording = sweep_cases.make_recording_plan(
-        load_built_plan(ROOT / bug.plan, ["driver=sim"]).plan
-    )
-    command = f"weaklink sweep {bug.plan} --driver sim"
-    yield 0, recording, command
+def load_recording_plan(bug: UpstreamBug) -> Plan:
+    plan = load_built_plan(ROOT / bug.plan, [f"driver={bug.driver}"]).plan
+    return sweep_cases.make_recording_plan(plan)
+
+
+def generate_sweep_runs(bug: UpstreamBug) -> Iterator[SearchRun]:
+    """Yield the runs of a default sweep, starting with its recording."""
+    recording = load_recording_plan(bug)
+    command = f"weaklink sweep {bug.plan} --driver {bug.driver}"
+    yield SearchRun(0, recording, command)
     result = run_plan(recording, RunOptions(retention=Retention.NONE))
     system = ResolvedPlan(recording).system
     assert isinstance(system, ExternalSystem)
-    targets = sweep_cases.find_sweep_targets(system, is_simulated=True)
+    targets = sweep_cases.find_sweep_targets(system, is_simulated=bug.driver == "sim")
     cases = sweep_cases.list_cases(result.steps, targets, recording.time_limit, depth=1)
-    for index, case in zip(indices[1:], cases if result.exit_code == EXIT_OK else (), strict=False):
-        yield index, sweep_cases.make_case_plan(recording, case), command
+    for index, case in enumerate(cases if result.exit_code == EXIT_OK else (), 1):
+        yield SearchRun(index, sweep_cases.make_case_plan(recording, case), command)
+
+
+def find_case(bug: UpstreamBug) -> SearchRun:
+    """Return the first run of the buggy version's sweep that matches the bug's `case`, or exit."""
+    with use_release(bug, SWEPT):
+        _, *runs = generate_sweep_runs(bug)
+    print(f"{bug.name}: the sweep has {pluralize(len(runs), 'case')}", flush=True)
+    for run in runs:
+        if re.search(bug.case, run.plan.title):
+            return run
+    sys.exit(f"{bug.name}: no case matches {bug.case!r}")
 
 
 def fails_with_fixed_version(bug: UpstreamBug, plan: Plan) -> bool:
     """Return whether the fixed version also violates the bug's property in this run."""
-    path = f"{ensure_virtualenv(bug, FIXED)}{os.pathsep}{os.environ['PATH']}"
-    with mock.patch.dict(os.environ, PATH=path):
+    with use_release(bug, FIXED):
         result = run_plan(plan, RunOptions(retention=Retention.NONE))
     return result.exit_code == EXIT_FAILED and bool(re.search(bug.shows, result.signature))
 
@@ -315,6 +362,8 @@ def _format_search(batches: Sequence[FuzzBatch]) -> str:
     if not batches:
         return "not run"
     latest = batches[-1]
+    if latest.first_seed:  # The earlier runs were skipped.
+        return f"{'' if latest.reproductions else '**no**, '}in case {latest.first_seed}"
     if latest.reproductions:
         return f"in run {latest.runs}, {latest.cpu_s} s"
     return f"**no**, in {pluralize(latest.runs, 'run')}, {latest.cpu_s} s"

@@ -2,7 +2,9 @@
 # docs/findings/fixed-upstream.md.
 #
 #   what, source    a description of the bug, and a link to its report
-#   buggy, fixed    pip requirements for the buggy and the fixed version; list the library first
+#   python          the version of Python. Without it, the library is installed with npm
+#   buggy, fixed    the requirements for the buggy and the fixed version; list the library first
+#   case            for a plan that runs live: a regular expression for the sweep case to run
 #   shows           a regular expression for the failure signature. Add it only after inspecting
 #                   a failed run and confirming that it shows this bug
 #   prepare         a shell command to run in the virtual environment's directory, after pip
@@ -135,3 +137,56 @@ listed first:
       opentelemetry-sdk==1.33.1]
     plan: plans/libraries/fixed/dbos.yaml
     shows: each workflow that was started succeeds
+
+faults of real incidents:
+  - library: bullmq
+    what: a worker takes no more jobs after Redis was down for several seconds
+    source: https://github.com/taskforcesh/bullmq/issues/4585
+    buggy: [bullmq@6.1.2, ioredis@5.11.1]
+    fixed: [bullmq@6.7.6, ioredis@5.11.1]
+    plan: plans/libraries/fixed/bullmq.yaml
+    case: outage of redis
+    shows: every accepted order is shipped
+  - library: bullmq
+    what: a job stays active forever after its sandboxed process dies
+    source: https://github.com/taskforcesh/bullmq/pull/2979
+    buggy: [bullmq@5.34.3, ioredis@5.4.2]
+    fixed: [bullmq@5.34.4, ioredis@5.4.2]
+    plan: plans/libraries/fixed/bullmq.yaml
+    case: process.*POST /ship
+    shows: every accepted order is shipped
+  - library: ioredis
+    what: a blocking read on a dead connection ignores its timeout
+    source: https://github.com/redis/ioredis/pull/2052
+    buggy: [ioredis@5.8.2]
+    fixed: [ioredis@5.9.0]
+    plan: plans/libraries/fixed/ioredis.yaml
+    case: silen.*BLPOP
+    shows: every accepted job is done
+  - library: mysql2
+    what: a pool keeps a connection that a failover has made read-only
+    source: https://github.com/sidorares/node-mysql2/pull/4075
+    buggy: [mysql2@3.17.1]
+    fixed: [mysql2@3.17.2]
+    plan: plans/libraries/fixed/mysql2.yaml
+    case: read-only
+    shows: service-stopped
+  - library: rabbitmq-client
+    what: after one timeout during a reconnection, declaring a queue always fails
+    source: https://github.com/cody-greene/node-rabbitmq-client/issues/62
+    buggy: [rabbitmq-client@5.0.0]
+    fixed: [rabbitmq-client@5.0.1]
+    plan: plans/libraries/fixed/rabbitmq-client.yaml
+    case: outage of broker
+    shows: service-stopped
+  - library: prefect
+    what: a flow run stays pending forever after the reply to a state change is lost
+    source: https://github.com/PrefectHQ/prefect/pull/11695
+    python: "3.11"
+    buggy: [prefect==2.14.16, pydantic<2, griffe<0.40, httpx<0.27, sqlalchemy==2.0.25, alembic<1.14,
+            click<8.2, typer<0.10, aiosqlite<0.20, setuptools<70]
+    fixed: [prefect==2.14.17, pydantic<2, griffe<0.40, httpx<0.27, sqlalchemy==2.0.25, alembic<1.14,
+            click<8.2, typer<0.10, aiosqlite<0.20, setuptools<70]
+    plan: plans/libraries/fixed/prefect.yaml
+    case: lose the reply .*/set_state
+    shows: every flow run completes

@@ -19,7 +19,7 @@ def test_fuzz_finds_rq_orphaned_job_bug_only_in_unfixed_version(tmp_path: Path) 
     bug = next(bug for bug in fixed_upstream.load_bugs()["known beforehand"] if bug.library == "rq")
     try:
         buggy_bin, fixed_bin = (
-            fixed_upstream.ensure_virtualenv(bug, version)
+            fixed_upstream.install_release(bug, version)
             for version in (fixed_upstream.BUGGY, fixed_upstream.FIXED)
         )
     except (OSError, subprocess.CalledProcessError) as error:
