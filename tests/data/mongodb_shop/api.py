@@ -7,9 +7,6 @@ from typing import Any
 
 from pymongo import MongoClient
 
-client = MongoClient[Any](sys.argv[2], serverSelectionTimeoutMS=2000)
-db = client.get_default_database()
-
 
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
@@ -26,4 +23,7 @@ class Handler(BaseHTTPRequestHandler):
         db.invoices.insert_one({"ref": int(self.path[1:])}, session=session)
 
 
-ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
+if __name__ == "__main__":
+    client = MongoClient[Any](sys.argv[2], serverSelectionTimeoutMS=2000)
+    db = client.get_default_database()
+    ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
