@@ -146,7 +146,9 @@ def format_text(
         lines += [f"  Also:      {it.description}" for it in others[:MAX_OTHER_CASES]]
         if len(others) > MAX_OTHER_CASES:
             lines.append(f"             and {len(others) - MAX_OTHER_CASES} more")
-        if first.directory:
+        if first.directory and first.status == "unknown":
+            lines.append(f"  Directory: {results_dir / first.directory}")
+        elif first.directory:
             lines.append(f"  Failure:   {results_dir / first.directory / 'failure.md'}")
         lines += [f"  Reproduce: {first.reproduce}", ""]
     for gap in gaps:

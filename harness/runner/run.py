@@ -31,7 +31,7 @@ from weaklink.harness.base.errors import (
     UserError,
     describe_exception,
 )
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, combine_exit_codes
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, combine_exit_codes
 from weaklink.harness.base.log import redacting
 from weaklink.harness.base.run_notes import NoteCode, RunNote, find_nondeterminism_codes
 from weaklink.harness.contracts.checker import (
@@ -237,6 +237,9 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         outcome = replace(outcome, replay=replay, notes=(*replay.to_notes(), *outcome.notes))
     if run_dir is None:
         return outcome
+    keeps_logs = retention is Retention.FAILURES_AND_LIVE_LOGS and not plan.driver.deterministic
+    if keeps_logs and outcome.exit_code == EXIT_UNKNOWN:
+        return _save_results(run_dir, replace(outcome, directory=run_dir.path))
     is_redundant = passed or (is_known and plan.driver.deterministic)
     if retention is Retention.NONE or (retention.depends_on_result and is_redundant):
         discard_run(run_dir)

@@ -27,6 +27,8 @@ class Retention(StrEnum):
         HISTORIES: Save every run, but write a report only if it has an anomaly or does not pass.
         FAILURES_AND_UNKNOWNS: Save only runs that fail or have an unknown verdict.
         FAILURES: Save only runs that fail. An unknown verdict counts as passing.
+        FAILURES_AND_LIVE_LOGS: The same, but keep the files of an unknown live run, which a second
+            run may not reproduce.
         NONE: Save nothing. Real processes still have a directory while they run.
     """
 
@@ -34,17 +36,19 @@ class Retention(StrEnum):
     HISTORIES = "histories"
     FAILURES_AND_UNKNOWNS = "failures-and-unknowns"
     FAILURES = "failures"
+    FAILURES_AND_LIVE_LOGS = "failures-and-live-logs"
     NONE = "none"
 
     @property
     def depends_on_result(self) -> bool:
         """Whether runs are saved only if they do not pass."""
-        return self in (Retention.FAILURES_AND_UNKNOWNS, Retention.FAILURES)
+        return self not in (Retention.ALL, Retention.HISTORIES, Retention.NONE)
 
     @property
     def passing_exit_codes(self) -> tuple[int, ...]:
         """The exit codes of runs that count as passing."""
-        return (EXIT_OK, EXIT_UNKNOWN) if self is Retention.FAILURES else (EXIT_OK,)
+        allows_unknown = self in (Retention.FAILURES, Retention.FAILURES_AND_LIVE_LOGS)
+        return (EXIT_OK, EXIT_UNKNOWN) if allows_unknown else (EXIT_OK,)
 
 
 class RunOptions(Struct, frozen=True, kw_only=True):

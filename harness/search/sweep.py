@@ -204,7 +204,7 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
 
 class _SweepSource(CaseSource[SweepResult]):
     name = "sweep"
-    retention = Retention.FAILURES
+    retention = Retention.FAILURES_AND_LIVE_LOGS
 
     def __init__(self, plan: Plan, options: CampaignOptions, sweep: SweepOptions) -> None:
         overrides, executor = options.overrides, options.executor

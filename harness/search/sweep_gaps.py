@@ -112,7 +112,8 @@ def find_sweep_gaps(coverage: SweepCoverage, accepted: Collection[GapCode]) -> t
     ]
     if not coverage.recording.traffic.is_complete:
         gaps.append(_UNOBSERVED_TRAFFIC)
-    of_runs = [*coverage.recording_gaps, *(gap for it in coverage.cases for gap in it.gaps)]
+    unfailed = (it for it in coverage.cases if it.status is not SweepStatus.FAILED)
+    of_runs = [*coverage.recording_gaps, *(gap for it in unfailed for gap in it.gaps)]
     return mark_accepted([*gaps, *{gap.code: gap for gap in of_runs}.values()], accepted)
 
 
