@@ -295,6 +295,7 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
         is_waiting: Marks an additional event, which says that the sender waits for work here.
         errors: The errors with which the receiver could have replied.
         is_repeatable: Whether this is a write that its sender may send twice.
+        connection: The number of its connection within the run.
         origin: Where a request came from. The cluster replaces it with `is_from_child`.
         is_from_child: Whether the sender may be a process that the node's program has started.
     """
@@ -310,6 +311,7 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
     is_waiting: bool = False
     errors: tuple[str, ...] = ()
     is_repeatable: bool = False
+    connection: int = 0
     origin: StepOrigin | None = None
     is_from_child: bool = False
 

@@ -22,17 +22,24 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
-from weaklink.harness.contracts.steps import OTHER_PROTOCOL, RequestRule, StepEffect, StepKind
+from weaklink.harness.contracts.steps import (
+    DELIVERY_PREFIX,
+    OTHER_PROTOCOL,
+    RequestRule,
+    StepEffect,
+    StepKind,
+)
 from weaklink.harness.injection.repetition import Repetition, RepetitionPort, WriteBarrier
 from weaklink.harness.injection.step_tracker import StepOccurrence, StepTracker
 from weaklink.harness.injection.tls_termination import EncryptedCopy, TlsBridge
 from weaklink.harness.injection.traffic_log import label_position
 from weaklink.harness.protocols.connection import UNKNOWN_PROTOCOL, DecodedConnection
-from weaklink.harness.protocols.decoder import ErrorScope, Request
+from weaklink.harness.protocols.decoder import MAX_TABLE_SIZE, ErrorScope, Request
 from weaklink.harness.protocols.http1 import Http1Decoder
 
 # A short message in an unknown protocol can look like the beginning of a known one.
 DETECTION_TIMEOUT = 200 * MS
+MIN_STREAM_OPERATIONS = 2  # Any response can overlap the start of one operation by chance.
 FRAGMENT_INTERVAL, MAX_FRAGMENTS, FRAGMENTS_PER_CHUNK = 3 * MS, 64, 8
 # A connection goes silent only after TCP has acknowledged the step, which may take several writes.
 # Otherwise it would depend on timing whether keepalive works: Linux sends no probe while it
@@ -79,6 +86,13 @@ class InterceptorPort(RepetitionPort, Protocol):
 class _HeldData(Struct):
     data: bytearray
     is_released: bool = False
+
+
+class _OpenResponse(Struct):
+    """An unfinished HTTP response, and how many client operations more data has followed."""
+
+    client_requests: int
+    operations: int = 0
 
 
 class _Outbox:
@@ -137,6 +151,9 @@ class Interceptor:
         self._to_server, self._to_client = _Outbox(), _Outbox()
         self._must_reset = self._is_closed = False
         self._at_reply_end: dict[Request, Callable[[], object]] = {}
+        self._number = next(tracker.connection_numbers)
+        self._batch_error = ""  # The server cannot recover between requests that arrive together.
+        self._open_responses: dict[Request, _OpenResponse] = {}
         self._fragments_left = 0
         self._repetition: Repetition | None = None
         self._undecoded: Request | None = None  # Until the server replies.
@@ -156,7 +173,13 @@ class Interceptor:
         self._flush()
 
     def _decode(self, data: bytes, *, is_from_client: bool) -> None:
+        message = self._find_streamed_message() if data and not is_from_client else None
+        if message:
+            self._observe(message, is_reply=True)
         self._connection.feed(data, is_from_client=is_from_client)
+        self._batch_error = ""
+        if message:
+            self.on_reply_end(message)
         if self._connection.is_detecting:
             self._port.call_later(DETECTION_TIMEOUT, self._end_detection)
         if self._connection.stop_reason or not (data or is_from_client):
@@ -167,6 +190,17 @@ class Interceptor:
                 self._repetition.on_reply_data(b"")
             outbox = self._to_server if is_from_client else self._to_client
             outbox.has_ended |= not outbox.is_discarding
+
+    def _find_streamed_message(self) -> Request | None:
+        """Return a delivery if the server's data continues a stream, such as server-sent events."""
+        now = self._tracker.client_requests
+        for request, response in self._open_responses.items():
+            if response.client_requests != now:
+                response.client_requests = now
+                response.operations += 1
+                if response.operations >= MIN_STREAM_OPERATIONS:
+                    return Request(f"{DELIVERY_PREFIX}more of {request.label}", StepKind.READ)
+        return None
 
     def count_held_bytes(self, *, is_from_client: bool) -> int:
         """Return how many bytes a rule holds back. The driver should slow their sender down."""
@@ -206,7 +240,7 @@ class Interceptor:
 
     @property
     def persistent_error(self) -> str:
-        return self._tracker.find_persistent_error(self._link)
+        return self._batch_error or self._tracker.find_persistent_error(self._link)
 
     def send_to_server(self, data: bytes) -> None:
         if self._repetition:
@@ -232,13 +266,21 @@ class Interceptor:
         if barrier and request.kind in _WRITE_KINDS and not self.is_from_clients:
             barrier.wait(self._start_hold(self._to_server))
         rule = self._observe(request, is_reply=False)
-        return rule.error if rule else ""
+        if rule and rule.error:
+            return rule.error
+        return self._batch_error if self._batch_error in request.errors else ""
 
     def on_reply(self, request: Request, *, status: str = "", is_empty: bool = False) -> None:
         if is_empty or self._asked_at != self._tracker.client_requests:
             self._detect_wait(request, is_empty=is_empty)
         if self._repetition and self._repetition.request is request:
             self._repetition.on_reply()
+        if (
+            request.method
+            and not self.is_from_clients
+            and len(self._open_responses) < MAX_TABLE_SIZE
+        ):
+            self._open_responses[request] = _OpenResponse(self._tracker.client_requests)
         if not is_empty:
             self._observe(request, is_reply=True, status=status)
 
@@ -255,6 +297,7 @@ class Interceptor:
             self._last_empty_reply = now, request.label
 
     def on_reply_end(self, request: Request) -> None:
+        self._open_responses.pop(request, None)
         if callback := self._at_reply_end.pop(request, None):
             callback()
 
@@ -294,12 +337,22 @@ class Interceptor:
         decoder = self._connection.decoder
         protocol = decoder.name if decoder else OTHER_PROTOCOL
         occurrence = StepOccurrence(
-            self._link, request, request.site, protocol, is_reply, status, self.sender_handle
+            self._link,
+            request,
+            request.site,
+            protocol,
+            is_reply,
+            status,
+            self.sender_handle,
+            self._number,
         )
         if rule := self._tracker.observe(occurrence, self._port.random):
             self._apply(rule, occurrence)
-            if decoder and decoder.errors.get(rule.error) is ErrorScope.CONNECTION:
+            scope = decoder.errors.get(rule.error) if decoder else None
+            if scope is ErrorScope.CONNECTION:
                 self._tracker.report_broken(self, rule.error)
+            elif scope is ErrorScope.PERIOD and not request.method:  # HTTP's may be per request.
+                self._batch_error = rule.error
         return rule
 
     def _apply(self, rule: RequestRule, occurrence: StepOccurrence) -> None:

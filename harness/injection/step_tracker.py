@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import itertools
 import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Protocol
@@ -47,6 +48,7 @@ class StepOccurrence(Struct):
         site: The line of the user's code that sent the request, or "".
         status: The reply's HTTP status or error code, if any.
         sender_handle: As in `StepOrigin`.
+        connection: As in `StepEvent`.
     """
 
     link: DirectedLink
@@ -56,6 +58,7 @@ class StepOccurrence(Struct):
     is_reply: bool = False
     status: str = ""
     sender_handle: int = 0
+    connection: int = 0
 
     @property
     def origin(self) -> StepOrigin:
@@ -113,6 +116,7 @@ class StepTracker:
         client_requests: The number of requests that the clients have sent.
         on_outage_change: Called when the result of `is_refusing` may have changed.
         tls: Selects the connections to decrypt, after `terminate_tls`.
+        connection_numbers: Gives each interceptor its number.
         shared: What the decoders of all connections have learned.
         write_barrier: Holds the writes of all nodes while a request is repeated concurrently.
     """
@@ -130,6 +134,7 @@ class StepTracker:
         self._is_recording = False
         self.traffic = TrafficLog(services)
         self.client_requests = 0
+        self.connection_numbers = itertools.count(1)
         self.shared = SharedTable()
         self.on_outage_change: Callable[[], object] = lambda: None
         self._connections: dict[TrackedConnection, DirectedLink] = {}
@@ -326,6 +331,7 @@ class StepTracker:
                     occurrence.protocol,
                     repetition,
                     errors=errors,
+                    connection=occurrence.connection,
                     is_repeatable=is_repeatable,
                     origin=None if is_reply or step.receiver == DISK else occurrence.origin,
                 )

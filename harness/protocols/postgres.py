@@ -17,7 +17,7 @@ from typing import ClassVar
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.steps import StepKind
+from weaklink.harness.contracts.steps import DELIVERY_PREFIX, StepKind
 from weaklink.harness.protocols.decoder import (
     MAX_PREFIX_BYTES,
     MAX_TABLE_SIZE,
@@ -29,6 +29,7 @@ from weaklink.harness.protocols.decoder import (
     Stream,
     UndecodableError,
 )
+from weaklink.harness.protocols.labels import mask_identifiers
 from weaklink.harness.protocols.postgres_kernels import skip_rows
 from weaklink.harness.protocols.sql import (
     DEADLOCK,
@@ -159,10 +160,11 @@ class PostgresDecoder(Decoder):
             b"E": self._on_error,
             b"Z": self._on_ready,
             b"S": self._on_parameter,
+            b"A": self._on_notification,
             b"G": self._on_copy_start,
             **dict.fromkeys((b"C", b"I", b"s"), self._on_completion),
             **dict.fromkeys((b"1", b"2", b"3"), self._on_acknowledgment),
-            **dict.fromkeys(kind.encode() for kind in "AHKNRTVWcdntv"),
+            **dict.fromkeys(kind.encode() for kind in "HKNRTVWcdntv"),
         }
         yield from _read_messages(self.server, handlers)
 
@@ -370,6 +372,15 @@ class PostgresDecoder(Decoder):
             self._is_idle = status == b"I"
             self._session.synchronize(is_in_transaction=status != b"I", is_aborted=status == b"E")
         return self._end_replies(end)
+
+    def _on_notification(self, start: int, end: int) -> int:
+        channel = _read_strings(self.server, start + 4, end)[0].decode(errors="replace")
+        delivery = Request(DELIVERY_PREFIX + mask_identifiers(channel), StepKind.READ)
+        self.server.forward(start)
+        self.observer.on_reply(delivery)
+        self.server.forward(end - start)
+        self.observer.on_reply_end(delivery)
+        return end
 
     def _on_parameter(self, start: int, end: int) -> None:
         name, value, _ = _read_strings(self.server, start, end)

@@ -16,12 +16,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.steps import StepKind
-from weaklink.harness.protocols.decoder import Request
+from weaklink.harness.protocols.decoder import MAX_PREFIX_BYTES, Request
 from weaklink.harness.protocols.labels import mask_identifiers
 
 DEADLOCK, SERIALIZATION_FAILURE, READ_ONLY = "deadlock", "serialization-failure", "read-only"
 _MAX_COMBINED_LABELS, _MAX_TRACKED_WRITES, _MAX_CACHED_BYTES, _MAX_COMMENT_DEPTH = 3, 16, 8192, 8
 _MAX_TEMPORARY_TABLES = 1024
+_MAX_HEADER_BYTES = 1024  # The part of a message that precedes its SQL.
 _NAME = r'([\w.$"]+|\?)'
 _VERB = re.compile(r"[( ]*([A-Za-z]*)")
 _WRITE = re.compile(
@@ -160,7 +161,12 @@ UNKNOWN_STATEMENTS = (SqlStatement("EXECUTE", "EXECUTE", StepKind.WRITE),)
 
 def parse_statements(sql: bytes, quoting: Quoting) -> tuple[SqlStatement, ...]:
     """Split and label the statements in `sql`, which may be cut off anywhere."""
-    return (_parse if len(sql) > _MAX_CACHED_BYTES else _parse_cached)(sql, quoting)
+    if len(sql) <= _MAX_CACHED_BYTES:
+        return _parse_cached(sql, quoting)
+    statements = _parse(sql, quoting)
+    if len(sql) > MAX_PREFIX_BYTES - _MAX_HEADER_BYTES:  # The rest may say SKIP LOCKED.
+        return tuple(replace(it, can_wait=False) for it in statements)
+    return statements
 
 
 def _parse(sql: bytes, quoting: Quoting) -> tuple[SqlStatement, ...]:

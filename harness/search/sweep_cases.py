@@ -80,7 +80,7 @@ MIN_LABELS_WITH_IDS = 4
 # A worker that misses the loss of the connection on which it waits stops for good.
 _DISCONNECTIONS, _WAITING_COST = (StepEffect.OUTAGE, StepEffect.SILENCE), 1
 _SECOND_EFFECTS = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY)
-# These test how a connection is handled, so they are tried once for each link and kind of step.
+# These test how a connection is handled, so they are tried once for each pool and kind of step.
 _CONNECTION_EFFECTS = (StepEffect.FRAGMENT_REPLY, *_DISCONNECTIONS)
 _PUT_OR_DELETE = ("PUT ", "DELETE ")
 _DATASTORES = {decoder.name for decoder in DECODERS if decoder.is_datastore}
@@ -240,6 +240,7 @@ def list_cases(
 ) -> list[SweepCase]:
     """Return a case for each selected fault at each step, in the order in which to run them."""
     cases: list[tuple[SweepCase, Hashable]] = []
+    pools = _find_connection_pools(events)
     waiting = {
         it.step for it in events if it.is_waiting or it.step.request.startswith(DELIVERY_PREFIX)
     }
@@ -254,6 +255,8 @@ def list_cases(
             if effect in _DISCONNECTIONS and event.step in waiting:
                 step, case_cost = event.step, _WAITING_COST
                 key = step.sender, step.receiver, step.request.partition(" ")[0], effect
+            if effect is not StepEffect.OUTAGE:  # That one hits all pools at once.
+                key = key, pools.get(event.connection)
             timed = _postpone_until_warm(placed, event, events, time_limit)
             case = SweepCase((timed,), case_cost, _awaits_retries(event, effect))
             cases.append((case, key))
@@ -262,6 +265,17 @@ def list_cases(
         if is_selected(case):
             distinct.setdefault(key, case)
     return [*distinct.values()]
+
+
+def _find_connection_pools(events: Sequence[StepEvent]) -> dict[int, Hashable]:
+    """Group the connections on which the same steps occur. Each group may have its own settings."""
+    from networkx.utils import UnionFind
+
+    pools: Any = UnionFind()
+    work = [it for it in events if it.connection and it.kind is not StepKind.SETUP]
+    for event in work:
+        pools.union(event.connection, (event.step, event.site))
+    return {event.connection: pools[event.connection] for event in work}
 
 
 def _postpone_until_warm(
@@ -281,7 +295,8 @@ def _postpone_until_warm(
         it
         for it in events
         if event.time < it.time < time_limit + QUIET_PERIOD
-        and replace(it, occurrence=event.occurrence, time=event.time) == event
+        and replace(it, occurrence=event.occurrence, time=event.time, connection=event.connection)
+        == event
     ]
     candidates = [it for it in later if it.time < time_limit]
     if event.occurrence == 1 and not candidates:

@@ -329,3 +329,21 @@ def test_idle_polls_are_not_counted_as_replies() -> None:
     requests = [(it.occurrence, it.is_waiting) for it in connection.affected if not it.is_reply]
     assert requests == [(1, False), (2, False), (3, True), (3, False)]
     assert [it.occurrence for it in connection.affected if it.is_reply] == [1]
+
+
+def test_response_that_continues_over_operations_has_deliveries() -> None:
+    connection = FakeConnection()
+    connection.talk(GET, b"HTTP/1.1 200 OK\r\n\r\n")
+    add_step_fault(connection, "lose-reply", "deliver more of GET /a")
+    for event in (b"data: 1\n\n", b"data: 2\n\n"):
+        connection.faults.client_requests += 1
+        received = connection.talk(b"", event)
+    assert received.to_client.endswith(b"data: 1\n\n") and received.reset_client
+
+
+def test_server_does_not_recover_within_a_pipeline() -> None:
+    connection = FakeConnection()
+    first, second = (b"*2\r\n$4\r\nINCR\r\n$1\r\n%b\r\n" % key for key in (b"a", b"b"))
+    add_step_fault(connection, "error", "INCR a", error="loading")
+    assert second not in connection.talk(first + second).to_server
+    assert second in connection.talk(second).to_server

@@ -99,3 +99,8 @@ def test_reply_to_a_commit_is_not_empty() -> None:
     first = message("C", "BEGIN") + message("C", "DELETE 1") + IN_TRANSACTION
     turns = message("Q", "begin; delete from a"), first, message("Q", "end"), message("C", "COMMIT")
     assert converse(*turns).events[-1] == ("reply", "COMMIT of DELETE FROM a", "", False)
+
+
+def test_notification_is_a_delivery_without_its_payload() -> None:
+    transcript = converse().feed([(False, message("A", "\0\0\0\7jobs", "secret"))])
+    assert transcript.events == [("reply", "deliver jobs", "", False), ("end", "deliver jobs")]

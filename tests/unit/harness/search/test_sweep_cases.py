@@ -163,3 +163,16 @@ def test_write_is_either_repeated_or_noted(
     specs = [it.to_spec().options for it in faults if it.fault.effect.is_repeat]
     assert [it["only_repeatable"] for it in specs] == [True, True] * is_repeated
     assert bool(describe_unrepeated_writes(events, targets)) != is_repeated
+
+
+def test_connection_effect_is_tried_once_for_each_pool() -> None:
+    uses = [("SET a", 1), ("SET a", 2), ("SET b", 2), ("SET b", 2), ("DEL c", 3), ("DEL c", 3)]
+    events = [
+        StepEvent(
+            Step("api", "db", label), StepKind.WRITE, 1 + i % 2, True, time=i, connection=number
+        )
+        for i, (label, number) in enumerate(uses)
+    ]
+    cases = list_cases(events, SweepTargets({}, has_disks=False), SECOND, depth=1)
+    faults = [case.faults[0].fault for case in cases]
+    assert [it.step.request for it in faults if it.effect == "fragment-reply"] == ["SET a", "DEL c"]
