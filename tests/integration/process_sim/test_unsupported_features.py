@@ -158,7 +158,7 @@ def test_known_unsupported_library_fails_on_use_not_on_import(
     (tmp_path / "grpc.py").write_text(
         f"import ctypes, os\nc = ctypes.CDLL(None)\ndef use(): {statement}"
     )
-    imports = f"import sys; sys.path.append({str(tmp_path)!r}); import grpc"
+    imports = f"import sys; sys.path.insert(0, {str(tmp_path)!r}); import grpc"
     assert simulate_python(tmp_path, imports) == ("", [])
     with pytest.raises(
         InfrastructureError, match=r"n1 used a socket in C code of grpc .*Use grpclib, or"

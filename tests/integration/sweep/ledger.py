@@ -37,7 +37,7 @@ def call(sock: socket.socket, line: str) -> None:
 def send_heartbeats() -> None:
     with connect() as sock:
         while True:
-            call(sock, "ping")
+            call(sock, random.choice(("ping", "stat")))
             time.sleep(0.1)
 
 
@@ -45,10 +45,11 @@ def book(entry: str) -> None:
     if transport == "random-path":
         name = "".join(random.choices(string.ascii_lowercase, k=12))
         urllib.request.urlopen(f"{target}/{name}", b"").close()
-    elif transport in ("pooled", "unix", "pooled-with-heartbeat"):
+    elif transport in ("pooled", "unix", "pooled-with-heartbeat", "pooled-regular"):
         pool[:] = pool or [connect()]
-        call(pool[0], f"debit {entry}")
-        call(pool[0], f"credit {entry}")
+        verbs = ["debit", "credit"]
+        for verb in verbs if transport == "pooled-regular" else random.sample(verbs, 2):
+            call(pool[0], f"{verb} {entry}")
     elif transport in ("one-shot", "udp"):
         with connect() as sock:
             call(sock, f"book {entry}")

@@ -67,6 +67,7 @@ def list_gaps_of_recording(*overrides: str, depth: int = 1) -> list[GapCode]:
     [
         ("one-shot", []),
         ("heartbeat", []),
+        ("pooled-regular", []),
         ("pooled", [AMBIGUOUS]),
         ("pooled-with-heartbeat", [AMBIGUOUS]),
         ("udp", [BYPASSED]),
