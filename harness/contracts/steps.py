@@ -19,6 +19,7 @@ from weaklink.harness.history.op import WATCH, Op, observation
 STEP_F = "step"
 STEP_TRIGGER_PREFIX = "step "
 DELIVERY_PREFIX = "deliver "  # Starts the label of a message that a server pushes to its client.
+EMPTY_REPLY_SUFFIX = " returning nothing"  # Ends the label of an empty reply to a write.
 OTHER_PROTOCOL = "other"  # That of a step that no decoder has labeled.
 DEFAULT_GRACE_PERIOD = 10 * SECOND
 TERMINATION_HOLD = SECOND  # The step is still in progress when the program handles the signal.

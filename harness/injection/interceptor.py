@@ -24,6 +24,7 @@ from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 from weaklink.harness.contracts.steps import (
     DELIVERY_PREFIX,
+    EMPTY_REPLY_SUFFIX,
     OTHER_PROTOCOL,
     RequestRule,
     StepEffect,
@@ -283,6 +284,12 @@ class Interceptor:
             self._open_responses[request] = _OpenResponse(self._tracker.client_requests)
         if not is_empty:
             self._observe(request, is_reply=True, status=status)
+        elif request.kind is StepKind.WRITE:
+            # This is usually an idle poll, but the reply does not prove that nothing was written.
+            empty = Request(request.label + EMPTY_REPLY_SUFFIX, StepKind.READ, site=request.site)
+            self._observe(empty, is_reply=True, status=status)
+            if callback := self._at_reply_end.pop(empty, None):
+                self._at_reply_end[request] = callback
 
     def _detect_wait(self, request: Request, *, is_empty: bool) -> None:
         """Report a request that was pending when a client's request began, or an idle poll."""

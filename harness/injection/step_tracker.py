@@ -20,6 +20,7 @@ from weaklink.harness.contracts.request_faults import (
 )
 from weaklink.harness.contracts.steps import (
     DISK,
+    EMPTY_REPLY_SUFFIX,
     OTHER_PROTOCOL,
     RequestRule,
     Step,
@@ -354,7 +355,9 @@ def _matches(state: _RuleState, step: Step, occurrence: StepOccurrence) -> bool:
         return False
     if rule.effect is StepEffect.PERSISTENT_ERROR and state.selected:
         return True
-    return rule.step == step if rule.step.request else request.kind is not StepKind.SETUP
+    if rule.step.request:
+        return rule.step == step
+    return request.kind is not StepKind.SETUP and not step.request.endswith(EMPTY_REPLY_SUFFIX)
 
 
 def _is_due(state: _RuleState, request: Request, random: Callable[[], float]) -> bool:

@@ -19,7 +19,7 @@ from weaklink.harness.mutation.op_semantics import find_custom_read_ops, is_read
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.watch_periods import LIVE_LASTING_FAULT_WATCH, SIMULATED_MAX_DELAY
 from weaklink.harness.runner.driver_options import get_max_events
-from weaklink.harness.runner.lasting_faults import has_connection_errors, has_lasting_faults
+from weaklink.harness.runner.lasting_faults import awaits_late_recovery, has_connection_errors
 from weaklink.harness.runner.plan_builder import BuiltPlan
 from weaklink.nemesis.package import NemesisPackage
 
@@ -42,7 +42,7 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
     limit = max(plan.final_read_delay, MIN_RECOVERY_TIME)
     # This timeout is reached only if the system does not recover.
     timeout = SERVICE_TIMEOUT if plan.recovery_time is None else limit + 2 * MIN_RECOVERY_TIME
-    if plan.recovery_time is None and has_lasting_faults(plan):
+    if plan.recovery_time is None and awaits_late_recovery(plan):
         is_simulated = plan.driver.deterministic
         timeout = timeout + SIMULATED_MAX_DELAY if is_simulated else LIVE_LASTING_FAULT_WATCH
     ops, final_reads = _client_generators(plan, built.workload, timeout)

@@ -16,6 +16,15 @@ def has_lasting_faults(plan: Plan) -> bool:
     return any(it.get("effect") in effects for it in steps) or has_connection_errors(plan)
 
 
+def awaits_late_recovery(plan: Plan) -> bool:
+    """Return whether clients wait longer than usual for a system that does not serve them.
+
+    A simulation can afford that after any fault at a step, which may have left a lock to expire.
+    """
+    has_step_faults = any(fault.name == "step" for fault in plan.nemesis)
+    return has_step_faults if plan.driver.deterministic else has_lasting_faults(plan)
+
+
 def has_connection_errors(plan: Plan) -> bool:
     """Return whether a plan injects an error that stays with its connection."""
     if not (steps := [fault.options for fault in plan.nemesis if fault.name == "step"]):

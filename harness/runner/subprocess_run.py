@@ -15,7 +15,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.syntax import Property, parse_properties
 from weaklink.harness.properties.timing import max_polling_time
 from weaklink.harness.properties.watch_periods import SIMULATED_MAX_DELAY
-from weaklink.harness.runner.lasting_faults import has_lasting_faults
+from weaklink.harness.runner.lasting_faults import awaits_late_recovery
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.harness.runner.python_code import import_python_code
@@ -34,7 +34,7 @@ def run_timeout(plan: Plan) -> float:
     if plan.driver.deterministic:
         if plan.properties or plan.has_user_class:  # Busy programs may be no faster than live.
             timeout_s += SIMULATED_MAX_DELAY / SECOND
-        if has_lasting_faults(plan):  # The clients may wait for a recovery just as long.
+        if awaits_late_recovery(plan):  # The clients may wait for a recovery just as long.
             timeout_s += SIMULATED_MAX_DELAY / SECOND
         return 2 * timeout_s
     properties: list[Property] = []

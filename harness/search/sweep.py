@@ -445,6 +445,7 @@ class _SweepSource(CaseSource[SweepResult]):
             notes.append("races and second faults were not tried: add --depth 2")
         coverage = self._get_coverage()
         notes += sweep_cases.describe_unrepeated_writes(coverage.recording.steps, self._targets)
+        notes += sweep_cases.describe_sampling(self._recorded.steps)
         return notes + sweep_gaps.describe_housekeeping(coverage)
 
     def finish(self, campaign: CampaignResult) -> SweepResult:

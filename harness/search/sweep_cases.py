@@ -23,6 +23,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.steps import (
     DELIVERY_PREFIX,
     DISK,
+    EMPTY_REPLY_SUFFIX,
     REPEAT_DURATION,
     Step,
     StepEffect,
@@ -65,6 +66,7 @@ _EFFECT_COSTS = {
     StepEffect.HOLD: 1,
     StepEffect.CRASH_PROCESS: 1,
     StepEffect.TERMINATE: 2,
+    StepEffect.RESET: 2,
     StepEffect.ERROR: 2,
     StepEffect.PERSISTENT_ERROR: 3,
     StepEffect.FRAGMENT_REPLY: 4,
@@ -81,7 +83,7 @@ MIN_LABELS_WITH_IDS = 4
 _DISCONNECTIONS, _WAITING_COST = (StepEffect.OUTAGE, StepEffect.SILENCE), 1
 _SECOND_EFFECTS = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY)
 # These test how a connection is handled, so they are tried once for each pool and kind of step.
-_CONNECTION_EFFECTS = (StepEffect.FRAGMENT_REPLY, *_DISCONNECTIONS)
+_CONNECTION_EFFECTS = (StepEffect.FRAGMENT_REPLY, StepEffect.PERSISTENT_ERROR, *_DISCONNECTIONS)
 _PUT_OR_DELETE = ("PUT ", "DELETE ")
 _DATASTORES = {decoder.name for decoder in DECODERS if decoder.is_datastore}
 _ERROR_SCOPES = {decoder.name: decoder.errors for decoder in DECODERS}
@@ -254,7 +256,8 @@ def list_cases(
             key = _get_equivalence_key(event, placed)
             if effect in _DISCONNECTIONS and event.step in waiting:
                 step, case_cost = event.step, _WAITING_COST
-                key = step.sender, step.receiver, step.request.partition(" ")[0], effect
+                if event.protocol in _DATASTORES:
+                    key = step.sender, step.receiver, step.request.partition(" ")[0], effect
             if effect is not StepEffect.OUTAGE:  # That one hits all pools at once.
                 key = key, pools.get(event.connection)
             timed = _postpone_until_warm(placed, event, events, time_limit)
@@ -308,12 +311,13 @@ def _postpone_until_warm(
 def _get_equivalence_key(event: StepEvent, placed: PlacedFault) -> Hashable:
     """Return a value that is equal for the faults of which only one is tried."""
     fault, step = placed.fault, event.step
-    is_server_state = (
-        fault.effect.is_error
-        and event.protocol in _DATASTORES
-        and _ERROR_SCOPES[event.protocol][fault.error] is not ErrorScope.REQUEST
-    )
-    if is_server_state or fault.effect in _CONNECTION_EFFECTS:
+    if event.protocol not in _DATASTORES:  # Timeouts and retries are usually set for each call.
+        is_sampled = fault.effect is StepEffect.FRAGMENT_REPLY
+    elif fault.effect is StepEffect.ERROR:
+        is_sampled = _ERROR_SCOPES[event.protocol][fault.error] is ErrorScope.CONNECTION
+    else:
+        is_sampled = fault.effect in _CONNECTION_EFFECTS
+    if is_sampled:
         return step.sender, step.receiver, event.kind, fault.effect, fault.error
     return placed
 
@@ -353,7 +357,7 @@ def _select_events(
         cost = _KIND_COSTS[group[0].kind] + _BACKGROUND_COST * is_background
         is_repeatable = any(it.is_repeatable for it in group)  # Operations can share a label.
         yield replace(select(firsts), is_repeatable=is_repeatable), cost
-        if group[0].kind in (StepKind.READ, StepKind.SETUP) or is_background:
+        if group[0].kind is StepKind.SETUP or is_background:
             continue
         for repetition, ordinal in _ORDINALS.items():
             repeats = [it for it in group if it.repetition == repetition]
@@ -404,9 +408,11 @@ def _group_events(events: Iterable[StepEvent]) -> dict[tuple[Step, str, bool], l
 
 def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[StepEffect]:
     """Return the effects that make sense for a kind of step."""
-    if event.kind is StepKind.UNCOMMITTED_WRITE and event.repetition > 1:
-        # Other faults end the transaction as at the first call. After an error, a program goes on.
-        return [StepEffect.ERROR] * (event.step.sender != CLIENTS)
+    if event.kind is not StepKind.WRITE and event.repetition > 1:
+        # A crash leaves the same state as at the first call. After an error, a program goes on.
+        return [StepEffect.ERROR, StepEffect.RESET] * (event.step.sender != CLIENTS)
+    if event.step.request.endswith(EMPTY_REPLY_SUFFIX):
+        return [StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY] * (event.step.sender != CLIENTS)
     if event.step.receiver == DISK:
         return [StepEffect.CRASH_BEFORE] + [StepEffect.POWER_LOSS] * targets.has_disks
     effects = [StepEffect.CRASH_RECEIVER]
@@ -423,6 +429,7 @@ def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[S
     effects += [StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER]
     effects += [StepEffect.LOSE_REPLY, StepEffect.DELAY_REPLY]
     effects += [StepEffect.ERROR, StepEffect.PERSISTENT_ERROR, StepEffect.FRAGMENT_REPLY]
+    effects += [StepEffect.RESET] * (event.kind is StepKind.WRITE)
     effects += [StepEffect.OUTAGE] + [StepEffect.SILENCE] * (sys.platform == "linux")
     effects += [StepEffect.HOLD] * (depth > 1 and event.kind is not StepKind.SETUP)
     return effects + [StepEffect.LONG_HOLD] * (depth > 1 and event.kind is StepKind.WRITE)
@@ -432,6 +439,14 @@ def _should_repeat(event: StepEvent, targets: SweepTargets) -> bool:
     is_allowed = targets.repeats_put_and_delete or not event.step.request.startswith(_PUT_OR_DELETE)
     is_stub = targets.spared.get(event.step.receiver) == ""  # A copy would test only the stub.
     return event.is_repeatable and is_allowed and not is_stub
+
+
+def describe_sampling(events: Sequence[StepEvent]) -> list[str]:
+    """Return a note if some effects are tried at only some of the steps."""
+    note = (
+        "lasting faults of databases and brokers hit one step of each kind: `--step` picks others"
+    )
+    return [note] * any(it.protocol in _DATASTORES and it.step.sender != CLIENTS for it in events)
 
 
 def describe_unrepeated_writes(events: Sequence[StepEvent], targets: SweepTargets) -> list[str]:

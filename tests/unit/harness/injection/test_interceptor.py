@@ -322,13 +322,21 @@ def test_positions_restart_with_each_client_operation() -> None:
     assert {it.step.request for it in connection.affected} == {"POST /", "message 1", "message 2"}
 
 
-def test_idle_polls_are_not_counted_as_replies() -> None:
+def test_empty_replies_to_a_write_are_a_separate_step() -> None:
     connection, poll = FakeConnection(), b"*2\r\n$4\r\nLPOP\r\n$4\r\njobs\r\n"
     connection.faults.start_recording([])
     connection.talk(poll, b"$-1\r\n", poll, b"$-1\r\n", poll, b"$1\r\n7\r\n")
     requests = [(it.occurrence, it.is_waiting) for it in connection.affected if not it.is_reply]
     assert requests == [(1, False), (2, False), (3, True), (3, False)]
-    assert [it.occurrence for it in connection.affected if it.is_reply] == [1]
+    assert [(it.step.request, it.occurrence) for it in connection.affected if it.is_reply] == [
+        ("LPOP jobs returning nothing", 1),
+        ("LPOP jobs returning nothing", 2),
+        ("LPOP jobs", 1),
+    ]
+    add_step_fault(connection, "lose-reply", "")
+    assert not connection.talk(poll, b"$-1\r\n").reset_client
+    add_step_fault(connection, "lose-reply", "LPOP jobs returning nothing")
+    assert connection.talk(poll, b"$-1\r\n").reset_client
 
 
 def test_response_that_continues_over_operations_has_deliveries() -> None:

@@ -43,13 +43,13 @@ def test_each_call_of_an_operation_that_repeats_a_request_gets_a_fault() -> None
     assert crashes == [("POST /entries", 3, ""), ("POST /entries", 4, "second call")]
 
 
-def test_second_call_inside_a_transaction_gets_only_errors() -> None:
+def test_second_call_inside_a_transaction_gets_only_errors_and_a_reset() -> None:
     step, kind = Step("api", "db", "UPDATE accounts"), StepKind.UNCOMMITTED_WRITE
     first = StepEvent(step, kind, 1, protocol="mysql", errors=("deadlock",))
     events = [first, replace(first, occurrence=2, repetition=2)]
     cases = list_cases(events, SweepTargets({}, has_disks=False), SECOND, depth=1)
     faults = [case.faults[0].fault for case in cases]
-    assert [it.error for it in faults if it.occurrence == 2] == ["deadlock"]
+    assert [it.error for it in faults if it.occurrence == 2] == ["deadlock", ""]
 
 
 def test_occasional_repetition_gets_no_fault() -> None:
@@ -176,3 +176,27 @@ def test_connection_effect_is_tried_once_for_each_pool() -> None:
     cases = list_cases(events, SweepTargets({}, has_disks=False), SECOND, depth=1)
     faults = [case.faults[0].fault for case in cases]
     assert [it.step.request for it in faults if it.effect == "fragment-reply"] == ["SET a", "DEL c"]
+
+
+@pytest.mark.parametrize(
+    ("protocol", "error", "outages"), [("http", "503", 2), ("redis", "loading", 1)]
+)
+def test_each_write_can_fail_and_each_call_can_meet_an_outage(
+    protocol: str, error: str, outages: int
+) -> None:
+    events = [
+        StepEvent(Step("api", "peer", label), StepKind.WRITE, 1, protocol=protocol, errors=(error,))
+        for label in ("first", "second")
+    ]
+    cases = list_cases(events, SweepTargets({}, has_disks=False), SECOND, depth=1)
+    effects = [case.faults[0].fault.effect.value for case in cases]
+    assert [*map(effects.count, ("reset", "error", "outage"))] == [2, 2, outages]
+
+
+def test_later_page_of_a_read_gets_an_error() -> None:
+    page = StepEvent(
+        Step("api", "shop", "GET /items"), StepKind.READ, 1, errors=("503",), protocol="http"
+    )
+    events = [page, replace(page, occurrence=2, repetition=2)]
+    cases = list_cases(events, SweepTargets({}, has_disks=False), SECOND, depth=1)
+    assert "respond with 503 to GET /items from api to shop (second call)" in map(str, cases)
