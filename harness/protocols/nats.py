@@ -1,6 +1,6 @@
 """Decode the client protocol of NATS, including JetStream.
 
-NATS has no replies of its own. A request is a message that names a reply subject, its inbox, and
+NATS has no built-in replies. A request is a message that names a reply subject, its inbox, and
 the reply is the first message to that subject. JetStream's API is built from such requests.
 See https://docs.nats.io/reference/reference-protocols/nats-protocol.
 """
