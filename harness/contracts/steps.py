@@ -22,7 +22,8 @@ DELIVERY_PREFIX = "deliver "  # Starts the label of a message that a server push
 EMPTY_REPLY_SUFFIX = " returning nothing"  # Ends the label of an empty reply to a write.
 OTHER_PROTOCOL = "other"  # That of a step that no decoder has labeled.
 DEFAULT_GRACE_PERIOD = 10 * SECOND
-TERMINATION_HOLD = SECOND  # The step is still in progress when the program handles the signal.
+# A backlog forms before the signal, and the step is still in progress when the program handles it.
+TERMINATION_DELAY, TERMINATION_HOLD = SECOND // 2, 3 * SECOND // 2
 CLIENTS = "clients"  # Represents all clients as one end of a link.
 DISK = "disk"  # The receiver of a sync or rename.
 REPEAT_DURATION = 3 * SECOND  # By default, how long the copy of a request may take.

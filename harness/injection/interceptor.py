@@ -26,6 +26,7 @@ from weaklink.harness.contracts.steps import (
     DELIVERY_PREFIX,
     EMPTY_REPLY_SUFFIX,
     OTHER_PROTOCOL,
+    TERMINATION_DELAY,
     RequestRule,
     StepEffect,
     StepKind,
@@ -384,7 +385,11 @@ class Interceptor:
                 self._tracker.call_on_removal(rule, self._reset)
             case StepEffect.HOLD | StepEffect.LONG_HOLD:
                 self._hold(self._to_server, rule)
-            case StepEffect.DELAY_REPLY | StepEffect.TERMINATE:
+            case StepEffect.TERMINATE:
+                self._hold(self._to_client, rule)
+                self._port.call_later(TERMINATION_DELAY, report)
+                return
+            case StepEffect.DELAY_REPLY:
                 self._hold(self._to_client, rule)
             case StepEffect.FRAGMENT_REPLY:
                 self._fragments_left = MAX_FRAGMENTS

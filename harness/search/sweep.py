@@ -436,6 +436,7 @@ class _SweepSource(CaseSource[SweepResult]):
         return sweep_gaps.find_sweep_gaps(self._get_coverage(), self._recording.accept_gaps)
 
     def _list_notes(self) -> list[str]:
+        assert self._recorded is not None
         notes = [
             f"{name} is not crashed: {why}" for name, why in self._targets.spared.items() if why
         ]

@@ -355,3 +355,14 @@ def test_server_does_not_recover_within_a_pipeline() -> None:
     add_step_fault(connection, "error", "INCR a", error="loading")
     assert second not in connection.talk(first + second).to_server
     assert second in connection.talk(second).to_server
+
+
+def test_termination_starts_while_the_reply_has_been_held_for_a_while() -> None:
+    connection = FakeConnection()
+    add_step_fault(connection, "terminate")
+    assert connection.talk(GET, OK) == Forwarding(GET) and not connection.affected
+    (_, signal), (_, release) = sorted(connection.timers, key=lambda timer: timer[0])
+    signal()
+    assert isinstance(connection.affected[0], StepReached) and not connection.received.to_client
+    release()
+    assert connection.received.to_client == OK
