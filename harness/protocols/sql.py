@@ -164,7 +164,8 @@ def parse_statements(sql: bytes, quoting: Quoting) -> tuple[SqlStatement, ...]:
     if len(sql) <= _MAX_CACHED_BYTES:
         return _parse_cached(sql, quoting)
     statements = _parse(sql, quoting)
-    if len(sql) > MAX_PREFIX_BYTES - _MAX_HEADER_BYTES:  # The rest may say SKIP LOCKED.
+    is_cut_off = len(sql) > MAX_PREFIX_BYTES - _MAX_HEADER_BYTES
+    if is_cut_off and b"SELECT" in sql.upper():  # It may end with SKIP LOCKED.
         return tuple(replace(it, can_wait=False) for it in statements)
     return statements
 

@@ -85,3 +85,11 @@ def test_mysql_statement_is_labeled(sql: str, expected: str) -> None:
 )
 def test_error_is_offered_only_where_it_can_occur(sql: str, expected: str) -> None:
     assert " ".join(describe_last(sql).errors) == expected
+
+
+@pytest.mark.parametrize(
+    ("source", "can_wait"), [(b"", True), (b"select id from t where a in (", False)]
+)
+def test_subquery_that_is_cut_off_is_not_known_to_wait(source: bytes, can_wait: bool) -> None:
+    sql = b"delete from t where id in (" + source + b"1, " * 22_000
+    assert parse_statements(sql, Quoting.POSTGRES)[0].can_wait is can_wait
