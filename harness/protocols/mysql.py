@@ -302,7 +302,7 @@ class MysqlDecoder(Decoder):
         size = int.from_bytes(buffer[:3], "little") + len(types)
         if not types or place.types:
             return
-        if size >= _MAX_PAYLOAD:  # All later packets of the command would have to be split anew.
+        if size >= _MAX_PAYLOAD:  # All later packets of the command would have to be split again.
             self.observer.close()
             return
         buffer[:3] = size.to_bytes(3, "little")

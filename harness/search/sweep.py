@@ -436,7 +436,6 @@ class _SweepSource(CaseSource[SweepResult]):
         return sweep_gaps.find_sweep_gaps(self._get_coverage(), self._recording.accept_gaps)
 
     def _list_notes(self) -> list[str]:
-        assert self._recorded is not None
         notes = [
             f"{name} is not crashed: {why}" for name, why in self._targets.spared.items() if why
         ]
@@ -446,7 +445,7 @@ class _SweepSource(CaseSource[SweepResult]):
             notes.append("races and second faults were not tried: add --depth 2")
         coverage = self._get_coverage()
         notes += sweep_cases.describe_unrepeated_writes(coverage.recording.steps, self._targets)
-        notes += sweep_cases.describe_sampling(self._recorded.steps)
+        notes += sweep_cases.describe_sampling(coverage.recording.steps)
         return notes + sweep_gaps.describe_housekeeping(coverage)
 
     def finish(self, campaign: CampaignResult) -> SweepResult:

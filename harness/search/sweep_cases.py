@@ -82,7 +82,7 @@ MIN_LABELS_WITH_IDS = 4
 # A worker that misses the loss of the connection on which it waits stops for good.
 _DISCONNECTIONS, _WAITING_COST = (StepEffect.OUTAGE, StepEffect.SILENCE), 1
 _SECOND_EFFECTS = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY)
-# These test how a connection is handled, so they are tried once for each pool and kind of step.
+# At a database or broker, these are tried once for each kind of step.
 _CONNECTION_EFFECTS = (StepEffect.FRAGMENT_REPLY, StepEffect.PERSISTENT_ERROR, *_DISCONNECTIONS)
 _PUT_OR_DELETE = ("PUT ", "DELETE ")
 _DATASTORES = {decoder.name for decoder in DECODERS if decoder.is_datastore}
@@ -409,7 +409,7 @@ def _group_events(events: Iterable[StepEvent]) -> dict[tuple[Step, str, bool], l
 def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[StepEffect]:
     """Return the effects that make sense for a kind of step."""
     if event.kind is not StepKind.WRITE and event.repetition > 1:
-        # A crash leaves the same state as at the first call. After an error, a program goes on.
+        # A crash leaves the same state as at the first call. After an error, a program continues.
         return [StepEffect.ERROR, StepEffect.RESET] * (event.step.sender != CLIENTS)
     if event.step.request.endswith(EMPTY_REPLY_SUFFIX):
         return [StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY] * (event.step.sender != CLIENTS)
