@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from random import Random
 from typing import Annotated, Any, Protocol, TypeVar
@@ -178,6 +178,8 @@ class DriverConfig(Struct, frozen=True):
         records_steps: Whether the history records the requests between services.
         has_disk_steps: Whether faults may be added at syncs and renames, without `records_steps`.
         step_faults: The faults that wait for their steps from the start of the workload.
+        session: Sends the requests and injects the faults in place of the interpreter. It gets
+            this configuration, the `LiveEnvironment`, and a function that records an event.
     """
 
     spec: SystemSpec
@@ -205,6 +207,7 @@ class DriverConfig(Struct, frozen=True):
     records_steps: bool = False
     has_disk_steps: bool = False
     step_faults: tuple[StepFault, ...] = ()
+    session: Callable[[DriverConfig, Any, Callable[[Op], None]], Awaitable[None]] | None = None
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:
         """Return this configuration with `hook` applied, or unchanged if it is None."""

@@ -300,6 +300,8 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
         connection: The number of its connection within the run.
         origin: Where a request came from. The cluster replaces it with `is_from_child`.
         is_from_child: Whether the sender may be a process that the node's program has started.
+        status: In a trace, the HTTP status or error code of a reply, or an injected error.
+        effect: In a trace, the fault that was applied here.
     """
 
     step: Step
@@ -316,6 +318,8 @@ class StepEvent(Struct, frozen=True, omit_defaults=True):
     connection: int = 0
     origin: StepOrigin | None = None
     is_from_child: bool = False
+    status: str = ""
+    effect: StepEffect | None = None
 
     def to_op(self) -> Op:
         """Return the event that records the step in a history."""

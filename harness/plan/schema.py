@@ -382,6 +382,8 @@ class PlanDocument(Options, kw_only=False):
         secrets: The environment variables to redact, besides those that look like secrets.
         record_steps: Whether the history records the requests between services. A `step` fault
             implies it.
+        sweep_session: The references and cases of one cluster of a sweep, in JSON. `weaklink sweep`
+            writes this key.
     """
 
     name: _PlanName
@@ -417,6 +419,7 @@ class PlanDocument(Options, kw_only=False):
     python_path: str = ""
     secrets: OneOrMany[str] = ()
     record_steps: bool = False
+    sweep_session: str = ""
 
 
 class Plan(PlanDocument):
@@ -516,7 +519,7 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
     if not compact:
         document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
     unused = ("burst_on_role_change", "pinned_clients", "overrides", "python_path", "secrets")
-    omitted = [key for key in (*unused, "record_steps") if not getattr(plan, key)]
+    omitted = [key for key in (*unused, "record_steps", "sweep_session") if not getattr(plan, key)]
     omitted += [key for key in ("recovery_time", "settle") if getattr(plan, key) is None]
     for key in (*omitted, *(("title", "description") if compact else ())):
         document.pop(key, None)

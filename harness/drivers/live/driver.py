@@ -50,6 +50,7 @@ from weaklink.harness.injection.quorum_guard import QuorumGuard
 
 _SIGNAL_POLL_INTERVAL_S = 0.2
 _STATUS_INTERVAL_S = 0.25
+_SESSION_CLEANUP_TIMEOUT_S = 10.0
 BASE_OPEN_FILES, OPEN_FILES_PER_NODE = 30, 2  # The controller needs at least this many.
 
 
@@ -154,6 +155,8 @@ class _LiveRun:
             self._wake_timers.close()
             for task in self._injections:
                 task.cancel()
+            if self._config.session and self._injections:  # It has processes to stop.
+                await asyncio.wait(self._injections, timeout=_SESSION_CLEANUP_TIMEOUT_S)
             await self._close(earlier_error=sys.exception())
 
     def _create_nemesis_executor(self) -> NemesisExecutor:
@@ -189,7 +192,9 @@ class _LiveRun:
     async def _run_with_properties(self) -> None:
         """Run the test while polling `always` properties, then poll `eventually` properties."""
         poller = self._environment.property_poller
-        if self._config.is_smoke:
+        if self._config.session:
+            await self._run_until_stop()
+        elif self._config.is_smoke:
             with collect_trace(self._environment.trace):
                 await self._run_until_stop()
                 if poller:
@@ -203,7 +208,10 @@ class _LiveRun:
         """Run the workload and the faults until they end, and report progress periodically."""
         self._cluster.roles.start_reporting(self._on_observation)
         self._cluster.watch_triggers()
-        self._execute_commands(self._interpreter.start(self._clock.now()))
+        if self._config.session:
+            self._spawn_injection(self._run_session())
+        else:
+            self._execute_commands(self._interpreter.start(self._clock.now()))
         while not self._finished.done():
             self._report_status()
             self._cluster.stalled_time = self._clock.stalled_time
@@ -215,6 +223,17 @@ class _LiveRun:
             if self._cluster.failed.done():
                 self._cluster.failed.result()
         self._finished.result()
+
+    async def _run_session(self) -> None:
+        def record(op: Op) -> None:
+            if poller := self._environment.property_poller:
+                poller.on_operation(replace(op, time=self._clock.now()))
+            self._on_observation(op)
+
+        assert self._config.session is not None
+        await self._config.session(self._config, self._environment, record)
+        if not self._finished.done():
+            self._finished.set_result(None)
 
     def _report_status(self) -> None:
         cluster = self._cluster

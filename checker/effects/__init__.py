@@ -1,0 +1,1 @@
+"""Compare the effects of a request under a fault with those that it normally has."""

@@ -1,0 +1,281 @@
+"""Learn what a request normally does, and find how other effects deviate from that.
+
+Effects are reduced to counted features, and a feature is compared only if its count is the same in
+every execution without a fault. Sieve masks the state of a cluster in this way (Sun et al., OSDI
+2022, section 3.6). docs/reference/effects.md has the rules.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from decimal import Decimal
+from typing import TypeAlias
+
+from weaklink.harness.contracts.effects import (
+    ChangeKind,
+    ColumnValue,
+    Deviation,
+    DeviationKind,
+    EffectFeature,
+    EffectReference,
+    Effects,
+    Measure,
+    TableChange,
+    TableKey,
+    describe_count,
+)
+
+FeatureCounts: TypeAlias = Mapping[EffectFeature, int]
+_DELTA_DIGITS = 6  # Floating-point columns add rounding errors below this.
+_MAX_SHOWN_VALUES = 3
+
+
+def count_features(effects: Effects) -> Counter[EffectFeature]:
+    """Return the features of some effects. A change with omitted rows has only its row count."""
+    counts = Counter({EffectFeature(it.key): it.count for it in effects})
+    for change in effects:
+        if len(change.rows) == change.count:
+            counts.update(_list_column_features(change))
+    return counts
+
+
+def _list_column_features(change: TableChange) -> Iterator[EffectFeature]:
+    key, is_update = change.key, change.key.kind is ChangeKind.UPDATE
+    sums = defaultdict[str, Decimal](Decimal)
+    for row in change.rows:
+        for column, value in row.values.items():
+            delta = _subtract(value, row.before.get(column))
+            if delta is not None:
+                sums[column] += delta
+            for scope in ("", row.key) if is_update and row.key else ("",):
+                if is_update or value is not None:
+                    yield EffectFeature(key, Measure.SET, column, row=scope)
+                yield EffectFeature(key, Measure.VALUE, column, json.dumps(value), scope)
+                if delta is not None:
+                    yield EffectFeature(key, Measure.DELTA, column, _format_delta(delta), scope)
+    for column, total in sums.items():
+        yield EffectFeature(key, Measure.SUM, column, _format_delta(total))
+
+
+def _subtract(after: ColumnValue, before: ColumnValue) -> Decimal | None:
+    pair = after, before
+    if all(type(it) is int or (type(it) is float and math.isfinite(it)) for it in pair):
+        return Decimal(str(after)) - Decimal(str(before))
+    return None
+
+
+def _format_delta(delta: Decimal) -> str:
+    return f"{delta:+z.{_DELTA_DIGITS}f}".rstrip("0").rstrip(".")
+
+
+def is_structural(feature: EffectFeature) -> bool:
+    """Return whether a feature is a deviation wherever the reference does not mention it."""
+    is_updated_column = feature.measure is Measure.SET and feature.key.kind is ChangeKind.UPDATE
+    return feature.measure is Measure.ROWS or (is_updated_column and not feature.row)
+
+
+def learn_reference(
+    samples: Sequence[Effects],
+    background: Sequence[Effects] = (),
+    *,
+    has_repeated_ids: bool = False,
+) -> EffectReference:
+    """Return what all executions of a request have in common.
+
+    Args:
+        samples: The effects of one or more executions without a fault.
+        background: What changed in each period without requests.
+        has_repeated_ids: Whether each sample is from a new cluster, whose sequences start over.
+    """
+    ids = _list_new_keys(samples[0]) if has_repeated_ids else ()
+    busy = {_get_column(it) for effects in background for it in count_features(effects)}
+    expected = (
+        (feature, count)
+        for feature, count in count_features(samples[0]).items()
+        if (not feature.row or _get_column(feature) in busy)
+        and not (feature.measure is Measure.VALUE and feature.value.strip('"') in ids)
+    )
+    reference = EffectReference(tuple(sorted(expected)))
+    for sample in samples[1:]:
+        reference = widen_reference(reference, sample)
+    return mask_background(reference, background)
+
+
+def widen_reference(reference: EffectReference, sample: Effects) -> EffectReference:
+    """Mask the features in which a further execution without a fault differs."""
+    counts = count_features(sample)
+    kept = {feature: count for feature, count in reference.expected if counts[feature] == count}
+    return _restrict(reference, kept, counts)
+
+
+def mask_background(reference: EffectReference, background: Sequence[Effects]) -> EffectReference:
+    """Mask the features that changes in an idle system could add to."""
+    idle = {feature for effects in background for feature in count_features(effects)}
+    unlisted = {it.key for effects in background for it in effects if len(it.rows) < it.count}
+
+    def is_affected(feature: EffectFeature) -> bool:
+        if feature.key.kind is ChangeKind.UPDATE and feature.column:
+            feature = EffectFeature(feature.key, Measure.SET, feature.column, row=feature.row)
+        return feature in idle or feature.key in unlisted
+
+    kept = {feature: count for feature, count in reference.expected if not is_affected(feature)}
+    return _restrict(reference, kept, idle)
+
+
+def merge_references(first: EffectReference, second: EffectReference) -> EffectReference:
+    """Mask what either of two references of the same request masks."""
+    return _restrict(first, dict({*first.expected} & {*second.expected}), second.masked)
+
+
+def _restrict(
+    reference: EffectReference, kept: FeatureCounts, seen: Iterable[EffectFeature]
+) -> EffectReference:
+    others = {*reference.masked, *dict(reference.expected), *seen} - {*kept}
+    return EffectReference((*sorted(kept.items()),), (*sorted(filter(is_structural, others)),))
+
+
+def _get_column(feature: EffectFeature) -> tuple[TableKey, str]:
+    return feature.key, feature.column
+
+
+def _list_new_keys(effects: Effects) -> set[str]:
+    inserts = (it for it in effects if it.key.kind is ChangeKind.INSERT)
+    return {row.key for change in inserts for row in change.rows if row.key}
+
+
+def has_expected_effects(reference: EffectReference, effects: Effects) -> bool:
+    """Return whether a request did any part of what it normally does."""
+    counts = count_features(effects)
+    return any(counts[feature] for feature, _ in reference.expected)
+
+
+def is_comparable(reference: EffectReference, effects: Effects) -> bool:
+    """Return False if rows are omitted from a change of which only the values are compared."""
+    cut = {it.key for it in effects if len(it.rows) < it.count}
+    return not any(
+        it.key in cut and EffectFeature(it.key) in reference.masked for it, _ in reference.expected
+    )
+
+
+def find_deviations(reference: EffectReference, effects: Effects) -> tuple[Deviation, ...]:
+    """Return a deviation for each wrong row count, and each wrong column of the other tables."""
+    masked, changes = {*reference.masked}, {it.key: it for it in effects}
+    expected = _group_by_column(dict(reference.expected))
+    actual, new_keys = _group_by_column(count_features(effects)), _list_new_keys(effects)
+    deviations: list[Deviation | None] = []
+    for key in sorted({*expected, *actual}):
+        rows, change = EffectFeature(key), changes.get(key, TableChange(key, 0))
+        normal = expected[key][""].get(rows, 0)
+        if rows not in masked and change.count != normal:
+            kind = _compare_amounts(change.count, normal)
+            size = abs(change.count - normal)
+            deviations.append(Deviation(key, kind, "", str(normal), str(change.count), size))
+        elif len(change.rows) == change.count:
+            deviations += (
+                _compare_column(expected[key][column], actual[key][column], masked, new_keys)
+                for column in sorted({*expected[key], *actual[key]} - {""})
+            )
+    return (*filter(None, deviations),)
+
+
+def _group_by_column(counts: FeatureCounts) -> dict[TableKey, dict[str, dict[EffectFeature, int]]]:
+    groups: dict[TableKey, dict[str, dict[EffectFeature, int]]]
+    groups = defaultdict(lambda: defaultdict(dict))
+    for feature, count in counts.items():
+        groups[feature.key][feature.column][feature] = count
+    return groups
+
+
+def _compare_amounts(actual: float, normal: float) -> DeviationKind:
+    if actual == normal:
+        return DeviationKind.CHANGED
+    if not normal:
+        return DeviationKind.UNEXPECTED
+    return DeviationKind.MISSING if actual < normal else DeviationKind.SURPLUS
+
+
+def _compare_column(
+    expected: FeatureCounts,
+    actual: FeatureCounts,
+    masked: Collection[EffectFeature],
+    new_keys: Collection[str],
+) -> Deviation | None:
+    compared = {*expected, *(it for it in actual if is_structural(it) and it not in masked)}
+    wrong = {it.measure: it for it in sorted(compared) if actual.get(it, 0) != expected.get(it, 0)}
+    if not wrong:
+        return None
+    feature = next(wrong[it] for it in Measure if it in wrong)
+    key, is_update = feature.key, feature.key.kind is ChangeKind.UPDATE
+    actual = {it: count for it, count in actual.items() if it.row == feature.row}
+    expected = {it: count for it, count in expected.items() if it.row == feature.row}
+    if {*wrong} <= {Measure.DELTA, Measure.SUM} and _is_pointer(expected, actual, new_keys):
+        return None
+    count, normal = actual.get(feature, 0), expected.get(feature, 0)
+    kind, size = DeviationKind.CHANGED, abs(count - normal)
+    if is_structural(feature) or (is_update and feature.measure is Measure.SET):
+        kind = _compare_amounts(count, normal)
+    elif Measure.DELTA in wrong and (usual := _total_change(expected)):
+        kind = _compare_amounts(_total_change(actual), usual)
+        size = max(1, math.ceil(_total_change(actual) / usual) - 1)
+    elif not is_update and EffectFeature(key) in masked:  # The value identifies the request's rows.
+        kind = _compare_amounts(count, normal)
+        value = feature.value or "set"
+        return Deviation(key, kind, feature.column, str(normal), f"{value} in {count} rows", size)
+    texts = (_describe_column(it, is_update=is_update) for it in (expected, actual))
+    return Deviation(key, kind, feature.column, next(texts), next(texts), size)
+
+
+def _is_pointer(expected: FeatureCounts, actual: FeatureCounts, new_keys: Collection[str]) -> bool:
+    """Return whether a column holds the latest ID, whose sequence skips values after a fault."""
+    is_rising = all(it.value.startswith("+") for it in expected if it.measure is Measure.DELTA)
+    return is_rising and all(it.value in new_keys for it in actual if it.measure is Measure.VALUE)
+
+
+def _total_change(counts: FeatureCounts) -> float:
+    return sum(abs(float(it.value)) * n for it, n in counts.items() if it.measure is Measure.DELTA)
+
+
+def _describe_column(counts: FeatureCounts, *, is_update: bool) -> str:
+    for measure, prefix in ((Measure.DELTA, ""), (Measure.VALUE, ""), (Measure.SUM, "in total ")):
+        values = [
+            it.value + f" ({count} rows)" * (count > 1)
+            for it, count in sorted(counts.items())
+            if it.measure is measure
+        ]
+        if values:
+            rest = " and more" * (len(values) > _MAX_SHOWN_VALUES)
+            return prefix + " and ".join(values[:_MAX_SHOWN_VALUES]) + rest
+    if is_update:
+        return "changed" if counts else "unchanged"
+    return "set" if counts else "absent"
+
+
+def describe_reference(reference: EffectReference) -> list[str]:
+    """Return a phrase for each table, such as "+1 orders" or "stock.count -1"."""
+    phrases = []
+    for key, columns in _group_by_column(dict(reference.expected)).items():
+        count = columns[""].get(EffectFeature(key))
+        deltas = [
+            f"{key.table}.{column} {_describe_column(counts, is_update=True)}"
+            for column, counts in columns.items()
+            if _total_change(counts)
+        ]
+        if deltas or count is None:
+            phrases += deltas or [f"{key.kind}s in {key.table}"]
+        elif sign := {ChangeKind.INSERT: "+", ChangeKind.DELETE: "-"}.get(key.kind):
+            phrases.append(f"{sign}{count} {key.table}")
+        else:
+            phrases.append(describe_count(key, count))
+    return phrases
+
+
+def describe_masks(reference: EffectReference) -> tuple[list[str], list[str]]:
+    """Return the row counts that are not compared, and the columns whose values are not."""
+    counts = [f"{it.key.table} ({it.key.kind}s)" for it in reference.masked if not it.column]
+    features = dict(reference.expected)
+    fixed = {_get_column(it) for it in features if it.measure in (Measure.VALUE, Measure.DELTA)}
+    columns = {_get_column(it) for it in (*features, *reference.masked) if it.column} - fixed
+    return counts, sorted({f"{key.table}.{column}" for key, column in columns})

@@ -1,0 +1,180 @@
+"""What a request does to databases and stubs, and how that can differ after a fault.
+
+docs/reference/effects.md defines the terms and the rules.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import TypeAlias
+
+from msgspec import Struct
+
+ColumnValue: TypeAlias = None | bool | int | float | str
+MAX_RECORDED_ROWS = 200  # For each table and kind of change.
+CURRENT_TIME = "<now>"  # Stands for a timestamp that lies within the run.
+
+
+class ChangeKind(StrEnum):
+    """What happened to a row. A document, a Redis value and a call to a stub are rows too."""
+
+    INSERT = "insert"
+    UPDATE = "update"
+    DELETE = "delete"
+    CALL = "call"
+
+
+class RowChange(Struct, frozen=True, omit_defaults=True):
+    """The change of one row. Nested values are flattened into columns such as "address.city".
+
+    Attributes:
+        values: The row's columns. For an update, only those that changed.
+        before: For an update, the earlier values of the same columns.
+        key: The row's primary key as text, such as "7" or "7, red", or "" if it has none.
+    """
+
+    values: dict[str, ColumnValue]
+    before: dict[str, ColumnValue] = {}
+    key: str = ""
+
+
+class TableKey(Struct, frozen=True, order=True, array_like=True):
+    """A kind of change to one table.
+
+    Attributes:
+        store: The service that has the table.
+        table: A table, a collection, a pattern of Redis keys, or a route such as "POST /charges".
+    """
+
+    store: str
+    table: str
+    kind: ChangeKind
+
+
+class TableChange(Struct, frozen=True):
+    """The `count` rows that differ between two snapshots. `rows` may omit some of them."""
+
+    key: TableKey
+    count: int
+    rows: tuple[RowChange, ...] = ()
+
+
+Effects: TypeAlias = tuple[TableChange, ...]  # Sorted by key, each of which occurs once.
+
+
+class Measure(StrEnum):
+    """Which rows of a `TableChange` a feature counts."""
+
+    ROWS = "rows"  # All of them.
+    SET = "set"  # Those whose column was updated, or else is not null.
+    VALUE = "value"  # Those whose column has the value.
+    DELTA = "delta"  # Those whose column has changed by the value.
+    SUM = "sum"  # 1 if the column's changes add up to the value.
+
+
+class EffectFeature(Struct, frozen=True, order=True, array_like=True, omit_defaults=True):
+    """A countable fact about effects.
+
+    Attributes:
+        value: A value in JSON.
+        row: If it is not "", only the updates of the row with this key are counted.
+    """
+
+    key: TableKey
+    measure: Measure = Measure.ROWS
+    column: str = ""
+    value: str = ""
+    row: str = ""
+
+
+class EffectReference(Struct, frozen=True):
+    """The effects that a request has without a fault.
+
+    Attributes:
+        expected: The features that had the same count in every execution, with that count.
+        masked: The row counts and updated columns that varied, or changed in an idle system.
+    """
+
+    expected: tuple[tuple[EffectFeature, int], ...] = ()
+    masked: tuple[EffectFeature, ...] = ()
+
+
+class DeviationKind(StrEnum):
+    """How effects depart from their reference."""
+
+    MISSING = "missing"
+    SURPLUS = "surplus"
+    CHANGED = "changed"
+    UNEXPECTED = "unexpected"  # The request normally leaves this table or column alone.
+
+
+class Deviation(Struct, frozen=True, order=True):
+    """One departure from a reference.
+
+    Attributes:
+        column: The column, or "" if the number of rows differs.
+        expected: The normal count or values as text, like `actual`.
+        size: By how many rows the count differs. For a column, it is at least 1.
+    """
+
+    key: TableKey
+    kind: DeviationKind
+    column: str
+    expected: str
+    actual: str
+    size: int = 1
+
+    def __str__(self) -> str:
+        store, table, kind = self.key.store, self.key.table, self.key.kind
+        if self.column:
+            subject = f"{table} to {store}: " if kind is ChangeKind.CALL else f"{table}."
+            return f"{subject}{self.column} {self.actual}, normally {self.expected}"
+        return f"{describe_count(self.key, int(self.actual))}, normally {self.expected}"
+
+
+def describe_count(key: TableKey, count: int) -> str:
+    """Describe a number of changes.
+
+    >>> describe_count(TableKey("db", "orders", ChangeKind.INSERT), 2)
+    '2 inserts into orders'
+    """
+    place = {
+        ChangeKind.INSERT: "into",
+        ChangeKind.UPDATE: "of",
+        ChangeKind.DELETE: "from",
+        ChangeKind.CALL: f"to {key.store}",
+    }[key.kind]
+    return f"{count} {key.kind}{'s' * (count != 1)} {place} {key.table}"
+
+
+class EffectOutcome(StrEnum):
+    """A kind of difference. The most harmful comes first."""
+
+    DOUBLED = "doubled"
+    LOST = "lost"
+    STUCK = "stuck"
+    NOT_RECOVERED = "not-recovered"
+    APPLIED_ALTHOUGH_REJECTED = "applied-although-rejected"
+    CHANGED = "changed"
+    PARTIAL = "partial"
+    LEFTOVERS = "leftovers"
+    EXTRA = "extra"
+
+
+class Difference(Struct, frozen=True):
+    """A fault made a request do something that no allowed outcome does.
+
+    Attributes:
+        request: The request's label, such as "POST /orders".
+        deviations: For a failed request, those before its retry, unless the retry caused them.
+        context: What the client saw, such as "the client got 500, and its retry 409".
+        rank: Differences with lower ranks are usually more harmful.
+        is_in_probe: Whether it concerns a request after the faulted one.
+    """
+
+    request: str
+    outcome: EffectOutcome
+    deviations: tuple[Deviation, ...]
+    context: str
+    rank: int
+    is_in_probe: bool = False

@@ -1,0 +1,242 @@
+"""What a sweep asks of one cluster, and what the history of that cluster records.
+
+A scenario consists of scripts: a command is one script, and a workload has one for each operation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import StrEnum
+from typing import TypeAlias
+
+import msgspec
+from msgspec import Struct
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.effects import Difference, EffectReference, Effects
+from weaklink.harness.contracts.steps import StepEvent, StepFault
+from weaklink.harness.history.op import WATCH, Op, observation
+
+SCENARIO_F = "scenario"
+
+
+class ClientReply(Struct, frozen=True):
+    """The response to a client's request.
+
+    Attributes:
+        status: The HTTP status, or 0 if no complete response arrived.
+        excerpt: The beginning of an error's body.
+    """
+
+    status: int = 0
+    excerpt: str = ""
+
+    def __str__(self) -> str:
+        return str(self.status or "no reply")
+
+
+class RequestId(Struct, frozen=True, order=True):
+    """The `ordinal`th request with this `label` in a script, counted from 1."""
+
+    script: str
+    label: str
+    ordinal: int = 1
+
+
+class RequestObservation(Struct, frozen=True, omit_defaults=True):
+    """One execution of a request.
+
+    Attributes:
+        effects: The changes from just before the request until the end of the watch.
+        watched: How long they were watched after the reply and the end of any fault.
+        latency: How long after the reply the last change or step occurred.
+        steps: The steps in that time, in order. Their occurrences count from the request's start.
+        is_safe: Whether its HTTP method promises not to write, as GET does.
+        is_repeatable: Whether its client may send it twice.
+    """
+
+    request: RequestId
+    reply: ClientReply
+    effects: Effects = ()
+    watched: Nanos = 0
+    latency: Nanos = 0
+    steps: tuple[StepEvent, ...] = ()
+    is_safe: bool = False
+    is_repeatable: bool = False
+
+
+class RequestProfile(Struct, frozen=True):
+    """What a request does without a fault: its HTTP `status`, effects, and longest `latency`."""
+
+    request: RequestId
+    status: int
+    reference: EffectReference
+    latency: Nanos = 0
+
+
+class Repeatability(StrEnum):
+    """How a script can be executed again in one cluster."""
+
+    SAME_INPUTS = "same-inputs"
+    NEW_INPUTS = "new-inputs"  # Its random values must change, as when it books a seat.
+    AFTER_TEARDOWN = "after-teardown"  # Only if the last execution got as far as its teardown.
+    NEVER = "never"
+
+
+class CaseSpec(Struct, frozen=True):
+    """The faults to inject into one request.
+
+    Attributes:
+        faults: Each fault with its duration. Occurrences count from the start of the request.
+        awaits_retries: Whether a service may repeat a write some time after the fault.
+    """
+
+    key: str
+    description: str
+    request: RequestId
+    faults: tuple[tuple[StepFault, Nanos], ...]
+    awaits_retries: bool = True
+
+
+class SessionSpec(Struct, frozen=True, omit_defaults=True):
+    """The work of one cluster. Without `profiles`, that is a survey, which learns them.
+
+    Attributes:
+        scripts: The scripts to execute. If there are none, a survey tries all.
+        window: How long a request's effects may take without a fault. 0 selects the default.
+        is_isolated: Whether this is the only case, whose result is final.
+        known: The fingerprints of the differences that have outlasted a whole watch before.
+        final_watch: The least time for which to watch the idle system at the end.
+    """
+
+    scripts: dict[str, Repeatability] = {}
+    profiles: tuple[RequestProfile, ...] = ()
+    window: Nanos = 0
+    cases: tuple[CaseSpec, ...] = ()
+    is_isolated: bool = False
+    known: tuple[str, ...] = ()
+    final_watch: Nanos = 0
+
+
+class StoreCoverage(Struct, frozen=True):
+    """Which data a run can observe.
+
+    Attributes:
+        observed: The services whose data is compared, including stubs.
+        omitted: For data that is not compared by default, a note that says how to include it.
+        failed: For data that should have been compared but cannot be read, the reason.
+    """
+
+    observed: tuple[str, ...] = ()
+    omitted: tuple[str, ...] = ()
+    failed: tuple[str, ...] = ()
+
+
+class SurveyRecord(Struct, frozen=True, tag="survey"):
+    """What a system does without faults.
+
+    Attributes:
+        executions: The requests of each execution from which references are learned.
+        warm_ups: The requests of each script's first execution.
+        background: What changed in each period without requests.
+        idle_steps: The steps in such a period.
+        idle_time: The length of the longest of these periods.
+        window: As in `SessionSpec`.
+        failures: For each script that did not succeed, the reason.
+    """
+
+    scripts: dict[str, Repeatability]
+    executions: tuple[tuple[RequestObservation, ...], ...]
+    warm_ups: tuple[RequestObservation, ...]
+    background: tuple[Effects, ...]
+    idle_steps: tuple[StepEvent, ...]
+    idle_time: Nanos
+    window: Nanos
+    stores: StoreCoverage
+    failures: dict[str, str] = {}
+
+
+class ProfileRecord(Struct, frozen=True, tag="profiles"):
+    """The profiles with which a cluster's cases are compared, after its own control executions."""
+
+    profiles: tuple[RequestProfile, ...]
+
+
+class CaseRecord(Struct, frozen=True, omit_defaults=True, tag="case"):
+    """What happened in a case.
+
+    Attributes:
+        key: As in `CaseSpec`, like `description`.
+        faulted: The request, or None if the script did not get that far.
+        is_reached: Whether all faults were injected.
+        problem: Why a fault or an observation failed, or "".
+        retry: The retry. Its effects include those of `faulted`.
+        failed_probes: The request that went wrong in each of the first and the last probes.
+        has_recovered: Whether a probe worked in the end, or None if probes show nothing.
+        probe_time: How long the probes took.
+        duration: How long the whole case took.
+    """
+
+    key: str
+    description: str
+    faulted: RequestObservation | None = None
+    is_reached: bool = True
+    problem: str = ""
+    retry: RequestObservation | None = None
+    failed_probes: tuple[RequestObservation, ...] = ()
+    has_recovered: bool | None = None
+    probe_time: Nanos = 0
+    duration: Nanos = 0
+
+
+class FinalWatchRecord(Struct, frozen=True, tag="final-watch"):
+    """What changed during the `duration` after the last case."""
+
+    effects: Effects
+    duration: Nanos
+    stores: StoreCoverage = StoreCoverage()
+
+
+ScenarioRecord: TypeAlias = SurveyRecord | ProfileRecord | CaseRecord | FinalWatchRecord
+
+
+class SweepFinding(Struct, frozen=True):
+    """The cases in which one request has the same kind of difference, or fails the same check.
+
+    Attributes:
+        request: The request's label, or "" for cases under the whole workload.
+        differences: Those that were confirmed alone, the example's first. A failure has them if
+            its example does. They explain it, and are also reported as another finding.
+        check: The check that failed, or "" if this is a difference.
+        signatures: The failure signatures of the confirming runs.
+        summary: One line about the example.
+        cases: The descriptions of all cases, starting with the example.
+        reproduce: The command that runs the example.
+        directory: The example's saved run, relative to the results directory, or "".
+        example: What happened in the example, unless it ran under the whole workload.
+        normal: The same request without a fault.
+        accepted_reason: Why the user accepts it, or None if it is new.
+    """
+
+    request: str
+    differences: tuple[Difference, ...]
+    check: str
+    signatures: tuple[str, ...]
+    summary: str
+    cases: tuple[str, ...]
+    reproduce: str
+    directory: str
+    example: CaseRecord | None = None
+    normal: RequestObservation | None = None
+    accepted_reason: str | None = None
+
+
+def encode_scenario_record(record: ScenarioRecord) -> Op:
+    """Return the event that stores a record in a history."""
+    return observation(SCENARIO_F, msgspec.json.decode(msgspec.json.encode(record)))
+
+
+def find_scenario_records(ops: Iterable[Op]) -> tuple[ScenarioRecord, ...]:
+    """Return the records among the events of a history."""
+    values = [op.value for op in ops if op.process == WATCH and op.f == SCENARIO_F]
+    return msgspec.convert(values, tuple[ScenarioRecord, ...])

@@ -1,0 +1,1 @@
+"""Execute a scenario in a running cluster, inject faults into it, and observe its effects."""
