@@ -54,7 +54,10 @@ _PROGRAM = {
     "bank": "external_program:build_bank_workload",
     "lock": "external_program:build_lock_workload",
 }
-_CUSTOM = {"operations": "application.generator:build_custom_workload"}
+_CUSTOM = {
+    "operations": "application.generator:build_custom_workload",
+    "command": "application.command:build_command_workload",
+}
 _MAELSTROM = {
     "broadcast": "maelstrom:build_broadcast_workload",
     "echo": "maelstrom:build_echo_workload",

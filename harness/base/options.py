@@ -258,6 +258,9 @@ def _format_environment_value(value: str | float) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
+VariableName = Annotated[
+    str, Meta(pattern=r"^[^=\x00]+$", title="a variable name without `=` or NUL characters")
+]
 EnvironmentValue = Annotated[
     str,
     ScalarType(

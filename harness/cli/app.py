@@ -382,11 +382,18 @@ def fuzz(
 
 
 @register_command(
-    "weaklink sweep shop.yaml --driver sim",
-    "weaklink sweep shop.yaml --depth 2 --resume",
+    "weaklink sweep compose.yaml -- pytest tests/e2e/test_checkout.py",
+    "weaklink sweep shop.yaml --driver sim --depth 2 --resume",
     "weaklink sweep shop.yaml --service worker --effect 429 --fail-fast",
 )
-@argument("plan", metavar="PLAN", help="A plan file or a plan name.")
+@argument("plan", metavar="FILE", help="A Compose file, a plan file or a plan name.")
+@argument(
+    "command",
+    nargs=-1,
+    metavar="[-- COMMAND...]",
+    help="A command that sends HTTP requests to $BASE_URL, such as an end-to-end test. It "
+    "replaces the plan's workload. In its arguments, {api} is the URL of the service api.",
+)
 @click.option(
     "--depth",
     type=click.IntRange(1, 2),
@@ -399,6 +406,12 @@ def fuzz(
     "--resume", is_flag=True, help="Skip the faults that the last sweep of the plan tried."
 )
 @click.option("--list", "list_only", is_flag=True, help="Print the cases without running them.")
+@click.option(
+    "--request",
+    multiple=True,
+    metavar="TEXT",
+    help="Try only the client requests whose label contains this text. Repeatable.",
+)
 @click.option(
     "--service",
     multiple=True,
@@ -421,27 +434,36 @@ def fuzz(
     "--skip-effect", multiple=True, metavar="NAME", help="Omit this effect or error. Repeatable."
 )
 @click.option("--fail-fast", is_flag=True, help="Start no further case once one has failed.")
+@click.option("--isolated", is_flag=True, help="Start a new cluster for each case. This is slower.")
 @time_limit_option
 @driver_option
 @seed_option
 @set_option
 @accept_gap_option
-@jobs_option
+@click.option(
+    "--jobs",
+    type=click.IntRange(min=1),
+    metavar="INTEGER",
+    help="Number of parallel clusters. Default: the CPU count, or 4 for live runs.",
+)
 @shard_option
 @dask_scheduler_option
 @results_dir_option
 @junit_xml_option
 def sweep(
     plan: str,
+    command: tuple[str, ...],
     depth: int,
     max_time: str,
     resume: bool,
     list_only: bool,
+    request: tuple[str, ...],
     service: tuple[str, ...],
     step: tuple[str, ...],
     effect: tuple[str, ...],
     skip_effect: tuple[str, ...],
     fail_fast: bool,
+    isolated: bool,
     time_limit: str | None,
     driver: str | None,
     seed: int | None,
@@ -455,9 +477,9 @@ def sweep(
 ) -> int:
     """Inject each kind of fault at each step of an application.
 
-    A short run without faults finds the steps: requests between services, syncs and renames. Each
-    further run injects one fault at one step, the most promising first. The plan's own faults are
-    ignored.
+    A run without faults shows what each client request does to the databases and stubs, and its
+    steps: requests between services, syncs and renames. Each case then injects one fault at one
+    step, and compares the effects. The plan's properties are checked, and its faults are ignored.
     """
     from weaklink.harness.base.durations import parse_duration_option
     from weaklink.harness.cli.commands.sweep import run_sweep
@@ -473,8 +495,9 @@ def sweep(
         ExecutorConfig(jobs, shard, dask_scheduler),
         junit_xml,
     )
-    selection = CaseSelection(service, step, effect, skip_effect)
-    return run_sweep(plan, options, SweepOptions(depth, selection, resume, list_only, fail_fast))
+    selection = CaseSelection(service, step, effect, skip_effect, request)
+    sweep_options = SweepOptions(depth, selection, resume, list_only, fail_fast, command, isolated)
+    return run_sweep(plan, options, sweep_options)
 
 
 @register_command("weaklink mutate raft-bank --runs-per-mutation 3")

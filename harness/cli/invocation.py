@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 from collections.abc import Sequence
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -75,7 +76,7 @@ def _invoke_command(
     Any exception is printed as an error message and converted to an exit code.
     """
     argv = list(sys.argv[1:] if arguments is None else arguments)
-    wants_json = "--json" in argv  # The parser consumes `argv`.
+    wants_json = "--json" in takewhile("--".__ne__, argv)  # The parser consumes `argv`.
     try:
         _check_stdio_and_cwd()
         if instruction := os.environ.get(COMPLETION_VARIABLE):

@@ -27,6 +27,7 @@ from weaklink.harness.compat.plan_renames import RENAMES
 from weaklink.harness.compat.rename_rules import PlanRenamer, RenamedKey
 from weaklink.harness.contracts.system import is_import_path, is_user_class
 from weaklink.harness.plan.schema import (
+    COMMAND,
     COMPOSE,
     DEFAULT_SERVICE,
     MAX_CLIENTS,
@@ -57,21 +58,23 @@ PlanSource = Path | Mapping[str, Any]
 _DEFAULT_NODES = 3
 _USER_SYSTEMS = (PROGRAM, SERVICES, COMPOSE)  # Their options are templates.
 _SYSTEM_KEYS = {"name", "system", "nodes", "hosts", "seed", "driver", "driver_options", "overrides"}
+_COMMAND_KEYS = ("service", "environment", "cwd", "repeated")
+_GENERATOR_KEYS = ("driver", "nemesis", "ops", "pinned_clients", "burst_on_role_change", "stop_on")
 # Fields of properties and workloads that are needed to check a saved run again.
 _NEEDED_TO_CHECK = re.compile(
     r"\.properties\.\d+\.(name|python)$"
     r"|\.properties\.\d+\.(always|eventually)(\.\d+)?"
     r"\.(expect(\..+)?|occurs|within|every|service)$"
-    r"|\.workload(?!\.(operations|login|headers)\.)"
+    r"|\.workload(?!\.(operations|login|headers|command|environment)\.)"
     r"|\.workload\.(login|operations\.[^.]+)(\.\d+)?\.(weight|service)$"
 )
 _ENVIRONMENT_VALUE = re.compile(
-    r"(\.system(\.services\.[^.]+)?|\.nemesis(\.\d+)?\.to)\.(environment|variables)\..+"
+    r"(\.system(\.services\.[^.]+)?|\.nemesis(\.\d+)?\.to|\.workload)\.(environment|variables)\..+"
 )
 # Fields that select or replace a component, and so decide which rename rules apply.
 _COMPONENT_FIELD = re.compile(
     r"system(\.name|\.command|\.services(\.[^.]+(\.(?P<service_key>[^.]+))?)?)?"
-    r"|workload(\.name|\.operations)?|nemesis(\.\d+)?(\.fault)?"
+    r"|workload(\.name|\.operations|\.command)?|nemesis(\.\d+)?(\.fault)?"
 )
 
 
@@ -128,6 +131,7 @@ def parse_plan(
     environ: Mapping[str, str] | None = None,
     *,
     system_only: bool = False,
+    command: Sequence[str] = (),
 ) -> ParsedPlan:
     """Parse a YAML file or an equivalent mapping, and collect every problem.
 
@@ -137,6 +141,7 @@ def parse_plan(
         environ: The values for `${NAME}`. By default, the environment of this process.
         system_only: Whether to ignore the workload, faults and checks. The result then has a
             workload without operations, and its driver is live unless the plan names another.
+        command: A command that replaces the workload. Variables in it are not expanded.
 
     Raises:
         PlanError: If the file cannot be read as a YAML mapping at all.
@@ -148,6 +153,8 @@ def parse_plan(
     system = tree.child("system")
     if system and isinstance(system.value, str) and system.value.endswith((".yaml", ".yml")):
         _include_system(tree, (path or Path()).parent / system.value, environ, issues)
+    if command:
+        _replace_workload(tree, command)
     tree.record_paths()
     renamer = PlanRenamer(RENAMES, tree, issues)
     early, late = _split_overrides([_as_override(change) for change in overrides])
@@ -157,8 +164,9 @@ def parse_plan(
     for change in late:
         apply_override(tree, change, environ, issues)
         renamer.apply(SourceLocation(change.flag))
-    if (system := tree.child("system")) and system.child(COMPOSE):
-        tree.value.setdefault("driver", build_tree("live"))  # Containers cannot be simulated.
+    system, workload = tree.child("system"), tree.child("workload")
+    if (system and system.child(COMPOSE)) or (workload and workload.child(COMMAND)):
+        tree.value.setdefault("driver", build_tree("live"))  # Neither can be simulated.
     if system_only:
         _keep_only_system(tree)
     if not (system and (name := system.child("name")) and is_import_path(str(name.value))):
@@ -188,6 +196,18 @@ def _keep_only_system(tree: PlanNode) -> None:
         tree.value.pop(key, None)
     tree.value["workload"] = build_tree({"name": OPERATIONS})
     tree.value.setdefault("driver", build_tree("live"))
+
+
+def _replace_workload(tree: PlanNode, command: Sequence[str]) -> None:
+    """Make `command` the workload, and remove the keys that applied only to the previous one."""
+    workload = tree.child("workload")
+    if not (workload and isinstance(workload.value, dict)):
+        workload = tree.value["workload"] = PlanNode({}, tree.location)
+    if workload.value.keys() & {"name", OPERATIONS}:  # Otherwise, unknown keys remain errors.
+        workload.value = {k: v for k, v in workload.value.items() if k in _COMMAND_KEYS}
+    workload.value[COMMAND] = build_tree(command)
+    for key in _GENERATOR_KEYS:
+        tree.value.pop(key, None)
 
 
 def _find_python_path(plan: Plan, directory: Path) -> str:
@@ -400,17 +420,17 @@ def _find_secret_variables(
     Returns:
         For each `(field path, expanded value)`, the text in which only the secrets are unexpanded.
     """
-    system, has_operations = values["system"].name, values["workload"].name == OPERATIONS
+    system, has_requests = values["system"].name, values["workload"].name in (OPERATIONS, COMMAND)
     patterns = [r"\.logs$", r"\.nemesis\.command\b", r"\.driver_options\b", r"\.properties\b"]
     if (
         is_import_path(system)
         or system in _USER_SYSTEMS
-        or has_operations
+        or has_requests
         or is_user_class(values["workload"].name)
         or values.get("properties")
     ):
         patterns += [r"\.system\.(?!name$)", r"\.nemesis\.to\b"]
-    if has_operations:
+    if has_requests:
         patterns.append(r"\.workload\b")
     in_templates = {name: value and protect_braces(value) for name, value in public.items()}
     return {

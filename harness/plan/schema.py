@@ -38,10 +38,11 @@ PROGRAM = "program"  # The system of a plan that gives a `command` instead of a 
 SERVICES = "services"  # The system of a plan with several kinds of processes.
 COMPOSE = "compose"  # The system of a plan that names a Compose file.
 OPERATIONS = "operations"  # The workload of a plan that defines its own operations.
+COMMAND = "command"  # The workload of a plan whose requests come from a command.
 DEFAULT_SERVICE = "n"  # The service that a single program runs as, so its nodes are n1, n2, ...
 # The keys that identify a component which has no `name`.
 IMPLIED_SYSTEMS = {"command": PROGRAM, "compose": COMPOSE, "services": SERVICES}
-IMPLIED_WORKLOADS = {"operations": OPERATIONS}
+IMPLIED_WORKLOADS = {"operations": OPERATIONS, "command": COMMAND}
 
 LOCAL_HOST_KINDS = ("local", "namespaces")
 # These limits exceed what any machine can run. They keep a typo from exhausting its memory.
@@ -460,6 +461,11 @@ class Plan(PlanDocument):
     def has_custom_operations(self) -> bool:
         """Whether the user defines the operations, in YAML or in Python."""
         return self.workload.name == OPERATIONS or self.has_user_class
+
+    @property
+    def has_command(self) -> bool:
+        """Whether the requests come from a command, which only a sweep can execute."""
+        return self.workload.name == COMMAND
 
     @property
     def python_properties(self) -> dict[int, str]:

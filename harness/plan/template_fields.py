@@ -11,7 +11,7 @@ from weaklink.harness.plan.yaml_source import PlanNode, expand_in_template
 _REQUEST = "(get|put|post|patch|delete|json|form|text|headers|value_path|capture|sql|redis|run)"
 _REQUEST_FIELD = re.compile(
     rf"\.workload\.(login|operations\.[^.]+)(\.\d+)?\.({_REQUEST}|expect)\b"
-    r"|\.workload\.headers\."
+    r"|\.workload\.(headers|command|environment)\."
     rf"|\.properties\.\d+\.(always|eventually)(\.\d+)?\.{_REQUEST}\b"
 )
 _PROGRAM_FIELD = re.compile(

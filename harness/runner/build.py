@@ -90,7 +90,12 @@ def load_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ())
 
 def load_built_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ()) -> BuiltPlan:
     """Load a plan like `load_plan`, and also import and build its components for a run."""
-    return _build_parsed(parse_plan(source, overrides).warn(), imports_plugins=True).to_built_plan()
+    return _build_for_run(parse_plan(source, overrides).warn())
+
+
+def validate_for_sweep(parsed: ParsedPlan) -> Plan:
+    """Validate a plan, whose workload may be a command, and import what it names."""
+    return _build_parsed(parsed, imports_plugins=True).plan
 
 
 def load_system(source: PlanSource, overrides: Sequence[str] = ()) -> tuple[Plan, ExternalSystem]:
@@ -117,7 +122,17 @@ def load_saved_plan(path: Path, overrides: Sequence[str | FieldOverride] = ()) -
 
     The user did not write a saved plan, so there is nothing to update.
     """
-    return _build_parsed(parse_plan(path, overrides), imports_plugins=True).to_built_plan()
+    return _build_for_run(parse_plan(path, overrides))
+
+
+def _build_for_run(parsed: ParsedPlan) -> BuiltPlan:
+    built = _build_parsed(parsed, imports_plugins=True).to_built_plan()
+    if built.plan.has_command and not built.plan.sweep_session:
+        message = (
+            f"only a sweep executes a command: use `weaklink sweep {built.plan.path or 'PLAN'}`"
+        )
+        parsed.require_valid([OptionError(("workload",), message, OptionCode.UNSUPPORTED)])
+    return built
 
 
 def _build_parsed(parsed: ParsedPlan, *, imports_plugins: bool) -> PlanBuilder:

@@ -21,7 +21,7 @@ from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.yaml_source import FieldOverride
-from weaklink.harness.runner.build import load_built_plan, load_plan
+from weaklink.harness.runner.build import load_built_plan, load_plan, validate_for_sweep
 from weaklink.harness.runner.plan_builder import BuiltPlan
 
 T = TypeVar("T")
@@ -133,6 +133,23 @@ def load_runnable_plans(names: Sequence[str], overrides: PlanOverrides) -> list[
     The constructed components are discarded, so that callers can modify the plans before a run.
     """
     return [built.plan for built in build_plans(names, overrides)]
+
+
+def load_sweep_plan(name: str, overrides: PlanOverrides, command: Sequence[str] = ()) -> Plan:
+    """Load and fully validate the plan of a sweep.
+
+    Args:
+        name: A plan, or a Compose file from which a plan is derived.
+        overrides: The flags that change the plan.
+        command: The command that replaces the plan's workload, if any.
+
+    Raises:
+        UserError: If the plan is invalid, or `name` refers to several.
+    """
+    paths = find_plan_files(name)
+    if len(paths) != 1:
+        raise UserError(f"{name}: expected one plan, found {len(paths)}")
+    return validate_for_sweep(parse_plan(paths[0], overrides.to_list(), command=command).warn())
 
 
 def _load_each(

@@ -17,7 +17,6 @@ from weaklink.harness.plan.json_schema import VARIABLE, JsonSchema, SchemaBuilde
 from weaklink.harness.plan.schema import (
     IMPLIED_SYSTEMS,
     IMPLIED_WORKLOADS,
-    OPERATIONS,
     SERVICES,
     LogRules,
     PlanDocument,
@@ -200,7 +199,9 @@ def _workload_schema(builder: SchemaBuilder) -> JsonSchema:
         **_has_key("system", named({"enum": list(systems.EXTERNAL_SYSTEMS)}, *IMPLIED_SYSTEMS)),
         "anyOf": [
             _has_key("properties", {"type": "array", "minItems": 1}),
-            _has_key("workload", named({"const": OPERATIONS}, *IMPLIED_WORKLOADS)),
+            _has_key(
+                "workload", named({"enum": [*IMPLIED_WORKLOADS.values()]}, *IMPLIED_WORKLOADS)
+            ),
         ],
     }
     is_unknown = _has_key("system", {"anyOf": [_SYSTEM_FILE, named(VARIABLE)]})

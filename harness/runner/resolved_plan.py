@@ -189,10 +189,12 @@ class ResolvedPlan:
         if self.traits.has_services:
             return self._build_services()
         self.nodes = node_names(self.plan.nodes, first=self.traits.first_node_number)
-        if self.plan.has_user_class:
-            message = "a `User` class needs a system that is a program, a database or services"
+        if self.plan.has_user_class or self.plan.has_command:
+            subject = "a command" if self.plan.has_command else "a `User` class"
+            message = f"{subject} needs a system that is a program, a database or services"
             self.errors.append(OptionError(("workload",), message, OptionCode.UNSUPPORTED))
-        self._build_workload()
+        if not self.plan.has_command:
+            self._build_workload()
         return self._build_system()
 
     def _build_services(self) -> System | None:

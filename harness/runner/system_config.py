@@ -33,13 +33,13 @@ from weaklink.systems import EXTERNAL_SYSTEMS, SystemTraits, get_system_traits
 def runs_as_service(plan: Plan) -> bool:
     """Return whether a plan's single program or database must be wrapped in a `services` system.
 
-    This is needed if the plan has properties or custom operations, which only services support.
+    Only services support properties, custom operations and commands.
     """
     is_single = (
         plan.system.name in EXTERNAL_SYSTEMS
         and not get_system_traits(plan.system.name).has_services
     )
-    return is_single and bool(plan.properties or plan.has_custom_operations)
+    return is_single and bool(plan.properties or plan.has_custom_operations or plan.has_command)
 
 
 def effective_system(plan: Plan) -> ComponentSpec:

@@ -405,6 +405,9 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
     name, disk_backend = system.name, plan.driver_options.get("disk_backend")
     if isinstance(system, SupportsContainers):
         yield from _check_containers(plan)
+    elif plan.has_command and plan.driver.deterministic:
+        message = "a command cannot be simulated: use `driver: live`, which is its default"
+        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
     elif select_driver(plan.driver, system) is DriverKind.PROCESS_SIM:
         services = [system.service_of(node) for node in all_node_ids(system)]
         unsupported = (

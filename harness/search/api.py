@@ -84,11 +84,14 @@ def fuzz(
 def sweep(
     plan: str | Path,
     *overrides: str,
+    command: Sequence[str | Path] = (),
     depth: int = 1,
+    requests: Sequence[str] = (),
     services: Sequence[str] = (),
     steps: Sequence[str] = (),
     effects: Sequence[str] = (),
     skip_effects: Sequence[str] = (),
+    isolated: bool = False,
     list_only: bool = False,
     fail_fast: bool = False,
     max_time: str = "1h",
@@ -100,19 +103,23 @@ def sweep(
     """Inject each kind of fault at each step of an application.
 
     Args:
-        plan: A plan file, or the name of a bundled plan.
+        plan: A plan file, the name of a bundled plan, or a Compose file.
         *overrides: Overrides in the syntax of `weaklink run --set`, such as "driver=sim" or
             "accept_gaps=[cases-not-run]".
+        command: A command that sends the requests instead of the plan's workload, such as
+            `["pytest", "tests/e2e"]`. A Compose file requires it.
         depth: With 2, also hold requests to find races, and add a second fault during recovery.
+        requests: Try only the client requests whose label contains one of these texts.
         services: Try only the steps that one of these services sends or receives.
         steps: Try only the steps whose label or line of code contains one of these texts.
         effects: Try only these effects or errors, such as "crash-after" or "429".
         skip_effects: Do not try these effects or errors.
+        isolated: Start a new cluster for each case.
         list_only: Return the cases without running them. Such a result does not pass.
         fail_fast: Start no further case once one has failed.
         max_time: How long to start new runs. A sweep that is cut short has a gap.
         seed: The seed of all runs. None selects the plan's seed.
-        jobs: The number of parallel runs; see `chaos`.
+        jobs: The number of parallel runs. None means one for each CPU, or four if runs are live.
         results_dir: The directory in which failures and the coverage page are saved.
         on_event: Receives each `SearchEvent`; see `chaos`.
 
@@ -122,10 +129,19 @@ def sweep(
     Raises:
         UserError: If the plan or an argument is invalid, or the system has no programs.
     """
+    if isinstance(command, str):
+        raise UserError(f"command: expected a list of arguments, such as {command.split()}")
     options = _build_options(overrides, max_time, seed, jobs, results_dir)
-    conditions = services, steps, effects, skip_effects
+    conditions = services, steps, effects, skip_effects, requests
     selection = CaseSelection(*([it] if isinstance(it, str) else it for it in conditions))
-    sweep_options = SweepOptions(depth, selection, list_only=list_only, fail_fast=fail_fast)
+    sweep_options = SweepOptions(
+        depth,
+        selection,
+        list_only=list_only,
+        fail_fast=fail_fast,
+        command=[*map(str, command)],
+        is_isolated=isolated,
+    )
     search = sweep_search(_to_plan_name(plan), options, sweep_options)
     return run_search(search, on_event or _ignore_event)
 

@@ -68,6 +68,8 @@ class SweepOptions(Struct, frozen=True):
         resume: Whether to keep the verdicts of the last sweep.
         list_only: Whether to run only the recording, and leave the last sweep's results alone.
         fail_fast: Whether to start no further case once one has failed.
+        command: The command that replaces the plan's workload.
+        is_isolated: Whether each case gets a new cluster.
     """
 
     depth: int = 1
@@ -75,6 +77,8 @@ class SweepOptions(Struct, frozen=True):
     resume: bool = False
     list_only: bool = False
     fail_fast: bool = False
+    command: Sequence[str] = ()
+    is_isolated: bool = False
 
 
 class CaseResult(Struct, frozen=True, omit_defaults=True):

@@ -23,12 +23,14 @@ class CaseSelection(Struct, frozen=True):
         steps: That step's label or line of code contains one of these texts, in any case.
         effects: Each fault has one of these effects or errors.
         skipped_effects: No fault has one of these effects or errors.
+        requests: The label of the client's request contains one of these texts.
     """
 
     services: Sequence[str] = ()
     steps: Sequence[str] = ()
     effects: Sequence[str] = ()
     skipped_effects: Sequence[str] = ()
+    requests: Sequence[str] = ()
 
     def check_names(self, services: Collection[str]) -> None:
         """Raise UserError for an unknown service or effect, given the system's services."""

@@ -15,6 +15,7 @@ from weaklink.harness.base.options import (
     OsString,
     Period,
     PositiveDuration,
+    VariableName,
 )
 from weaklink.harness.client.requests import CommandArgv, HttpRequest
 from weaklink.harness.plan.schema import LogRules
@@ -23,7 +24,6 @@ from weaklink.systems.services.program_options import (
     DumpOptions,
     HealthcheckOptions,
     RoleOptions,
-    VariableName,
 )
 from weaklink.systems.services.service_options import OneshotRequest, Replicas, StubService
 

@@ -19,6 +19,7 @@ from weaklink.harness.base.options import (
     OsString,
     Period,
     ScalarType,
+    VariableName,
 )
 from weaklink.harness.client.requests import CommandArgv, HttpRequest
 from weaklink.systems.services.client_config import ClientOptions
@@ -56,9 +57,6 @@ PortNames = Annotated[list[str], ScalarType("a list of port names", _PORTS_SCHEM
 NodeFilePath = Annotated[
     str,
     Meta(pattern=r"^(?!/)(?!(.*/)?\.\.(/|$))[^\x00]+$", title="a relative path without `..`"),
-]
-VariableName = Annotated[
-    str, Meta(pattern=r"^[^=\x00]+$", title="a variable name without `=` or NUL characters")
 ]
 HostAndPort = Annotated[
     str, Meta(pattern=r"^[^:\s]+:\d{1,5}$", title="an address such as 127.0.0.1:5432")

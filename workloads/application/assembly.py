@@ -48,7 +48,7 @@ def select_client_service(system: MultiServiceSystem, options: Mapping[str, Any]
     if requests:
         receivers = (it.service for it in requests if it.kind is not RequestKind.RUN)
         system.assign_clients(service or next(receivers, ""), uses_builtin_clients=False)
-    elif is_user_class(options.get("name", "")):
+    elif "command" in options or is_user_class(options.get("name", "")):
         system.assign_clients(service or system.find_front_end(), uses_builtin_clients=False)
 
 
