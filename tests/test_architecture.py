@@ -56,6 +56,7 @@ IO_BOUNDARY = (
     "weaklink.harness.runner.run",
     "weaklink.harness.search.campaign",
     "weaklink.harness.search.mutate",
+    "weaklink.harness.scenario.stores.observer",
     "weaklink.harness.search.shrink",
     "weaklink.systems.compose",
     "weaklink.systems.databases",

@@ -74,7 +74,7 @@ class PostgresSession:
         """Connect to `url` with the given asyncpg options. Raise SqlStatementError on failure."""
         import asyncpg
 
-        options = _connection_defaults(url) | options
+        options = connection_defaults(url) | options
         with translate_errors():
             return cls(node, await asyncpg.connect(url, timeout=CONNECT_TIMEOUT_S, **options))
 
@@ -138,12 +138,12 @@ def _cast_typed_literals(statement: str) -> str:
     return _TYPED_PARAMETER.sub(rewrite, _INTERVAL_CAST.sub("%s::text", statement))
 
 
-def _connection_defaults(url: str) -> dict[str, Any]:
+def connection_defaults(url: str) -> dict[str, Any]:
     """Return asyncpg connection options that fill in the parameters that `url` omits.
 
     Otherwise asyncpg would take them from PG* environment variables and ~/.pgpass.
 
-    >>> _connection_defaults("postgresql://app@10.0.0.1:7000?sslmode=disable")
+    >>> connection_defaults("postgresql://app@10.0.0.1:7000?sslmode=disable")
     {'password': '', 'database': 'app', 'target_session_attrs': 'any'}
     """
     parts = urlsplit(url)

@@ -341,6 +341,19 @@ class LogRules(Options, kw_only=False):
         )
 
 
+class ObserveOptions(Options):
+    """Which data a sweep compares.
+
+    Attributes:
+        redis: Patterns of the Redis keys to compare, such as `cart:*`.
+        ignore: Glob patterns of what not to compare: `table`, `service.table`, `table.column`, or
+            the route of a stub.
+    """
+
+    redis: OneOrMany[Annotated[str, Meta(min_length=1)]] = ()
+    ignore: OneOrMany[Annotated[str, Meta(min_length=1)]] = ()
+
+
 class PlanDocument(Options, kw_only=False):
     """A test plan: what to run, which faults to inject, and which verdicts to expect.
 
@@ -381,6 +394,7 @@ class PlanDocument(Options, kw_only=False):
         driver_options: Options of the driver, such as `latency` or `base_port`.
         overrides: Other values for numeric settings of the system, by name.
         secrets: The environment variables to redact, besides those that look like secrets.
+        observe: Which data a sweep compares.
         record_steps: Whether the history records the requests between services. A `step` fault
             implies it.
         sweep_session: The references and cases of one cluster of a sweep, in JSON. `weaklink sweep`
@@ -419,6 +433,7 @@ class PlanDocument(Options, kw_only=False):
     overrides: Mapping[str, _Setting] = {}
     python_path: str = ""
     secrets: OneOrMany[str] = ()
+    observe: ObserveOptions = ObserveOptions()
     record_steps: bool = False
     sweep_session: str = ""
 

@@ -97,6 +97,8 @@ class ProgramSystem(ExternalSystem):
         OptionErrors: If the options refer to unknown placeholders or nodes.
     """
 
+    is_database = False  # Whether it was recognized as a database or a broker.
+
     def __init__(
         self,
         nodes: int | Sequence[NodeId],

@@ -1,0 +1,1 @@
+"""Take snapshots of databases and stubs, and derive effects from them."""

@@ -1,0 +1,140 @@
+"""Find the rows that differ between two versions of a table."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import zip_longest
+from typing import Any, TypeAlias
+
+from msgspec import Struct
+
+from weaklink.harness.contracts.effects import (
+    MAX_RECORDED_ROWS,
+    ChangeKind,
+    ColumnValue,
+    Effects,
+    RowChange,
+    TableChange,
+    TableKey,
+)
+from weaklink.harness.scenario.stores.tables import RowFields, TableContents
+from weaklink.harness.scenario.stores.values import ValueFormatter, flatten_row
+
+MAX_RECORDED_COLUMNS = 100
+_RowPair: TypeAlias = tuple[RowFields | None, RowFields | None]
+
+
+class TableComparer(Struct, frozen=True):
+    """Compares versions of one table. `is_ignored` says whether the plan ignores a column."""
+
+    store: str
+    table: str
+    formatter: ValueFormatter
+    is_ignored: Callable[[str], bool]
+    insert_kind: ChangeKind = ChangeKind.INSERT
+
+    def compare(self, before: TableContents, after: TableContents) -> Iterator[TableChange]:
+        """Yield changes, which `merge_changes` combines."""
+        if before.rows is None or after.rows is None:
+            if growth := after.count - before.count:
+                kind = self.insert_kind if growth > 0 else ChangeKind.DELETE
+                yield TableChange(TableKey(self.store, self.table, kind), abs(growth))
+            return
+        removed, added = _subtract(before, after), _subtract(after, before)
+        keys = after.key_columns or before.key_columns
+        pairs = _pair_by_key(removed, added, keys) if keys else self._pair_similar(removed, added)
+        for old, new in pairs:
+            row = new or old or {}
+            key = ", ".join(self.formatter.format_key(it, row.get(it)) for it in keys if it in row)
+            if old is None or new is None:
+                kind = self.insert_kind if old is None else ChangeKind.DELETE
+                change = RowChange(self._format(self._flatten(row)), key=key)
+            else:
+                kind, change = ChangeKind.UPDATE, self._describe_update(old, new, key)
+            if change.values or kind is not ChangeKind.UPDATE:
+                yield TableChange(TableKey(self.store, self.table, kind), 1, (change,))
+
+    def _flatten(self, row: RowFields) -> dict[str, Any]:
+        return {name: it for name, it in flatten_row(row).items() if not self.is_ignored(name)}
+
+    def _format(self, columns: RowFields) -> dict[str, ColumnValue]:
+        names = sorted(columns, key=lambda name: name.count("."))[:MAX_RECORDED_COLUMNS]
+        formatter = self.formatter
+        return {formatter.format_name(it): formatter.format_value(it, columns[it]) for it in names}
+
+    def _describe_update(self, old: RowFields, new: RowFields, key: str) -> RowChange:
+        old, new, times = self._flatten(old), self._flatten(new), self.formatter.times
+        before, after = {}, {}
+        for column in {**new, **old}:
+            first, second = old.get(column), new.get(column)
+            if first != second and (start := times.parse(first)) and (end := times.parse(second)):
+                if (shift := times.measure_shift(start, end)) is not None:
+                    first, second = 0, shift
+            if first != second:
+                before[column], after[column] = first, second
+        return RowChange(self._format(after), self._format(before), key)
+
+    def _pair_similar(self, removed: list[RowFields], added: list[RowFields]) -> Iterator[_RowPair]:
+        """Pair rows without a key, if they differ only in numbers and times, or are the only two."""
+        if len(removed) == len(added) == 1:
+            yield removed[0], added[0]
+            return
+        for olds, news in _group(removed, added, self._describe_labels):
+            while olds and news and len(olds) * len(news) <= MAX_RECORDED_ROWS**2:
+                fewer, more = sorted((olds, news), key=len)
+                row = fewer.pop(0)
+                scores = [[it.get(name) == row[name] for name in row] for it in more]
+                match = more.pop(scores.index(max(scores, key=lambda it: (sum(it), it))))
+                yield (row, match) if fewer is olds else (match, row)
+            yield from zip_longest(olds, news)
+
+    def _describe_labels(self, row: RowFields) -> object:
+        return [
+            (name, value)
+            for name, value in self._flatten(row).items()
+            if not (value is None or isinstance(value, int | float))
+            and not self.formatter.times.parse(value)
+        ]
+
+
+def _subtract(table: TableContents, other: TableContents) -> list[RowFields]:
+    known = other.rows or {}
+    return [
+        table.decode(row)
+        for row, count in (table.rows or {}).items()
+        if count != known.get(row)
+        for _ in range(count - known.get(row, 0))
+    ]
+
+
+def _group(
+    removed: Iterable[RowFields],
+    added: Iterable[RowFields],
+    identify: Callable[[RowFields], object],
+) -> Iterable[tuple[list[RowFields], list[RowFields]]]:
+    groups = defaultdict[str, tuple[list[RowFields], list[RowFields]]](lambda: ([], []))
+    for side, rows in enumerate((removed, added)):
+        for row in rows:
+            groups[repr(identify(row))][side].append(row)
+    return groups.values()
+
+
+def _pair_by_key(
+    removed: Iterable[RowFields], added: Iterable[RowFields], keys: Sequence[str]
+) -> Iterator[_RowPair]:
+    for olds, news in _group(removed, added, lambda row: [*map(row.get, keys)]):
+        yield from zip_longest(olds, news)
+
+
+def merge_changes(changes: Iterable[TableChange]) -> Effects:
+    """Combine changes with equal keys, in an order that does not depend on the store's."""
+    groups = defaultdict[TableKey, list[TableChange]](list)
+    for change in changes:
+        groups[change.key].append(change)
+    merged = []
+    for key, group in sorted(groups.items()):
+        rows = [row for change in group for row in change.rows]
+        rows.sort(key=lambda row: (len(row.key), row.key, repr(row)))
+        merged.append(TableChange(key, sum(it.count for it in group), (*rows[:MAX_RECORDED_ROWS],)))
+    return tuple(merged)

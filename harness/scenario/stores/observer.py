@@ -1,0 +1,139 @@
+"""Observe all stores of a cluster together."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator
+from functools import partial
+
+from msgspec import Struct
+
+from weaklink.harness.base.log import redact
+from weaklink.harness.contracts.effects import ChangeKind, Effects, TableChange
+from weaklink.harness.contracts.scenarios import StoreCoverage
+from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
+from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.scenario.ports import EffectObserver, StoreUnavailableError
+from weaklink.harness.scenario.stores.changes import TableComparer, merge_changes
+from weaklink.harness.scenario.stores.discovery import StoreInventory, find_stores
+from weaklink.harness.scenario.stores.ignored import IgnoreRules
+from weaklink.harness.scenario.stores.sqlite import SqliteReader
+from weaklink.harness.scenario.stores.stubs import StubReader
+from weaklink.harness.scenario.stores.tables import (
+    EMPTY_TABLE,
+    StoreAccessError,
+    StoreReader,
+    StoreTables,
+)
+from weaklink.harness.scenario.stores.times import TimeFrame
+from weaklink.harness.scenario.stores.values import ValueFormatter
+
+READ_TIMEOUT_S = 10.0
+FIRST_READ_TIMEOUT_S = 60.0  # The first read fetches every table.
+
+
+def create_observer(plan: Plan, environment: LiveEnvironment) -> EffectObserver:
+    """Return the observer of an open environment. It connects for its first snapshot."""
+    cluster, rules = environment.cluster, IgnoreRules(plan.observe.ignore)
+    if not isinstance(cluster, ExternalCluster):
+        return StoreObserver(StoreInventory(), rules)
+    return StoreObserver(find_stores(cluster, plan.observe.redis, rules), rules)
+
+
+class StoreSnapshot(Struct, frozen=True):
+    """The tables of each service, at a time in seconds since the epoch."""
+
+    time: float
+    stores: dict[str, StoreTables]
+
+
+class StoreObserver:
+    """The `EffectObserver` of a set of readers."""
+
+    def __init__(self, inventory: StoreInventory, rules: IgnoreRules) -> None:
+        self._inventory, self._rules = inventory, rules
+        self._start = time.time()
+        self._lock = asyncio.Lock()
+        self._latest: dict[str, StoreTables] = {}
+        self._refusals: dict[str, str] = {}
+
+    @property
+    def coverage(self) -> StoreCoverage:
+        readers = self._inventory.readers
+        observed = (
+            name
+            for name, reader in readers.items()
+            if name not in self._refusals
+            and (self._latest.get(name) or not isinstance(reader, SqliteReader))
+        )
+        failed = [*self._inventory.failed, *self._refusals.values()]
+        for name, reader in readers.items():
+            failed += (f"a part of {name} cannot be read: {it}" for it in sorted(reader.problems))
+        return StoreCoverage((*observed,), (*self._list_omissions(),), (*map(redact, failed),))
+
+    def _list_omissions(self) -> Iterator[str]:
+        yield from self._inventory.omitted
+        for store, tables in self._latest.items():
+            for name in sorted({table.name for table, it in tables.items() if it.rows is None}):
+                yield f"{store}.{name} is so large that only its number of rows is compared"
+        yield from self._rules.list_notes()
+
+    async def take_snapshot(self) -> StoreSnapshot:
+        async with self._lock:
+            for name, reader in self._inventory.readers.items():
+                if name not in self._refusals:
+                    await self._read_store(name, reader)
+            return StoreSnapshot(time.time(), dict(self._latest))
+
+    async def _read_store(self, name: str, reader: StoreReader) -> None:
+        timeout_s = READ_TIMEOUT_S if name in self._latest else FIRST_READ_TIMEOUT_S
+        try:
+            async with asyncio.timeout(timeout_s):
+                try:
+                    self._latest[name] = await _read_or_close(reader)
+                except Exception:  # The connection may date from before a restart.
+                    self._latest[name] = await _read_or_close(reader)
+        except TimeoutError:
+            raise StoreUnavailableError(f"{name} did not respond in {timeout_s:g} s") from None
+        except Exception as error:  # A client library can raise anything.
+            reason = f"{name} cannot be read: {str(error) or type(error).__name__}"
+            if not isinstance(error, StoreAccessError) or name in self._latest:
+                raise StoreUnavailableError(redact(reason)) from error
+            self._refusals[name] = f"{reason.rstrip('.')}; put a valid login in the service's `url`"
+
+    def compare(self, before: StoreSnapshot, after: StoreSnapshot) -> Effects:
+        utc_offset_s = time.localtime(after.time).tm_gmtoff
+        times = TimeFrame(self._start, before.time, after.time, utc_offset_s)
+        formatter = ValueFormatter(times, redact)
+        return merge_changes(
+            change
+            for store, tables in after.stores.items()
+            if tables is not before.stores[store]
+            for change in self._compare_store(store, before.stores[store], tables, formatter)
+        )
+
+    def _compare_store(
+        self, store: str, before: StoreTables, after: StoreTables, formatter: ValueFormatter
+    ) -> Iterator[TableChange]:
+        is_stub = isinstance(self._inventory.readers[store], StubReader)
+        kind = ChangeKind.CALL if is_stub else ChangeKind.INSERT
+        for table in {**before, **after}:
+            old, new = before.get(table, EMPTY_TABLE), after.get(table, EMPTY_TABLE)
+            if old is not new:
+                is_ignored = partial(self._rules.is_ignored, store, table.name)
+                comparer = TableComparer(store, table.name, formatter, is_ignored, kind)
+                yield from comparer.compare(old, new)
+
+    async def close(self) -> None:
+        for reader in self._inventory.readers.values():
+            await reader.close()
+
+
+async def _read_or_close(reader: StoreReader) -> StoreTables:
+    try:
+        return await reader.read()
+    except BaseException:  # An interrupted transaction would keep its locks.
+        await reader.close()
+        raise

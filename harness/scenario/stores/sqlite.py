@@ -1,0 +1,142 @@
+"""Read SQLite databases from copies, so that the application never meets a lock or a recovery."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+import tempfile
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
+from typing import Protocol
+
+from weaklink.harness.drivers.live.hosts.child_env import child_environment
+from weaklink.harness.drivers.live.sqlite_files import SqliteFinder, copy_database
+from weaklink.harness.scenario.stores.tables import (
+    EMPTY_TABLE,
+    MAX_TABLE_BYTES,
+    MAX_TABLE_ROWS,
+    StoreTables,
+    TableContents,
+    TableFilter,
+    TableId,
+    count_rows,
+    name_columns,
+    quote_identifier,
+)
+
+_LIST_TABLES = """
+select name from sqlite_master where type = 'table' and name not glob 'sqlite_*' order by 1
+"""
+_LIST_UNIQUE_INDEXES = 'select name from pragma_index_list(?) where "unique" and not partial'
+
+
+class SqliteSource(Protocol):
+    """The place where a service keeps its files."""
+
+    async def find_versions(self) -> Mapping[str, str]:
+        """Return the result of `SqliteFinder.find_versions`."""
+        ...
+
+    def copy(self, path: str) -> AbstractAsyncContextManager[str]:
+        """Provide the local path of a temporary copy of a database."""
+        ...
+
+
+class LocalSqliteSource:
+    """Directories on the controller's machine. The arguments are those of `SqliteFinder`."""
+
+    def __init__(
+        self, roots: Sequence[str], excluded: Sequence[str], uses_timestamps: bool
+    ) -> None:
+        self._finder = SqliteFinder(roots, excluded, uses_timestamps)
+        self._uses_timestamps = uses_timestamps
+
+    async def find_versions(self) -> Mapping[str, str]:
+        return self._finder.find_versions()
+
+    @asynccontextmanager
+    async def copy(self, path: str) -> AsyncIterator[str]:
+        with tempfile.TemporaryDirectory(dir=child_environment().get("TMPDIR")) as directory:
+            copy_database(path, f"{directory}/copy", self._uses_timestamps)
+            yield f"{directory}/copy"
+
+
+class SqliteReader:
+    """The `StoreReader` of all SQLite files of a service. A row is encoded as a tuple."""
+
+    def __init__(self, source: SqliteSource, is_ignored: TableFilter) -> None:
+        self.problems: set[str] = set()
+        self._source, self._is_ignored = source, is_ignored
+        self._versions: Mapping[str, str] = {}
+        self._tables: StoreTables = {}
+
+    async def read(self) -> StoreTables:
+        versions = await self._source.find_versions()
+        if versions != self._versions:
+            changed = [path for path in versions if versions[path] != self._versions.get(path)]
+            kept = versions.keys() - changed
+            tables = {table: it for table, it in self._tables.items() if table.source in kept}
+            for path in changed:
+                async with self._source.copy(path) as copy:
+                    tables |= self._read_file(path, copy)
+            self._tables, self._versions = tables, versions
+        return self._tables
+
+    def _read_file(self, path: str, copy: str) -> StoreTables:
+        try:
+            with closing(sqlite3.connect(copy)) as connection:
+                connection.text_factory = lambda data: data.decode(errors="backslashreplace")
+                connection.execute("pragma locking_mode = exclusive")
+                connection.execute("pragma synchronous = off")
+                return self._read_tables(connection, path)
+        except sqlite3.DatabaseError as error:
+            if any(table.source == path for table in self._tables):
+                raise
+            self.problems.add(f"{os.path.basename(path)}: {error}")
+            return {}
+
+    def _read_tables(self, connection: sqlite3.Connection, path: str) -> StoreTables:
+        # Shadow tables hold the internals of virtual tables, such as a full-text index.
+        shadows = {it[1] for it in connection.execute("pragma table_list") if it[2] == "shadow"}
+        tables = {}
+        for (name,) in connection.execute(_LIST_TABLES).fetchall():
+            if name in shadows or self._is_ignored(name):
+                continue
+            table = TableId(name, path)
+            try:
+                tables[table] = _read_table(connection, name, self._tables.get(table, EMPTY_TABLE))
+            except sqlite3.OperationalError as error:  # It needs an extension of the application.
+                self.problems.add(f"{name}: {error}; add the table to `observe.ignore`")
+        return tables
+
+    async def close(self) -> None:
+        """Do nothing, because no file stays open."""
+
+
+def _read_table(
+    connection: sqlite3.Connection, name: str, previous: TableContents
+) -> TableContents:
+    source = f"{quote_identifier(name)} not indexed"  # An index may need a custom collation.
+    (count,) = connection.execute(f"select count(*) from {source}").fetchone()
+    if not count:
+        return EMPTY_TABLE
+    if count > MAX_TABLE_ROWS:
+        return TableContents(count, None)
+    columns = [it[0] for it in connection.execute(f"select * from {source} limit 0").description]
+    sizes = ", ".join(f"total(length({quote_identifier(it)}))" for it in columns)
+    if sum(connection.execute(f"select {sizes} from {source}").fetchone()) > MAX_TABLE_BYTES:
+        return TableContents(count, None)
+    rows = count_rows(connection.execute(f"select * from {source}").fetchall(), previous)
+    if previous.version == columns and dict(rows) == previous.rows:
+        return previous
+    return TableContents(count, rows, name_columns(columns), _find_key(connection, name), columns)
+
+
+def _find_key(connection: sqlite3.Connection, table: str) -> tuple[str, ...]:
+    def list_names(query: str, argument: str) -> tuple[str, ...]:
+        return tuple(name for (name,) in connection.execute(query, [argument]))
+
+    candidates = [list_names("select name from pragma_table_info(?) where pk order by pk", table)]
+    for index in sorted(list_names(_LIST_UNIQUE_INDEXES, table)):
+        candidates += [list_names("select name from pragma_index_info(?)", index)]
+    return next((it for it in candidates if it and all(it)), ())  # An expression has no name.
