@@ -187,7 +187,11 @@ class WorkloadCodeError(UserError):
     code: str = ErrorCode.WORKLOAD_CODE_ERROR
 
 
-class PlanDeprecationWarning(FutureWarning):
+class PlanWarning(Warning):
+    """A plan is valid, but may not do what its author expects."""
+
+
+class PlanDeprecationWarning(PlanWarning, FutureWarning):
     """A plan or an override uses a deprecated spelling."""
 
 

@@ -1069,7 +1069,7 @@ def maelstrom_test(
     """
     flags = {name: value for name, value in locals().items() if name != "json"}
     from weaklink.harness.cli.commands import maelstrom as commands
-    from weaklink.harness.scaffold.maelstrom_plan import MaelstromFlags
+    from weaklink.harness.runner.maelstrom_plan import MaelstromFlags
 
     return commands.run_maelstrom_test(MaelstromFlags(**flags), as_json=json)
 

@@ -16,7 +16,7 @@ import click
 import msgspec
 
 from weaklink.harness.base.errors import (
-    PlanDeprecationWarning,
+    PlanWarning,
     format_user_code_location,
     truncate_middle,
 )
@@ -41,18 +41,18 @@ def echo(text: str, *, err: bool = False, color: str = "") -> None:
 
 @contextlib.contextmanager
 def print_plan_warnings() -> Iterator[None]:
-    """Print each distinct PlanDeprecationWarning once, as one line on standard error."""
+    """Print each distinct PlanWarning once, as one line on standard error."""
     printed: set[str] = set()
     show_other = warnings.showwarning
 
     def show(message: Warning | str, category: type[Warning], *args: Any, **kwargs: Any) -> None:
-        if not issubclass(category, PlanDeprecationWarning):
+        if not issubclass(category, PlanWarning):
             show_other(message, category, *args, **kwargs)
         elif str(message) not in printed:
             printed.add(str(message))
             echo(f"warning: {message}", err=True)
 
-    with warnings.catch_warnings(action="always", category=PlanDeprecationWarning):
+    with warnings.catch_warnings(action="always", category=PlanWarning):
         warnings.showwarning = show
         yield
 

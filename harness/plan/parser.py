@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import (
     PlanDeprecationWarning,
     PlanError,
+    PlanWarning,
     SourceLocation,
     ValidationIssue,
 )
@@ -26,6 +27,7 @@ from weaklink.harness.compat.application_renames import is_movable_service_key
 from weaklink.harness.compat.plan_renames import RENAMES
 from weaklink.harness.compat.rename_rules import PlanRenamer, RenamedKey
 from weaklink.harness.contracts.system import is_import_path, is_user_class
+from weaklink.harness.plan import command_workload
 from weaklink.harness.plan.schema import (
     COMMAND,
     COMPOSE,
@@ -58,8 +60,6 @@ PlanSource = Path | Mapping[str, Any]
 _DEFAULT_NODES = 3
 _USER_SYSTEMS = (PROGRAM, SERVICES, COMPOSE)  # Their options are templates.
 _SYSTEM_KEYS = {"name", "system", "nodes", "hosts", "seed", "driver", "driver_options", "overrides"}
-_COMMAND_KEYS = ("service", "environment", "cwd", "repeated")
-_GENERATOR_KEYS = ("driver", "nemesis", "ops", "pinned_clients", "burst_on_role_change", "stop_on")
 # Fields of properties and workloads that are needed to check a saved run again.
 _NEEDED_TO_CHECK = re.compile(
     r"\.properties\.\d+\.(name|python)$"
@@ -87,17 +87,21 @@ class ParsedPlan(NamedTuple):
         tree: The YAML tree, which locates errors.
         issues: The problems that were found.
         deprecations: One line for each deprecated spelling.
+        notes: One line for each part of the plan that is ignored.
     """
 
     plan: Plan | None
     tree: PlanNode
     issues: list[ValidationIssue]
     deprecations: list[str]
+    notes: Sequence[str] = ()
 
     def warn(self) -> ParsedPlan:
-        """Issue a PlanDeprecationWarning for each deprecated spelling, and return `self`."""
+        """Issue a warning for each deprecated spelling and each note, and return `self`."""
         for message in self.deprecations:
             warnings.warn(message, PlanDeprecationWarning, stacklevel=3)
+        for message in self.notes:
+            warnings.warn(message, PlanWarning, stacklevel=3)
         return self
 
     def require_valid(self, errors: Sequence[OptionError] = ()) -> Plan:
@@ -132,6 +136,7 @@ def parse_plan(
     *,
     system_only: bool = False,
     command: Sequence[str] = (),
+    derived_text: str = "",
 ) -> ParsedPlan:
     """Parse a YAML file or an equivalent mapping, and collect every problem.
 
@@ -142,6 +147,7 @@ def parse_plan(
         system_only: Whether to ignore the workload, faults and checks. The result then has a
             workload without operations, and its driver is live unless the plan names another.
         command: A command that replaces the workload. Variables in it are not expanded.
+        derived_text: A plan that was derived from the file, to parse instead of its content.
 
     Raises:
         PlanError: If the file cannot be read as a YAML mapping at all.
@@ -149,12 +155,13 @@ def parse_plan(
     issues: list[ValidationIssue] = []
     environ = os.environ if environ is None else environ
     path = None if isinstance(source, Mapping) else source
-    tree = build_tree(source) if path is None else parse_yaml_file(path, environ, issues)
+    tree = (
+        build_tree(source) if path is None else parse_yaml_file(path, environ, issues, derived_text)
+    )
     system = tree.child("system")
     if system and isinstance(system.value, str) and system.value.endswith((".yaml", ".yml")):
         _include_system(tree, (path or Path()).parent / system.value, environ, issues)
-    if command:
-        _replace_workload(tree, command)
+    replaced = command_workload.replace_workload(tree, command) if command else None
     tree.record_paths()
     renamer = PlanRenamer(RENAMES, tree, issues)
     early, late = _split_overrides([_as_override(change) for change in overrides])
@@ -164,6 +171,7 @@ def parse_plan(
     for change in late:
         apply_override(tree, change, environ, issues)
         renamer.apply(SourceLocation(change.flag))
+    notes = command_workload.remove_dependent_properties(tree, replaced) if replaced else []
     system, workload = tree.child("system"), tree.child("workload")
     if (system and system.child(COMPOSE)) or (workload and workload.child(COMMAND)):
         tree.value.setdefault("driver", build_tree("live"))  # Neither can be simulated.
@@ -178,7 +186,7 @@ def parse_plan(
     issues += _locate_errors(tree, errors, issues)
     if plan and path and not plan.python_path:
         plan = replace(plan, python_path=_find_python_path(plan, path.parent))
-    return ParsedPlan(plan, tree, issues, renamer.warnings)
+    return ParsedPlan(plan, tree, issues, renamer.warnings, notes)
 
 
 def _keep_environment_as_written(node: PlanNode, field: str = "") -> None:
@@ -196,18 +204,6 @@ def _keep_only_system(tree: PlanNode) -> None:
         tree.value.pop(key, None)
     tree.value["workload"] = build_tree({"name": OPERATIONS})
     tree.value.setdefault("driver", build_tree("live"))
-
-
-def _replace_workload(tree: PlanNode, command: Sequence[str]) -> None:
-    """Make `command` the workload, and remove the keys that applied only to the previous one."""
-    workload = tree.child("workload")
-    if not (workload and isinstance(workload.value, dict)):
-        workload = tree.value["workload"] = PlanNode({}, tree.location)
-    if workload.value.keys() & {"name", OPERATIONS}:  # Otherwise, unknown keys remain errors.
-        workload.value = {k: v for k, v in workload.value.items() if k in _COMMAND_KEYS}
-    workload.value[COMMAND] = build_tree(command)
-    for key in _GENERATOR_KEYS:
-        tree.value.pop(key, None)
 
 
 def _find_python_path(plan: Plan, directory: Path) -> str:

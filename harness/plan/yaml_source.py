@@ -252,12 +252,13 @@ def sort_issues(issues: Iterable[ValidationIssue]) -> list[ValidationIssue]:
 
 
 def parse_yaml_file(
-    path: Path, environ: Mapping[str, str], issues: list[ValidationIssue]
+    path: Path, environ: Mapping[str, str], issues: list[ValidationIssue], derived_text: str = ""
 ) -> PlanNode:
     """Parse a YAML mapping into a tree, appending recoverable problems to `issues`.
 
     In values, `${NAME}` expands to a variable from `environ`, `${NAME:-default}` has a default, and
-    `$${` is a literal `${`.
+    `$${` is a literal `${`. If `derived_text` is given, it is parsed instead of the file's content,
+    and locations have no line.
 
     Raises:
         PlanError: If the file is unreadable, is not YAML, or is not a mapping.
@@ -265,7 +266,7 @@ def parse_yaml_file(
     import yaml
 
     try:
-        node = _compose_document(_read_text(path))
+        node = _compose_document(derived_text or _read_text(path))
     except yaml.MarkedYAMLError as error:
         raise _syntax_error(error, path) from None
     except RecursionError:
@@ -275,11 +276,24 @@ def parse_yaml_file(
     if node is None:
         message = "the file is empty; a plan has at least `system` and `workload`"
         raise PlanError.from_location(SourceLocation(str(path)), message, OptionCode.MISSING_KEY)
-    tree = _TreeBuilder(yaml.SafeLoader(""), str(path), environ, issues).build(node)
+    location = SourceLocation(str(path)) if derived_text else None
+    tree = _TreeBuilder(yaml.SafeLoader(""), str(path), environ, issues, location).build(node)
     if not isinstance(tree.value, dict):
         message = f"expected a mapping (key: value), got {describe_value(tree.value)}"
         raise PlanError.from_location(tree.location, message, OptionCode.WRONG_TYPE)
-    return PlanNode(tree.value, SourceLocation(str(path), 1))
+    return PlanNode(tree.value, location or SourceLocation(str(path), 1))
+
+
+def list_top_level_keys(path: Path) -> set[str]:
+    """Return the keys of the YAML mapping in a regular file, if it has one."""
+    import yaml
+
+    try:
+        node = _compose_document(_read_text(path)) if path.is_file() else None
+    except (PlanError, yaml.YAMLError, RecursionError):
+        return set()
+    entries = node.value if isinstance(node, yaml.MappingNode) else ()
+    return {key.value for key, _ in entries if isinstance(key, yaml.ScalarNode)}
 
 
 def build_tree(value: Any, field: str = "", depth: int = 0) -> PlanNode:

@@ -95,6 +95,12 @@ def load_built_plan(source: PlanSource, overrides: Sequence[str | FieldOverride]
 
 def validate_for_sweep(parsed: ParsedPlan) -> Plan:
     """Validate a plan, whose workload may be a command, and import what it names."""
+    if parsed.plan is None:
+        hint = "; to send the requests with a command, add `-- COMMAND` to the arguments"
+        parsed.issues[:] = [
+            it._replace(message=it.message + hint) if it.path == "workload" else it
+            for it in parsed.issues
+        ]
     return _build_parsed(parsed, imports_plugins=True).plan
 
 

@@ -22,6 +22,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.yaml_source import FieldOverride
 from weaklink.harness.runner.build import load_built_plan, load_plan, validate_for_sweep
+from weaklink.harness.runner.compose_plan import derive_compose_plan, is_compose_file
 from weaklink.harness.runner.plan_builder import BuiltPlan
 
 T = TypeVar("T")
@@ -149,7 +150,8 @@ def load_sweep_plan(name: str, overrides: PlanOverrides, command: Sequence[str] 
     paths = find_plan_files(name)
     if len(paths) != 1:
         raise UserError(f"{name}: expected one plan, found {len(paths)}")
-    return validate_for_sweep(parse_plan(paths[0], overrides.to_list(), command=command).warn())
+    parse = derive_compose_plan if is_compose_file(paths[0]) else parse_plan
+    return validate_for_sweep(parse(paths[0], overrides.to_list(), command=command).warn())
 
 
 def _load_each(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.scaffold.compose_project import ComposeProject
@@ -20,12 +21,45 @@ from weaklink.systems.compose.servers import find_endpoint
 from weaklink.systems.compose.system import count_replicas
 
 
+class _SystemDraft(NamedTuple):
+    lines: list[str]
+    notes: list[str]
+    services: list[ServiceSummary]
+    node_count: int
+
+
 def draft_container_plan(project: ComposeProject) -> tuple[list[str], list[str]]:
     """Return the lines of the plan, and a note on each service that it leaves out or guesses.
 
     Raises:
         UserError: If no service can be isolated.
     """
+    system = _draft_system(project)
+    workload = format_starter_workload(system.services, system.node_count)
+    return [*system.lines, "", *workload], [*system.notes, _describe_entry(system)]
+
+
+def draft_sweep_plan(project: ComposeProject) -> tuple[list[str], list[str]]:
+    """Draft like `draft_container_plan`, for a command. The user sees only the notes."""
+    system = _draft_system(project)
+    notes, options = system.notes, project.options
+    if sum(it.has_port and not it.server for it in system.services) != 1:
+        notes.append(_describe_entry(system))
+    notes += [f"Used {file}, because there is no .env." for file in options.env_file]
+    if options.variables:
+        notes.append(f"Took {', '.join(options.variables)} from your shell, or used stand-ins.")
+    external = {it for name in project.services for it in _find_external_variables(project, name)}
+    notes += [f"Emptied {it}, which points outside the project." for it in sorted(external)]
+    workload = {"service": choose_entry_service(system.services).name}
+    return [*system.lines, f"workload: {format_flow(workload)}"], notes
+
+
+def _describe_entry(system: _SystemDraft) -> str:
+    entry = choose_entry_service(system.services)
+    return f"Guessed that clients send their requests to {entry.name}."
+
+
+def _draft_system(project: ComposeProject) -> _SystemDraft:
     excluded = {
         name: problem
         for name, service in project.services.items()
@@ -41,7 +75,6 @@ def draft_container_plan(project: ComposeProject) -> tuple[list[str], list[str]]
     notes += [f"Guessed that {name} is a job that runs once." for name in jobs]
     summaries = {group: project.summarize(name, group) for name, group in running.items()}
     entry = choose_entry_service([*summaries.values()])
-    notes += [f"Guessed that clients send their requests to {entry.name}."]
 
     additions = {name: [*_format_external_variables(project, name)] for name in included}
     for name in jobs:
@@ -60,8 +93,8 @@ def draft_container_plan(project: ComposeProject) -> tuple[list[str], list[str]]
     system = [*_format_sources(project), *_format_exclusions(excluded)]
     system += _format_additions(additions, entry)
     node_count = sum(count_replicas(project.services[name]) for name in running)
-    workload = format_starter_workload([*summaries.values()], node_count)
-    return ["system:", *indent_lines(system, 2), "", *workload], notes
+    lines = ["system:", *indent_lines(system, 2)]
+    return _SystemDraft(lines, notes, [*summaries.values()], node_count)
 
 
 def _format_sources(project: ComposeProject) -> Iterator[str]:
@@ -86,16 +119,19 @@ def _format_exclusions(excluded: Mapping[str, str]) -> Iterator[str]:
         yield f"  - {format_flow(name)}  {format_comment(problem, width=1000)[0]}"
 
 
-def _format_external_variables(project: ComposeProject, name: str) -> Iterator[str]:
-    """Yield an `environment` that empties each variable that points at an outside server."""
+def _find_external_variables(project: ComposeProject, name: str) -> list[str]:
     groups = group_services(project.services, project.model)
     hosts = isolation.list_host_names(project.model) | {*groups.values()}
-    external = [
+    return [
         variable
         for variable, value in get_environment(project.services[name]).items()
         if any(isolation.check_variables(name, {variable: value}, hosts, ()))
     ]
-    if external:
+
+
+def _format_external_variables(project: ComposeProject, name: str) -> Iterator[str]:
+    """Yield an `environment` that empties each variable that points at an outside server."""
+    if external := _find_external_variables(project, name):
         yield f"# {BLANK}: replace the servers outside the project in {', '.join(external)}."
         yield f"environment: {format_flow(dict.fromkeys(external, ''))}"
 

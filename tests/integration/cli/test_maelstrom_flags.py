@@ -17,7 +17,7 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.build import find_plan_errors
-from weaklink.harness.scaffold.maelstrom_plan import (
+from weaklink.harness.runner.maelstrom_plan import (
     MaelstromFlags,
     format_maelstrom_command,
     plan_from_flags,
