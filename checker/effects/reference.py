@@ -39,7 +39,28 @@ def count_features(effects: Effects) -> Counter[EffectFeature]:
     for change in effects:
         if len(change.rows) == change.count:
             counts.update(_list_column_features(change))
+            counts.update(_list_new_key_features(change, effects))
     return counts
+
+
+def _list_new_key_features(change: TableChange, effects: Effects) -> Iterator[EffectFeature]:
+    if change.key.kind is not ChangeKind.UPDATE:
+        return
+    for target in effects:
+        keys, table = _list_new_keys((target,)), json.dumps(target.key.table)
+        for row in change.rows if keys else ():
+            for column, value in row.values.items():
+                if isinstance(value, int) and str(value) in keys:
+                    for scope in {"", row.key}:
+                        yield EffectFeature(change.key, Measure.NEW_KEY, column, table, scope)
+
+
+def _list_uncounted_features(periods: Iterable[Effects]) -> Iterator[EffectFeature]:
+    """Yield the features of the recorded rows of each change that omits other rows."""
+    for effects in periods:
+        for change in effects:
+            if len(change.rows) < change.count:
+                yield from _list_column_features(change)
 
 
 def _list_column_features(change: TableChange) -> Iterator[EffectFeature]:
@@ -98,7 +119,7 @@ def learn_reference(
         if (not feature.row or _get_column(feature) in busy)
         and not (feature.measure is Measure.VALUE and feature.value.strip('"') in ids)
     )
-    reference = EffectReference(tuple(sorted(expected)))
+    reference = _restrict(EffectReference(), dict(expected), _list_uncounted_features(samples[:1]))
     for sample in samples[1:]:
         reference = widen_reference(reference, sample)
     return mask_background(reference, background)
@@ -108,7 +129,7 @@ def widen_reference(reference: EffectReference, sample: Effects) -> EffectRefere
     """Mask the features in which a further execution without a fault differs."""
     counts = count_features(sample)
     kept = {feature: count for feature, count in reference.expected if counts[feature] == count}
-    return _restrict(reference, kept, counts)
+    return _restrict(reference, kept, [*counts, *_list_uncounted_features([sample])])
 
 
 def mask_background(reference: EffectReference, background: Sequence[Effects]) -> EffectReference:
@@ -122,12 +143,13 @@ def mask_background(reference: EffectReference, background: Sequence[Effects]) -
         return feature in idle or feature.key in unlisted
 
     kept = {feature: count for feature, count in reference.expected if not is_affected(feature)}
-    return _restrict(reference, kept, idle)
+    return _restrict(reference, kept, [*idle, *_list_uncounted_features(background)])
 
 
 def merge_references(first: EffectReference, second: EffectReference) -> EffectReference:
-    """Mask what either of two references of the same request masks."""
-    return _restrict(first, dict({*first.expected} & {*second.expected}), second.masked)
+    """Mask what either of two references of the same request masks, and where they differ."""
+    shared = dict({*first.expected} & {*second.expected})
+    return _restrict(first, shared, [*second.masked, *dict(second.expected)])
 
 
 def _restrict(
@@ -164,8 +186,8 @@ def find_deviations(reference: EffectReference, effects: Effects) -> tuple[Devia
     """Return a deviation for each wrong row count, and each wrong column of the other tables."""
     masked, changes = {*reference.masked}, {it.key: it for it in effects}
     expected = _group_by_column(dict(reference.expected))
-    actual, new_keys = _group_by_column(count_features(effects)), _list_new_keys(effects)
-    deviations: list[Deviation | None] = []
+    actual = _group_by_column(count_features(effects))
+    deviations: list[Deviation] = []
     for key in sorted({*expected, *actual}):
         rows, change = EffectFeature(key), changes.get(key, TableChange(key, 0))
         normal = expected[key][""].get(rows, 0)
@@ -174,11 +196,9 @@ def find_deviations(reference: EffectReference, effects: Effects) -> tuple[Devia
             size = abs(change.count - normal)
             deviations.append(Deviation(key, kind, "", str(normal), str(change.count), size))
         elif len(change.rows) == change.count:
-            deviations += (
-                _compare_column(expected[key][column], actual[key][column], masked, new_keys)
-                for column in sorted({*expected[key], *actual[key]} - {""})
-            )
-    return (*filter(None, deviations),)
+            for column in sorted({*expected[key], *actual[key]} - {""}):
+                deviations += _compare_column(expected[key][column], actual[key][column], masked)
+    return tuple(deviations)
 
 
 def _group_by_column(counts: FeatureCounts) -> dict[TableKey, dict[str, dict[EffectFeature, int]]]:
@@ -198,20 +218,34 @@ def _compare_amounts(actual: float, normal: float) -> DeviationKind:
 
 
 def _compare_column(
+    expected: FeatureCounts, actual: FeatureCounts, masked: Collection[EffectFeature]
+) -> Iterable[Deviation]:
+    """Return at most one deviation of each kind. One row can be missing and another doubled."""
+    compared = {*expected, *(it for it in actual if is_structural(it) and it not in masked)}
+    groups = defaultdict[tuple[str, str], dict[Measure, EffectFeature]](dict)
+    for it in sorted(compared):
+        if it.measure is not Measure.NEW_KEY and actual.get(it, 0) != expected.get(it, 0):
+            groups[it.row, it.value if _identifies_rows(it, masked) else ""][it.measure] = it
+    found = (_explain_features(wrong, expected, actual, masked) for wrong in groups.values())
+    return {it.kind: it for it in found if it}.values()
+
+
+def _identifies_rows(feature: EffectFeature, masked: Collection[EffectFeature]) -> bool:
+    """Return whether a feature tells the request's rows from a varying number of others."""
+    return feature.key.kind is not ChangeKind.UPDATE and EffectFeature(feature.key) in masked
+
+
+def _explain_features(
+    wrong: Mapping[Measure, EffectFeature],
     expected: FeatureCounts,
     actual: FeatureCounts,
     masked: Collection[EffectFeature],
-    new_keys: Collection[str],
 ) -> Deviation | None:
-    compared = {*expected, *(it for it in actual if is_structural(it) and it not in masked)}
-    wrong = {it.measure: it for it in sorted(compared) if actual.get(it, 0) != expected.get(it, 0)}
-    if not wrong:
-        return None
     feature = next(wrong[it] for it in Measure if it in wrong)
     key, is_update = feature.key, feature.key.kind is ChangeKind.UPDATE
     actual = {it: count for it, count in actual.items() if it.row == feature.row}
     expected = {it: count for it, count in expected.items() if it.row == feature.row}
-    if {*wrong} <= {Measure.DELTA, Measure.SUM} and _is_pointer(expected, actual, new_keys):
+    if {*wrong} <= {Measure.DELTA, Measure.SUM} and _is_pointer(expected, actual):
         return None
     count, normal = actual.get(feature, 0), expected.get(feature, 0)
     kind, size = DeviationKind.CHANGED, abs(count - normal)
@@ -220,7 +254,7 @@ def _compare_column(
     elif Measure.DELTA in wrong and (usual := _total_change(expected)):
         kind = _compare_amounts(_total_change(actual), usual)
         size = max(1, math.ceil(_total_change(actual) / usual) - 1)
-    elif not is_update and EffectFeature(key) in masked:  # The value identifies the request's rows.
+    elif _identifies_rows(feature, masked):
         kind = _compare_amounts(count, normal)
         value = feature.value or "set"
         return Deviation(key, kind, feature.column, str(normal), f"{value} in {count} rows", size)
@@ -228,10 +262,11 @@ def _compare_column(
     return Deviation(key, kind, feature.column, next(texts), next(texts), size)
 
 
-def _is_pointer(expected: FeatureCounts, actual: FeatureCounts, new_keys: Collection[str]) -> bool:
+def _is_pointer(expected: FeatureCounts, actual: FeatureCounts) -> bool:
     """Return whether a column holds the latest ID, whose sequence skips values after a fault."""
-    is_rising = all(it.value.startswith("+") for it in expected if it.measure is Measure.DELTA)
-    return is_rising and all(it.value in new_keys for it in actual if it.measure is Measure.VALUE)
+    rows = sum(count for it, count in actual.items() if it.measure is Measure.SET)
+    pointers = (it for it in expected if it.measure is Measure.NEW_KEY)
+    return sum(actual.get(it, 0) for it in pointers) >= rows
 
 
 def _total_change(counts: FeatureCounts) -> float:

@@ -114,7 +114,8 @@ class GeneratedEffectCase:
         outstanding = self._list_outstanding(normal)
         # A queue delivers the rest of the request later, or else one of its writes again.
         self._delayed = outstanding or rng.sample(normal, rng.randint(0, 1))
-        if model.is_retried(first, reply, is_repeatable=self._is_repeatable):
+        is_observable = any(map(model.is_visible, self._writes))
+        if is_observable and model.is_retried(first, reply, is_repeatable=self._is_repeatable):
             [reply] = rng.choices(list(Reply), [6, 1, 2, 1])
             writes = rng.choice([normal, outstanding, outstanding, [], self._inject_fault(normal)])
             retry = self._observe(self._deliver_delayed("late in retry") + writes, reply)
@@ -126,7 +127,10 @@ class GeneratedEffectCase:
         return CaseRecord("case", "a fault", faulted, retry=retry)
 
     def _run_probes(self, record: CaseRecord) -> CaseRecord:
-        was_incomplete = bool(self._summarize() & model.INCOMPLETE)
+        was_incomplete = model.Truth.SKIPPED in self._summarize()
+        # Setting a status again has no effect.
+        assigned = {entry.write for entry in self._log if entry.write.verb is Verb.ASSIGN}
+        self._delayed = [entry for entry in self._delayed if entry.write not in assigned]
         failed: list[RequestObservation] = []
         while len(failed) < 3:
             writes, reply = self._start_request(), Reply.SUCCESS

@@ -31,9 +31,6 @@ class Truth(Flag):
     FOREIGN = auto()
 
 
-INCOMPLETE = Truth.SKIPPED | Truth.ALTERED
-
-
 def is_visible(write: Write) -> bool:
     """Return whether a write can be told apart from those of the background jobs."""
     if write.traffic is Traffic.OTHER_ROWS and write.verb in (Verb.ADD, Verb.ASSIGN, Verb.TOUCH):
@@ -55,10 +52,14 @@ def _summarize_table(writes: list[Write], log: list[AppliedWrite]) -> Truth:
     truth = Truth(0)
     for write in writes:
         truth |= _summarize_write(write, [entry for entry in log if entry.write == write])
-    is_counted = writes[0].verb is Verb.INSERT and writes[0].traffic is Traffic.NONE
-    if is_counted and Truth.SKIPPED | Truth.REPEATED in truth:  # One row replaces the other.
-        return Truth.STARTED | (Truth.REPEATED if len(log) > len(writes) else Truth.ALTERED)
-    return truth
+    if Truth.REPEATED not in truth or writes[0].traffic is Traffic.OTHER_ROWS:
+        return truth
+    if Truth.SKIPPED not in truth:  # A surplus row hides wrong values in its table.
+        return truth & ~Truth.ALTERED
+    if writes[0].verb is Verb.ADD:  # A missing row hides the amount of the other one.
+        return truth & ~Truth.REPEATED
+    # One inserted row takes the place of the other.
+    return Truth.STARTED | (Truth.REPEATED if len(log) > len(writes) else Truth.ALTERED)
 
 
 def _summarize_write(write: Write, log: list[AppliedWrite]) -> Truth:
@@ -85,7 +86,7 @@ def predict_attempt(truth: Truth, reply: Reply) -> EffectOutcome | None:
         (Truth.REPEATED in truth, EffectOutcome.DOUBLED),
         (reply is Reply.SUCCESS and Truth.SKIPPED in truth, EffectOutcome.LOST),
         (reply is Reply.SUCCESS and Truth.ALTERED in truth, EffectOutcome.CHANGED),
-        (Truth.STARTED in truth and truth & INCOMPLETE, EffectOutcome.PARTIAL),
+        (Truth.STARTED in truth and truth & (Truth.SKIPPED | Truth.ALTERED), EffectOutcome.PARTIAL),
         (Truth.STARTED in truth and is_rejected, EffectOutcome.APPLIED_ALTHOUGH_REJECTED),
         (Truth.FOREIGN in truth, EffectOutcome.EXTRA),
     )
