@@ -120,7 +120,8 @@ class ModelApplication:
         self._snapshot: Rows = {}
         self._sequences: dict[str, int] = defaultdict(int)
         self._clock = 1_700_000_000
-        self._initial_count = rng.choice([0, 100, 10**6, 10**9])
+        # A counter that starts at 0 can always equal the latest ID, and look like a pointer.
+        self._initial_count = rng.choice([10, 100, 10**6, 10**9])
         self._recognizes_time = rng.random() < 0.5
 
     def take_snapshot(self) -> None:
