@@ -10,7 +10,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-ColumnValue: TypeAlias = None | bool | int | float | str
+ColumnValue: TypeAlias = bool | int | float | str | None
 MAX_RECORDED_ROWS = 200  # For each table and kind of change.
 CURRENT_TIME = "<now>"  # Stands for a timestamp that lies within the run.
 
