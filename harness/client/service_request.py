@@ -272,13 +272,12 @@ def _fail_capture(
 
 
 def make_sender(
-    system: MultiServiceSystem, addresses: NodeAddresses, node_index: int = 0
+    system: MultiServiceSystem, addresses: NodeAddresses, node_index: int = 0, timeout_s: float = 0
 ) -> RequestSender:
     """Return a sender of routed requests. `node_index` selects among the replicas of a program."""
     resolve = partial(system.resolve_target, addresses=addresses, node_index=node_index)
-    return RequestSender(
-        resolve, system.url_placeholders(addresses), system.client_settings.timeout / SECOND
-    )
+    timeout_s = timeout_s or system.client_settings.timeout / SECOND
+    return RequestSender(resolve, system.url_placeholders(addresses), timeout_s)
 
 
 async def capture_values(

@@ -156,6 +156,10 @@ class ServiceGroup(MultiServiceSystem):
         applications = [name for name in listening if name in self._programs]
         return [*applications, *listening, *self.services][0]
 
+    def list_http_programs(self) -> list[str]:
+        """Return the services that are programs and may accept HTTP requests."""
+        return [it for it in self._programs if RequestKind.HTTP in self._accepted_request_kinds(it)]
+
     def changed_settings(self) -> Sequence[DatabaseSettings]:
         """Return the settings of each service that is a built-in database."""
         return [

@@ -27,6 +27,7 @@ from weaklink.workloads.application.login import LoginStep
 from weaklink.workloads.application.operations import OperationClients, route_operations
 from weaklink.workloads.application.poller import PropertyPoller
 from weaklink.workloads.application.queries import QueryExecutor
+from weaklink.workloads.application.scripts import ScriptedClient
 
 if TYPE_CHECKING:
     from weaklink.workloads.application.users.runtime import PythonRuntime, UserCode
@@ -81,6 +82,12 @@ class ApplicationWorkload:
             self._python = runtime.PythonRuntime(system, code, self._queries, frozenset(names))
             if code.operations:
                 self.clients = self._python
+
+    def create_scripted_client(self, addresses: NodeAddresses, variation: int) -> ScriptedClient:
+        """Create a client for one script of a sweep. The workload must have custom operations."""
+        provider = self.clients if isinstance(self.clients, OperationClients) else self._python
+        assert provider is not None
+        return provider.create_scripted_client(addresses, variation)
 
     def create_poller(
         self,

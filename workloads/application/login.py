@@ -33,6 +33,7 @@ from weaklink.harness.contracts.external_system import (
     NodeAddresses,
 )
 from weaklink.workloads.application.sampler import OperationSampler
+from weaklink.workloads.application.scripts import SCRIPT_TIMEOUT_S
 
 LOGIN_TIMEOUT_S = 10.0  # Of one attempt, unless operations have a longer timeout.
 
@@ -135,15 +136,23 @@ class LoginStep:
         self._system, self.template = system, template
         self._sampler = OperationSampler({}, Random(0))
 
-    def make_session_keeper(self, addresses: NodeAddresses, node_index: int = 0) -> SessionKeeper:
-        """Return the keeper of a new session at replica number `node_index`."""
+    def make_session_keeper(
+        self, addresses: NodeAddresses, node_index: int = 0, script_rng: Random | None = None
+    ) -> SessionKeeper:
+        """Return the keeper of a new session at replica number `node_index`.
+
+        The login of a script draws its values from `script_rng`, and does not time out.
+        """
         template = self.template
         if template is None:
             return SessionKeeper()
+        sampler, timeout_s = self._sampler, self._system.client_settings.timeout / SECOND
+        if script_rng:
+            sampler, timeout_s = sampler.fork(script_rng), SCRIPT_TIMEOUT_S
 
         async def open_session() -> HttpSession:
-            values = self._sampler.generate_values(template)
-            sender = make_sender(self._system, addresses, node_index)
+            values = sampler.generate_values(template)
+            sender = make_sender(self._system, addresses, node_index, timeout_s)
             return await log_in(sender, template.requests, values)
 
-        return SessionKeeper(open_session, self._system.client_settings.timeout / SECOND)
+        return SessionKeeper(open_session, timeout_s)

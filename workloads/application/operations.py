@@ -47,6 +47,7 @@ from weaklink.workloads.application.headers import (
     parse_default_headers,
 )
 from weaklink.workloads.application.login import LoginStep, SessionKeeper
+from weaklink.workloads.application.scripts import SCRIPT_TIMEOUT_S, ScriptedRandom
 
 
 class RoutedOperations(NamedTuple):
@@ -137,6 +138,14 @@ class OperationClients:
             login_wait_s=settings.timeout / SECOND / 2,  # Leave time for the operation itself.
         )
 
+    def create_scripted_client(self, addresses: NodeAddresses, variation: int) -> ServiceClient:
+        """Create a `ScriptedClient` of the first replica of every program."""
+        return ServiceClient(
+            self._requests,
+            make_sender(self._system, addresses, timeout_s=SCRIPT_TIMEOUT_S),
+            self._login.make_session_keeper(addresses, script_rng=ScriptedRandom(variation, 0)),
+        )
+
 
 class ServiceClient:
     """A client that performs custom operations in one session.
@@ -158,6 +167,18 @@ class ServiceClient:
         self._requests, self._sender = requests, sender
         self._sessions, self._login_wait_s = sessions, login_wait_s
         self._lock = asyncio.Lock()
+
+    async def log_in(self, operations: Sequence[str]) -> str:
+        """Log in ahead of these operations. See `ScriptedClient`."""
+        try:
+            await self._sessions.get_session([it for f in operations for it in self._requests[f]])
+        except DefiniteFailureError as error:
+            return str(error.args[-1])
+        return ""
+
+    def abandon(self, op: Op) -> Op:
+        """Return `op`, which already has all generated values."""
+        return op
 
     async def invoke(self, op: Op) -> Op:
         """Log in if necessary, and then perform `op` as `RequestSender.perform` does."""

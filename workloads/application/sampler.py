@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Mapping, Sequence
+from itertools import count
 from random import Random
 from typing import Any, Protocol
 
@@ -66,7 +67,13 @@ class OperationSampler:
             for expression in template.expressions.values()
             if is_field_reference(expression) and not expression.endswith(ALL_FIELDS)
         }
-        self._unique_counter = 0
+        self._unique_numbers, self._unique_counter = count(1), 0
+
+    def fork(self, rng: Random) -> OperationSampler:
+        """Return a sampler that remembers no operation, and shares the sequence of `unique`."""
+        forked = OperationSampler(self._templates, rng)
+        forked._unique_numbers = self._unique_numbers
+        return forked
 
     def sample(self) -> tuple[str, dict[str, Any]]:
         """Choose a random custom operation, and return its name and its placeholder values.
@@ -92,7 +99,7 @@ class OperationSampler:
             source: self._rng.choice(self._acknowledged[source])
             for source in sorted(template.dependencies)
         }
-        self._unique_counter += 1
+        self._unique_counter = next(self._unique_numbers)
         values = {
             name: self._evaluate(expression, referenced)
             for name, expression in template.expressions.items()

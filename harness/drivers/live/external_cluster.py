@@ -175,7 +175,7 @@ class ExternalCluster(LiveCluster):
             node for node, it in services.items() if isinstance(it, SupportsStubCalls) and it.tls
         ]
         if tls_stubs:
-            self._install_authority(self._authority)
+            self._install_authority(self.authority)
         await self.hosts.open()
         await check_programs(
             self.hosts, services, with_tools=Backup in config.nemesis.required_actions
@@ -216,7 +216,7 @@ class ExternalCluster(LiveCluster):
             )
 
     @cached_property
-    def _authority(self) -> RunAuthority:
+    def authority(self) -> RunAuthority:
         return RunAuthority()
 
     def _install_authority(self, authority: RunAuthority) -> None:
@@ -228,7 +228,7 @@ class ExternalCluster(LiveCluster):
 
     def _issue_certificate(self, stubs: Sequence[NodeId]) -> RunCertificate:
         hosts = (host for node in stubs for host in self.network.list_host_names(node))
-        return RunCertificate(self._authority.issue(["localhost", *hosts]), frozenset(stubs))
+        return RunCertificate(self.authority.issue(["localhost", *hosts]), frozenset(stubs))
 
     @property
     def _job_host(self) -> Host:

@@ -31,6 +31,7 @@ from weaklink.harness.properties.python_declarations import (
     PythonOperation,
 )
 from weaklink.workloads.application.sampler import extract_input
+from weaklink.workloads.application.scripts import SCRIPT_TIMEOUT_S, ScriptedRandom
 from weaklink.workloads.application.users.api import User
 from weaklink.workloads.application.users.false_assertions import relate_assertion_to_errors
 from weaklink.workloads.application.users.json_values import OperationRecord
@@ -166,7 +167,7 @@ class UserClient:
         """Create an instance and call `on_start`. Return its result, and why it failed or ""."""
         self._session = session = UserSession(self._factory.population, self._urls, self._number)
         self._start_count, self._exception_streak = self._start_count + 1, 0
-        session.seed_random(f"start/{self._number}/{self._start_count}")
+        self._prepare_call(session, None)
         trace_step("on_start")
         result = await session.call(activity, session.start_user)
         if result.error and is_certainly_bug(result.error):
@@ -182,7 +183,7 @@ class UserClient:
         Raises:
             WorkloadCodeError: If the user's code has a bug.
         """
-        factory, timeout_s = self._factory, self._factory.get_timeout_s(op.f)
+        factory, timeout_s = self._factory, self._get_timeout_s(op.f)
         has_login = factory.population.user_class.on_start is not User.on_start
         reuses_login = has_login and self._session is not None
         if self._session is None:
@@ -208,7 +209,7 @@ class UserClient:
             method = getattr(type(session.user), op.f)
             activity.record(_to_fields(method(session.user, **inputs)))
 
-        session.seed_random(f"operation/{op.index}")
+        self._prepare_call(session, op)
         factory.running[op.index] = activity
         try:
             result = await session.call(activity, perform)
@@ -236,6 +237,14 @@ class UserClient:
         op = replace(op, value={**op.value, **activity.fields}, node=self._urls.home)
         return complete_operation(op, outcome, checks=checks, reuses_login=reuses_login)
 
+    def _get_timeout_s(self, name: str) -> float:
+        return self._factory.get_timeout_s(name)
+
+    def _prepare_call(self, session: UserSession, op: Op | None) -> None:
+        """Seed the user's random generator for an operation, or for `on_start`."""
+        start = f"start/{self._number}/{self._start_count}"
+        session.seed_random(f"operation/{op.index}" if op else start)
+
     def _replace_broken_user(self, outcome: RequestOutcome, activity: Activity) -> None:
         is_library_error = not outcome.is_served and not any(
             exchange.find_problem() for exchange in activity.requests.exchanges[:]
@@ -257,6 +266,49 @@ class UserClient:
     def _discard_session(self) -> None:
         if self._session is not None:
             self._session.close().cancel()
+            self._session = None
+
+
+class ScriptedUser(UserClient):
+    """A `ScriptedClient` that is a new instance of the first user."""
+
+    def __init__(self, factory: UserClientFactory, urls: ServiceUrls, variation: int) -> None:
+        super().__init__(factory, urls, 0)
+        self._random = ScriptedRandom(variation)
+        self._stops: list[asyncio.Future[CallResult]] = []
+
+    async def log_in(self, operations: Sequence[str]) -> str:
+        """Call `on_start` once, and return why it failed, or ""."""
+        _, failure = await self._start(Activity(SCRIPT_TIMEOUT_S))
+        return failure
+
+    def abandon(self, op: Op) -> Op:
+        """Keep a running operation from sending requests, and return it with its fields."""
+        if activity := self._factory.running.get(op.index):
+            activity.abandon()
+            return replace(op, value={**op.value, **activity.fields})
+        return op
+
+    async def close(self) -> None:
+        """Wait for every `on_stop`, whose requests must not become part of the next script."""
+        self._discard_session()
+        try:
+            if self._stops:
+                await asyncio.wait(self._stops, timeout=STOP_TIMEOUT_S)
+        finally:
+            for stop in self._stops:
+                stop.cancel()
+
+    def _get_timeout_s(self, name: str) -> float:
+        return SCRIPT_TIMEOUT_S
+
+    def _prepare_call(self, session: UserSession, op: Op | None) -> None:
+        session.user.random, session.ignores_request_timeouts = self._random, True
+        self._random.seed(op.f if op else "on_start")
+
+    def _discard_session(self) -> None:
+        if self._session is not None:
+            self._stops.append(self._session.close())
             self._session = None
 
 

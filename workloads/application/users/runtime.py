@@ -22,7 +22,7 @@ from weaklink.harness.properties.python_declarations import PythonOperation
 from weaklink.harness.properties.syntax import PythonProperty
 from weaklink.workloads.application.queries import QueryExecutor
 from weaklink.workloads.application.users.api import User
-from weaklink.workloads.application.users.client import UserClientFactory
+from weaklink.workloads.application.users.client import ScriptedUser, UserClientFactory
 from weaklink.workloads.application.users.property_run import PropertyEvaluator, PropertyTarget
 from weaklink.workloads.application.users.session import ServiceUrls
 
@@ -80,6 +80,11 @@ class PythonRuntime:
         """Start a user whose HTTP client connects to `node`."""
         self._client_addresses = addresses
         return await self._users.open(self._find_urls(node, addresses, addresses))
+
+    def create_scripted_client(self, addresses: NodeAddresses, variation: int) -> ScriptedUser:
+        """Create a `ScriptedClient` of the first node."""
+        urls = self._find_urls(self._system.nodes[0], addresses, addresses)
+        return ScriptedUser(self._users, urls, variation)
 
     async def evaluate(
         self, prop: PythonProperty, addresses: NodeAddresses, context: EvaluationContext

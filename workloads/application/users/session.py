@@ -237,6 +237,8 @@ class _TrackingTransport(httpx.HTTPTransport):
             phase: min(limit or self._request_timeout_s, remaining_s)
             for phase, limit in request.extensions.get("timeout", {}).items()
         }
+        if self._session.ignores_request_timeouts:
+            timeouts = dict.fromkeys(timeouts, remaining_s)
         trace_http_request(request)  # This may replace the request's stream.
         url = request.url
         if detour := self._session.urls.detours.get((url.host, url.port)):
@@ -328,6 +330,7 @@ class UserSession:
         user: The instance. It is not initialized until `start_user` is called.
         is_started: Whether `on_start` has succeeded.
         login_paths: The paths at which `on_start` logged in.
+        ignores_request_timeouts: Whether the `timeout` that the user gives a request is ignored.
     """
 
     def __init__(
@@ -340,6 +343,7 @@ class UserSession:
         self.urls, self._population = urls, population
         self.activity = Activity(0)
         self.login_paths: Collection[str] = ()
+        self.ignores_request_timeouts = False
         self.is_started = self._is_initialized = False
         self.user = user = object.__new__(population.user_class)
         user._weaklink_session, user.number, user.random = self, number, Random()

@@ -1,0 +1,54 @@
+"""Open the scenario of a plan: its command, or the operations of its workload."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from weaklink.harness.client.op_templates import parse_custom_operations
+from weaklink.harness.client.requests import ServiceRequest
+from weaklink.harness.client.sql import SqlStatement
+from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
+from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.history.op import Op
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.properties.python_declarations import PythonDeclarations
+from weaklink.harness.scenario.gate import RequestGate
+from weaklink.harness.scenario.operations import InvocationRecorder, WorkloadScenario
+from weaklink.harness.scenario.ports import ScenarioClient
+from weaklink.workloads.application.assembly import ApplicationWorkload
+from weaklink.workloads.application.sampler import SampledOperation
+
+
+async def open_scenario(
+    built_plan: Plan,
+    python: PythonDeclarations,
+    config: DriverConfig,
+    environment: LiveEnvironment,
+    record: Callable[[Op], None],
+) -> ScenarioClient:
+    """Put a gate in front of a running application. A built-in workload has no scripts."""
+    cluster, application = environment.cluster, config.application
+    assert isinstance(cluster, ExternalCluster) and isinstance(application, ApplicationWorkload)
+    operations, read_only = _list_operations(built_plan, python)
+    gate = RequestGate(cluster)
+    addresses = {**cluster.network.routes[CLIENTS], **await gate.listen_for_programs()}
+    recorder = InvocationRecorder(record, config.concurrency)
+    return WorkloadScenario(application, operations, read_only, gate, addresses, recorder)
+
+
+def _list_operations(
+    plan: Plan, python: PythonDeclarations
+) -> tuple[Mapping[str, SampledOperation], set[str]]:
+    """Return the operations by name, and the names of those that only read."""
+    if methods := python.operations:
+        return {it.name: it for it in methods}, {it.name for it in methods if it.read_only}
+    templates = parse_custom_operations(plan.workload.options)
+    return templates, {name for name, it in templates.items() if all(map(_is_read, it.requests))}
+
+
+def _is_read(request: ServiceRequest) -> bool:
+    if request.sql and isinstance(request.sql, str):
+        return SqlStatement.parse(request.sql).verb == "select"
+    return bool(request.get)

@@ -1,0 +1,192 @@
+"""An HTTP/1 proxy that holds the requests of a script until the session sends them.
+
+It forwards to the clients' routes, so the interceptor sees each request as a step of the clients.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import socket
+import ssl
+from collections.abc import Collection
+from contextlib import closing, suppress
+from functools import cached_property, partial
+
+import h11
+from msgspec.structs import replace
+
+from weaklink.harness.base.tls_contexts import create_server_context
+from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.drivers.live.network.connections import LOOPBACK
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.protocols.decoder import MAX_BUFFER_BYTES
+from weaklink.harness.protocols.http1 import Http1Decoder
+from weaklink.harness.scenario.gate_exchange import (
+    GateStream,
+    GateUpstream,
+    UpstreamCall,
+    read_request,
+)
+from weaklink.harness.scenario.gate_queue import HeldExchange, RequestQueue
+from weaklink.systems.services.group import ServiceGroup
+
+SILENT_CLIENT_TIMEOUT_S = 0.25  # After this, the client may be waiting for the server's greeting.
+GREETING_TIMEOUT_S = 2.0
+_URL_AUTHORITY = re.compile(rb"^((?:https?:)?//)([^/:?#]+):(\d+)")
+
+
+class RequestGate:
+    """The listeners in front of a cluster. The creator must call `close`.
+
+    Args:
+        repeated: The labels of the requests to mark as repeatable.
+
+    Attributes:
+        queue: Receives the requests. While it is None, connections are reset.
+    """
+
+    def __init__(self, cluster: ExternalCluster, repeated: Collection[str] = ()) -> None:
+        self._cluster, self._repeated = cluster, repeated
+        self.queue: RequestQueue | None = None
+        self._servers: list[asyncio.Server] = []
+        self._connections: dict[asyncio.Task[None], GateStream] = {}
+        self._http_upstreams: set[GateUpstream] = set()
+        self._redirected_ports: dict[tuple[str, int], int] = {}
+
+    def list_gated_nodes(self) -> list[NodeId]:
+        system = self._cluster.system
+        assert isinstance(system, ServiceGroup)
+        return [node for name in system.list_http_programs() for node in system.services[name]]
+
+    def find_upstream(self, node: NodeId, port: str) -> GateUpstream:
+        """Return the clients' route to a program's named port, or a direct one to another node."""
+        network, is_gated = self._cluster.network, node in self.list_gated_nodes()
+        route = network.routes[CLIENTS][node] if is_gated else network.direct_addresses[node]
+        uses_tls = is_gated and route.uses_https and port == "client"
+        return GateUpstream(route.address, route.ports[port], uses_tls, is_gated)
+
+    async def listen_for_programs(self) -> dict[NodeId, NodeAddress]:
+        """Listen on a free port for each port of each program, and return these addresses."""
+        network, addresses = self._cluster.network, {}
+        for node in self.list_gated_nodes():
+            route, ports = network.routes[CLIENTS][node], {}
+            for name in route.ports:
+                sock = socket.create_server((LOOPBACK, 0))
+                ports[name] = await self.listen(sock, self.find_upstream(node, name))
+                for table in (network.addresses, *network.routes.values()):
+                    for host in (table[node].address, LOOPBACK, "localhost"):
+                        self._redirected_ports[host, table[node].ports[name]] = ports[name]
+            addresses[node] = replace(route, address=LOOPBACK, ports=ports)
+        return addresses
+
+    async def listen(self, sock: socket.socket, upstream: GateUpstream) -> int:
+        """Take over a bound socket, and return its port."""
+        accept, tls = partial(self._accept, upstream), self._tls if upstream.uses_tls else None
+        self._servers.append(await asyncio.start_server(accept, sock=sock, ssl=tls))
+        return int(sock.getsockname()[1])
+
+    @cached_property
+    def _tls(self) -> ssl.SSLContext:
+        return create_server_context(self._cluster.authority.issue(["localhost", LOOPBACK]))
+
+    async def disconnect(self) -> None:
+        """Reset all connections, and discard their requests."""
+        self.queue = None
+        for task, client in self._connections.items():
+            client.reset()
+            task.cancel()
+        await asyncio.gather(*self._connections, return_exceptions=True)
+
+    async def close(self) -> None:
+        for server in self._servers:
+            server.close()
+        await self.disconnect()
+
+    def _accept(
+        self, upstream: GateUpstream, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        client = GateStream(reader, writer)
+        if self.queue is None:
+            client.reset()
+            return
+        task = asyncio.create_task(self._serve(client, upstream, self.queue))
+        self._connections[task] = client
+        task.add_done_callback(self._connections.pop)
+
+    async def _serve(self, client: GateStream, upstream: GateUpstream, queue: RequestQueue) -> None:
+        try:
+            with suppress(OSError, h11.ProtocolError):
+                data = await self._read_opening(client, upstream) if upstream.is_gated else None
+                if data and Http1Decoder.detect(data, b""):
+                    self._http_upstreams.add(upstream)
+                    data = await self._serve_http(client, upstream, queue, data)
+                if data != b"":
+                    await _tunnel(client, upstream, data or b"")
+                client.writer.close()
+        finally:
+            client.reset()
+
+    async def _read_opening(self, client: GateStream, upstream: GateUpstream) -> bytes | None:
+        """Read enough to recognize HTTP. Return None if the server speaks first."""
+        try:
+            is_http = upstream in self._http_upstreams
+            async with asyncio.timeout(None if is_http else SILENT_CLIENT_TIMEOUT_S):
+                data = await client.read()
+        except TimeoutError:
+            if await _sends_greeting(upstream):
+                return None
+            data = await client.read()
+        while Http1Decoder.detect(data, b"") is None and (more := await client.read()):
+            data += more
+        return data
+
+    async def _serve_http(
+        self, client: GateStream, upstream: GateUpstream, queue: RequestQueue, data: bytes
+    ) -> bytes:
+        """Serve a connection's requests, and return the beginning of any that cannot be held."""
+        protocol = h11.Connection(h11.SERVER, MAX_BUFFER_BYTES)
+        protocol.receive_data(data)
+        while True:
+            request = await read_request(client, protocol, self._repeated)
+            if isinstance(request, bytes):
+                return request
+            queue.waiting.append(exchange := HeldExchange(request, client, upstream))
+            queue.notify()
+            await exchange.may_send.wait()
+            with closing(UpstreamCall(request, upstream)) as call:
+                exchange.reply = await call.fetch_reply()
+                queue.notify()
+                await exchange.may_respond.wait()
+                if not exchange.reply.status:
+                    raise ConnectionResetError
+                await call.relay_response(client, protocol, self._rewrite_url)
+            if protocol.our_state is not h11.DONE or protocol.their_state is not h11.DONE:
+                return b""
+            protocol.start_next_cycle()
+
+    def _rewrite_url(self, url: bytes) -> bytes:
+        """Point a URL at the gate if it names a program's real port."""
+        match = _URL_AUTHORITY.match(url)
+        port = match and self._redirected_ports.get((match[2].decode("latin-1"), int(match[3])))
+        if not (match and port):
+            return url
+        return match[1] + f"{LOOPBACK}:{port}".encode() + url[match.end() :]
+
+
+async def _sends_greeting(upstream: GateUpstream) -> bool:
+    with suppress(OSError):
+        async with asyncio.timeout(GREETING_TIMEOUT_S):
+            server = await upstream.connect()
+            with closing(server.writer):
+                return (await server.read())[:5] not in (b"", b"HTTP/")
+    return False
+
+
+async def _tunnel(client: GateStream, upstream: GateUpstream, data: bytes) -> None:
+    server = await upstream.connect()
+    with closing(server.writer):
+        server.writer.write(data)
+        await asyncio.gather(client.copy_to(server), server.copy_to(client))

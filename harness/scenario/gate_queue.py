@@ -1,0 +1,156 @@
+"""Hold the requests of one script, and group those that overlap."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from contextlib import closing, suppress
+from http import HTTPStatus
+
+from weaklink.harness.contracts.scenarios import ClientReply
+from weaklink.harness.scenario.gate_exchange import (
+    BufferedRequest,
+    GateStream,
+    GateUpstream,
+    UpstreamCall,
+)
+
+LONG_POLL_TIMEOUT_S = 1.0  # How long a pending read may delay the client's other requests.
+_LONG_POLL_REPLY = ClientReply(HTTPStatus.ACCEPTED.value)
+
+
+class HeldExchange:
+    """A request at the gate. It must be created in the task that serves its connection."""
+
+    def __init__(
+        self, request: BufferedRequest, client: GateStream, upstream: GateUpstream
+    ) -> None:
+        self.request, self.client, self.upstream = request, client, upstream
+        self.may_send, self.may_respond = asyncio.Event(), asyncio.Event()
+        self.reply: ClientReply | None = None
+        self._task = asyncio.current_task()
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether the client is waiting for a reply that the system has not sent."""
+        return self.reply is None and self.client.is_open
+
+    @property
+    def has_failed(self) -> bool:
+        return self.reply is not None and not 0 < self.reply.status < HTTPStatus.BAD_REQUEST
+
+    def abort(self) -> None:
+        assert self._task is not None
+        self.reply = ClientReply()
+        self._task.cancel()
+
+    async def resend(self) -> ClientReply:
+        with closing(UpstreamCall(self.request, self.upstream)) as call:
+            return await call.fetch_reply()
+
+
+class RequestQueue:
+    """The base class of a `ScriptExecution`.
+
+    Attributes:
+        waiting: The requests that are in no group yet.
+        long_polls: The labels of the reads that were left pending.
+    """
+
+    def __init__(self) -> None:
+        self.waiting: list[HeldExchange] = []
+        self.long_polls: set[str] = set()
+        self._changed = asyncio.Event()
+
+    def notify(self) -> None:
+        """Make `wait_until` evaluate its condition again."""
+        self._changed.set()
+        self._changed.clear()
+
+    async def wait_until(
+        self, condition: Callable[[], object], timeout_s: float | None = None
+    ) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not condition():
+                    await self._changed.wait()
+
+    def take_group(self) -> RequestGroup | None:
+        """Remove the oldest request, together with those that overlap it."""
+        if not self.waiting:
+            return None
+        count = len(self.waiting) if self.waiting[0].is_awaited else 1
+        members, self.waiting = self.waiting[:count], self.waiting[count:]
+        return RequestGroup(self, members)
+
+    def before_send(self) -> None:
+        """Prepare for the delivery of a group."""
+
+    async def after_send(self, group: RequestGroup) -> None:
+        """React to the end of a delivery, even a cancelled one."""
+
+
+class RequestGroup:
+    """A `HeldRequest`. Requests that join it during `send` do not change its label."""
+
+    def __init__(self, queue: RequestQueue, members: list[HeldExchange]) -> None:
+        self._queue, self.members = queue, members
+        self.is_safe = all(it.request.is_safe for it in members)
+        self.label = " + ".join(sorted({it.request.label for it in self._list_decisive()}))
+
+    @property
+    def is_repeatable(self) -> bool:
+        return all(it.request.is_repeatable for it in self._list_decisive())
+
+    def _list_decisive(self) -> list[HeldExchange]:
+        """Return the writes if there are any. A missing icon must not make a write look failed."""
+        return [it for it in self.members if self.is_safe or not it.request.is_safe]
+
+    def _list_pending(self) -> list[HeldExchange]:
+        return [it for it in self.members if it.reply is None]
+
+    async def send(self) -> ClientReply:
+        queue = self._queue
+        queue.before_send()
+        try:
+            await queue.wait_until(self._advance)
+            await queue.wait_until(lambda: not self._list_pending(), LONG_POLL_TIMEOUT_S)
+            queue.long_polls.update(it.request.label for it in self._list_pending())
+        except asyncio.CancelledError:
+            for member in self._list_pending():
+                member.abort()
+            raise
+        finally:
+            await queue.after_send(self)
+        return _find_worst(it.reply for it in self._list_decisive() if it.reply)
+
+    def _advance(self) -> bool:
+        """Forward the requests that overlap, and return whether only long polls may be left."""
+        queue = self._queue
+        is_awaited = any(it.is_awaited for it in self._list_decisive())
+        if is_awaited:  # A write never joins reads, whose label would hide it.
+            self.members += [it for it in queue.waiting if it.request.is_safe or not self.is_safe]
+            queue.waiting = [it for it in queue.waiting if it not in self.members]
+        for member in self.members:
+            member.may_send.set()
+        pending = [it.request for it in self._list_pending()]
+        if not all(it.is_safe for it in pending):
+            return False
+        delays_others = len(pending) < len(self.members) or (is_awaited and bool(queue.waiting))
+        return delays_others or all(it.label in queue.long_polls for it in pending)
+
+    async def retry(self) -> ClientReply:
+        members = self._list_decisive()
+        failed = [it for it in members if it.has_failed] or members
+        return _find_worst([await it.resend() for it in failed])
+
+    def release(self) -> None:
+        """Let the client have the responses. A request that was never sent is reset."""
+        for member in self.members:
+            member.may_respond.set()
+            if not member.may_send.is_set():
+                member.abort()
+
+
+def _find_worst(replies: Iterable[ClientReply]) -> ClientReply:
+    return max(replies, key=lambda it: (not it.status, it.status), default=_LONG_POLL_REPLY)

@@ -1,0 +1,78 @@
+"""Run a coroutine as the session of a plan, live or simulated."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.properties.python_declarations import PythonDeclarations
+from weaklink.harness.runner import build
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.scenario.clients import open_scenario
+from weaklink.harness.scenario.ports import ScenarioClient, ScriptExecution
+from weaklink.harness.store.run_result import RunResult
+
+GATE_APP = [sys.executable, str(Path(__file__).with_name("gate_app.py")), "{client}"]
+SessionBody = Callable[[ScenarioClient], Awaitable[Any]]
+
+
+@dataclass
+class SessionHook:
+    plan: Plan
+    python: PythonDeclarations
+    body: SessionBody
+    effect: str = ""
+
+    def install(self, config: DriverConfig) -> DriverConfig:
+        return replace(config, session=self._run, records_steps=True)
+
+    async def _run(self, config: DriverConfig, environment: Any, record: Any) -> None:
+        scenario = await open_scenario(self.plan, self.python, config, environment, record)
+        try:
+            self.effect = json.dumps(await asyncio.wait_for(self.body(scenario), 120))
+        finally:
+            await scenario.close()
+
+
+def run_session(directory: Path, body: SessionBody, **keys: Any) -> tuple[Any, RunResult]:
+    """Return the result of `body`, and that of the run."""
+    path = directory / "plan.yaml"
+    system = {"services": {"api": {"command": GATE_APP}}, "timeout": "100ms"}
+    path.write_text(json.dumps({"system": system, "concurrency": 1, **keys}))
+    built = build.build_plan(build.load_plan(path))
+    hook = SessionHook(built.plan, built.python, body)
+    result = run_plan(built, RunOptions(results_dir=directory / "results", hook=hook))
+    return json.loads(hook.effect), result
+
+
+async def send_all(execution: ScriptExecution, hold_s: float = 0) -> list[str]:
+    """Return each request with its reply, followed by the script's failure."""
+    lines = []
+    while request := await execution.next_request():
+        await asyncio.sleep(hold_s)
+        lines.append(f"{request.label} {await request.send()}")
+        await asyncio.sleep(hold_s)
+    await execution.close()
+    return [*lines, execution.failure]
+
+
+async def execute_and_abort(scenario: ScenarioClient) -> dict[str, list[str]]:
+    """Execute each script. Then stop the first at its second request, in variations 0 and 1."""
+    lines = {it: await send_all(await scenario.start(it, 0), 0.15) for it in scenario.scripts}
+    for variation in (0, 1):
+        execution = await scenario.start(scenario.scripts[0], variation)
+        assert (login := await execution.next_request())
+        await login.send()
+        assert await execution.next_request()
+        await execution.close()
+    return lines
