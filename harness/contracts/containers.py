@@ -95,6 +95,8 @@ class ContainerProject(Struct, frozen=True, kw_only=True):
         containers: The container of each job, and of each node that is not a stub.
         identities: The network identity of each node.
         ports: The named TCP ports of each node, inside its container.
+        published_ports: The node and the named port behind each port that the file publishes.
+            They exist only in the network of a workload's command.
         dependencies: For each node, job and setup task, what must happen before it starts.
         builds: Compose's `build` section of each image that must be built, by the image's name.
         build_secrets: Compose's definitions of the secrets that the builds use. A `file` may be a
@@ -113,6 +115,7 @@ class ContainerProject(Struct, frozen=True, kw_only=True):
     identities: Mapping[NodeId, NetworkIdentity]
     ports: Mapping[NodeId, Mapping[str, int]]
     dependencies: Mapping[str, Mapping[str, StartCondition]]
+    published_ports: Mapping[int, tuple[NodeId, str]] = {}
     builds: Mapping[str, Mapping[str, Any]] = {}
     build_secrets: Mapping[str, Any] = {}
     files: Mapping[str, str] = {}

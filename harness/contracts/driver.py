@@ -178,6 +178,7 @@ class DriverConfig(Struct, frozen=True):
         records_steps: Whether the history records the requests between services.
         has_disk_steps: Whether faults may be added at syncs and renames, without `records_steps`.
         step_faults: The faults that wait for their steps from the start of the workload.
+        command_directory: The resolved working directory of the workload's command, or "".
         session: Sends the requests and injects the faults in place of the interpreter. It gets
             this configuration, the `LiveEnvironment`, and a function that records an event.
     """
@@ -207,6 +208,7 @@ class DriverConfig(Struct, frozen=True):
     records_steps: bool = False
     has_disk_steps: bool = False
     step_faults: tuple[StepFault, ...] = ()
+    command_directory: str = ""
     session: Callable[[DriverConfig, Any, Callable[[Op], None]], Awaitable[None]] | None = None
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:

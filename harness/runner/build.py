@@ -6,6 +6,7 @@ functions that build a plan import the `module:factory` components that it names
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -215,6 +216,7 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
 def build_driver_config(built: BuiltPlan) -> DriverConfig:
     """Collect what a driver needs to run a plan."""
     plan, system, workload = built.plan, built.system, built.workload
+    cwd = str(plan.workload.options.get("cwd") or ".")
     return DriverConfig(
         spec=built.spec,
         system=system,
@@ -227,6 +229,7 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
         hosts=plan.hosts,
         properties=built.properties,
         application=built.application,
+        command_directory=os.path.realpath(cwd) if plan.has_command else "",
         reconfigure=partial(build_upgraded_system, built.spec),
         upgrades=[
             (node, fault.options["to"])

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from weaklink.harness.client.command_options import CommandOptions
 from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.client.sql import SqlStatement
-from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.contracts.driver import DriverConfig, select_options
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.python_declarations import PythonDeclarations
+from weaklink.harness.scenario.command import CommandScenario
 from weaklink.harness.scenario.gate import RequestGate
 from weaklink.harness.scenario.operations import InvocationRecorder, WorkloadScenario
 from weaklink.harness.scenario.ports import ScenarioClient
@@ -31,10 +33,15 @@ async def open_scenario(
     """Put a gate in front of a running application. A built-in workload has no scripts."""
     cluster, application = environment.cluster, config.application
     assert isinstance(cluster, ExternalCluster) and isinstance(application, ApplicationWorkload)
+    if built_plan.has_command:
+        options = select_options(CommandOptions, built_plan.workload.options)
+        scenario = CommandScenario(options, config.command_directory, cluster)
+        await scenario.open()
+        return scenario
     operations, read_only = _list_operations(built_plan, python)
     gate = RequestGate(cluster)
     addresses = {**cluster.network.routes[CLIENTS], **await gate.listen_for_programs()}
-    recorder = InvocationRecorder(record, config.concurrency)
+    recorder = InvocationRecorder(record, environment.get_next_index, config.concurrency)
     return WorkloadScenario(application, operations, read_only, gate, addresses, recorder)
 
 

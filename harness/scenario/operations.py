@@ -31,14 +31,16 @@ COMPLETION_TIMEOUT_S = 5.0  # For a client to process a response.
 class InvocationRecorder:
     """Records one operation at a time, as the first of `concurrency` client threads."""
 
-    def __init__(self, record: Callable[[Op], None], concurrency: int) -> None:
+    def __init__(
+        self, record: Callable[[Op], None], get_next_index: Callable[[], int], concurrency: int
+    ) -> None:
         self._record, self._concurrency = record, concurrency
-        self._process = self._count = 0
+        self._get_next_index, self._process = get_next_index, 0
         self.pending: Op | None = None
 
     def begin(self, name: str, values: Mapping[str, Any]) -> Op:
-        self._count += 1
-        self.pending = replace(invoke(name, values, process=self._process), index=self._count)
+        index = self._get_next_index()
+        self.pending = replace(invoke(name, values, process=self._process), index=index)
         self._record(self.pending)
         return self.pending
 

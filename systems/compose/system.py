@@ -192,9 +192,20 @@ class ComposeSystem(ServiceGroup):
         self, request: ServiceRequest, addresses: NodeAddresses, node_index: int = 0
     ) -> RequestTarget:
         """Return the node that should receive `request`. For a database, it is the first."""
-        adapter = self._adapters.get(request.service)
-        is_database = isinstance(adapter, ContainerProgram) and adapter.is_database
+        is_database = self._is_database(request.service)
         return super().resolve_target(request, addresses, 0 if is_database else node_index)
+
+    def list_http_programs(self) -> list[str]:
+        """Omit the databases, except one that the clients are assigned to."""
+        return [
+            name
+            for name in super().list_http_programs()
+            if not self._is_database(name) or self.nodes[0] in self.services[name]
+        ]
+
+    def _is_database(self, service: str) -> bool:
+        adapter = self._adapters.get(service)
+        return isinstance(adapter, ContainerProgram) and adapter.is_database
 
 
 class _Layout:
@@ -409,6 +420,16 @@ class _Layout:
             depth += 1
         return [[name for name in depths if depths[name] == index] for index in range(depth)]
 
+    def _list_published_ports(
+        self, ports: Mapping[NodeId, Mapping[str, int]]
+    ) -> Iterator[tuple[int, tuple[NodeId, str]]]:
+        for member, (node, *_) in self._nodes.items():
+            names = {number: name for name, number in ports.get(node, {}).items()}
+            for entry in self.model.services.get(member, {}).get("ports", ()):
+                first = str(entry.get("published", "")).partition("-")[0]
+                if first.isdigit() and int(first) and entry["target"] in names:
+                    yield int(first), (node, names[entry["target"]])
+
     def derive_project(self, system: ServiceGroup) -> ContainerProject:
         """Return the containers of `system`, whose adapters came from this layout."""
         addresses = {
@@ -432,6 +453,7 @@ class _Layout:
             containers=containers,
             identities=identities,
             ports=ports,
+            published_ports=dict(self._list_published_ports(ports)),
             dependencies={
                 node: {
                     other: condition

@@ -10,9 +10,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.python_declarations import PythonDeclarations
 from weaklink.harness.runner import build
@@ -20,7 +22,6 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.scenario.clients import open_scenario
 from weaklink.harness.scenario.ports import ScenarioClient, ScriptExecution
-from weaklink.harness.store.run_result import RunResult
 
 GATE_APP = [sys.executable, str(Path(__file__).with_name("gate_app.py")), "{client}"]
 SessionBody = Callable[[ScenarioClient], Awaitable[Any]]
@@ -44,15 +45,16 @@ class SessionHook:
             await scenario.close()
 
 
-def run_session(directory: Path, body: SessionBody, **keys: Any) -> tuple[Any, RunResult]:
-    """Return the result of `body`, and that of the run."""
+def run_session(directory: Path, body: SessionBody, **keys: Any) -> tuple[Any, list[Op]]:
+    """Return the result of `body`, and the history."""
     path = directory / "plan.yaml"
     system = {"services": {"api": {"command": GATE_APP}}, "timeout": "100ms"}
     path.write_text(json.dumps({"system": system, "concurrency": 1, **keys}))
     built = build.build_plan(build.load_plan(path))
     hook = SessionHook(built.plan, built.python, body)
-    result = run_plan(built, RunOptions(results_dir=directory / "results", hook=hook))
-    return json.loads(hook.effect), result
+    run_plan(built, RunOptions(results_dir=directory / "results", hook=hook))
+    history = (directory / "results/latest/history.jsonl").read_bytes()
+    return json.loads(hook.effect), msgspec.json.Decoder(Op).decode_lines(history)
 
 
 async def send_all(execution: ScriptExecution, hold_s: float = 0) -> list[str]:
@@ -71,7 +73,8 @@ async def execute_and_abort(scenario: ScenarioClient) -> dict[str, list[str]]:
     lines = {it: await send_all(await scenario.start(it, 0), 0.15) for it in scenario.scripts}
     for variation in (0, 1):
         execution = await scenario.start(scenario.scripts[0], variation)
-        assert (login := await execution.next_request())
+        login = await execution.next_request()
+        assert login
         await login.send()
         assert await execution.next_request()
         await execution.close()

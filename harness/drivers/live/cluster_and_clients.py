@@ -69,6 +69,7 @@ class LiveEnvironment:
     Args:
         on_completion: Called with each operation that a client completes.
         on_observation: Called with each history entry that is not a completion.
+        get_next_index: Returns the index that a session's next history entry will get.
     """
 
     def __init__(
@@ -77,7 +78,9 @@ class LiveEnvironment:
         directory: Path,
         on_completion: Callable[[Op], None],
         on_observation: Callable[[Op], None],
+        get_next_index: Callable[[], int] = int,
     ) -> None:
+        self.get_next_index = get_next_index
         self.options = config.driver_options(LiveOptions)
         self.options.check_port_range(len(all_node_ids(config.system)))
         self.clock = ControllerClock()

@@ -105,6 +105,7 @@ class _LiveRun:
         self._directory = directory
         self._commands: deque[DriverCommand] = deque()
         self._is_executing = False
+        self._observation_count = 0  # With a session, the history has no other events.
         self._injections: set[asyncio.Task[None]] = set()
 
     async def execute(self) -> DriverResult:
@@ -114,7 +115,11 @@ class _LiveRun:
         self._finished: asyncio.Future[None] = loop.create_future()
         loop.set_exception_handler(self._on_loop_exception)
         self._environment = environment = LiveEnvironment(
-            self._config, self._directory, self._on_completion, self._on_observation
+            self._config,
+            self._directory,
+            self._on_completion,
+            self._on_observation,
+            lambda: self._observation_count,
         )
         self._clock, self._cluster, options = (
             environment.clock,
@@ -278,6 +283,7 @@ class _LiveRun:
     def _on_observation(self, op: Op) -> None:
         """Report an event, such as a new leader, to the interpreter, and execute its commands."""
         self._record_trace()
+        self._observation_count += op.f != "state"  # That event is not recorded.
         self._execute_commands(self._interpreter.on_observation(op, self._clock.now()))
 
     def _record_trace(self) -> None:

@@ -322,13 +322,14 @@ class ExternalCluster(LiveCluster):
         """Return the user's directories in which nodes and jobs run, also after upgrades."""
         config = self._config
         upgraded = (config.reconfigure(node, options) for node, options in config.upgrades)
-        return {
+        directories = {
             system.service_of(name).node_settings.cwd
             for system in (self.system, *upgraded)
             if isinstance(system, ExternalSystem)
             for stage in system.startup_stages()
             for name in stage
-        } - {""}
+        }
+        return {*directories, config.command_directory} - {""}
 
     async def close(self) -> None:
         """Stop all processes, and release the hosts and the reserved ports."""

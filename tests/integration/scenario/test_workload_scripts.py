@@ -14,7 +14,7 @@ pytestmark = pytest.mark.usefixtures("skip_plots")
 OPERATIONS = {
     "order": {
         "post": "/orders",
-        "json": {"n": "{unique}", "a": "{0..4}", "b": "{0..4}"},
+        "json": {"n": "{unique}", "a": "{a=0..4}", "b": "{b=0..4}"},
         "capture": {"id": "id"},
     },
     "show": {"get": "/orders/{order.id}"},
@@ -43,8 +43,8 @@ ORDER, SHOW = ["POST /login 201", "POST /orders 201"], "GET /orders/* 200"
 
 
 def run_workload(directory: Path, driver: str, workload: Any) -> Any:
-    lines, result = run_session(directory, execute_and_abort, workload=workload, driver=driver)
-    orders = [op for op in result.history if op.f == "order" and op.type != "invoke"]
+    lines, history = run_session(directory, execute_and_abort, workload=workload, driver=driver)
+    orders = [op for op in history if op.f == "order" and op.type != "invoke"]
     assert [(op.type, op.value["a"], op.value["b"]) for op in orders[-3:]] == [
         ("ok", 1, 2),
         ("info", 1, 2),
@@ -52,7 +52,7 @@ def run_workload(directory: Path, driver: str, workload: Any) -> Any:
     ]
     assert len({op.value["n"] for op in orders}) == len(orders)
     assert orders[-1].process != orders[-2].process
-    steps = [str(op.value) for op in result.history if op.f == "step"]
+    steps = [str(op.value) for op in history if op.f == "step"]
     assert any("POST /orders" in it and "clients" in it for it in steps)
     return lines
 

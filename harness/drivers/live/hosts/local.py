@@ -19,6 +19,8 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import Executor
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -82,8 +84,13 @@ class LocalHost(LocalCallMixin):
         """Return the absolute path of a node's directory within the run's directory."""
         return str(self._directory.absolute() / node)
 
-    async def start(self, spec: ProcessSpec, pipe: ControlPipe | None = None) -> LocalProcess:
-        """Start a process on this machine, with a control channel to it if `pipe` is given."""
+    async def start(
+        self, spec: ProcessSpec, pipe: ControlPipe | None = None, *, thread: Executor | None = None
+    ) -> LocalProcess:
+        """Start a process on this machine, with a control channel to it if `pipe` is given.
+
+        With `thread`, the process inherits the namespaces of that executor's only thread.
+        """
         if self._closed:
             raise InfrastructureError(
                 f"{self.name}: the run has already ended", code=ErrorCode.RUN_CLOSED, host=self.name
@@ -93,7 +100,8 @@ class LocalHost(LocalCallMixin):
         mark = self._reaper.create_mark()
         parent_end, child_end = socket.socketpair() if pipe is not None else (None, None)
         try:
-            process = self._launch(spec, child_end, mark)
+            launch = partial(self._launch, spec, child_end, mark)
+            process = thread.submit(launch).result() if thread else launch()
         except OSError as error:
             if parent_end is not None:
                 parent_end.close()

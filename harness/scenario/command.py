@@ -1,0 +1,253 @@
+"""Execute a command, such as an end-to-end test, as a script."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import signal
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.errors import InfrastructureError, truncate_middle
+from weaklink.harness.base.literal_braces import restore_braces
+from weaklink.harness.client.command_options import CommandOptions
+from weaklink.harness.client.request_rendering import PLACEHOLDER_PATTERN, render_text
+from weaklink.harness.client.services import MultiServiceSystem
+from weaklink.harness.contracts.external_system import NodeAddresses
+from weaklink.harness.contracts.stub_calls import CA_FILE
+from weaklink.harness.drivers.live.certificates import add_trust_variables
+from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
+from weaklink.harness.drivers.live.hosts.child_env import (
+    child_environment,
+    locate_working_directory,
+)
+from weaklink.harness.drivers.live.hosts.host import ProcessHandle, ProcessSpec
+from weaklink.harness.drivers.live.hosts.local import LocalHost
+from weaklink.harness.plan.schema import COMMAND
+from weaklink.harness.scenario.command_network import CommandNetwork
+from weaklink.harness.scenario.gate import RequestGate
+from weaklink.harness.scenario.gate_queue import RequestGroup, RequestQueue
+from weaklink.systems.services.placeholders import CA_FILE_PLACEHOLDER
+
+LOG_FILE = "command.log"
+MAX_LOG_BYTES = 1 << 20
+MAX_FAILURE_LINES, MAX_FAILURE_LENGTH = 30, 4_000
+GATHER_WINDOW_S = 0.005  # Requests that follow each other this closely overlap.
+PAUSE_DELAY_S = 0.25  # A longer hold pauses the command.
+RESUME_DELAY_S = 2.0  # A slower reply may depend on the paused command's next request.
+FLUSH_TIME_S = 0.01  # For the gate to write a response.
+SHORTEST_CLIENT_TIMEOUT_S = 1.0
+
+
+class CommandScenario:
+    """The `ScenarioClient` of a command that runs in the protected `directory`."""
+
+    scripts = (COMMAND,)
+
+    def __init__(self, options: CommandOptions, directory: str, cluster: ExternalCluster) -> None:
+        host, system = cluster.hosts.controller_host, cluster.system
+        assert isinstance(host, LocalHost) and isinstance(system, MultiServiceSystem)
+        self._host, self._system, self._cluster = host, system, cluster
+        self._options, self._directory = options, locate_working_directory(directory)
+        self._gate = RequestGate(cluster, options.repeated)
+        self._network = CommandNetwork(cluster, self._gate)
+        self._execution: CommandExecution | None = None
+
+    async def open(self) -> None:
+        """Open the gate, or raise InfrastructureError."""
+        try:
+            self._spec = self._describe_process(await self._network.open())
+        except BaseException:
+            await self.close()
+            raise
+
+    def _describe_process(self, addresses: NodeAddresses) -> ProcessSpec:
+        urls = {**self._system.url_placeholders(addresses)}
+        variables = _make_url_variables(self._system, urls, addresses)
+        if self._cluster.stubs.certificate:
+            trusted = Path(child_environment()["TMPDIR"], ".command-trust")
+            self._cluster.authority.export(trusted)
+            variables = add_trust_variables(variables, str(trusted))
+            urls[CA_FILE_PLACEHOLDER] = str(trusted / CA_FILE)
+        argv = tuple(_fill_known(str(it), urls) for it in self._options.command)
+        variables |= {name: _fill_known(it, urls) for name, it in self._options.environment.items()}
+        return ProcessSpec(
+            name="the command",
+            directory=self._directory,
+            log_path=self._host.node_directory(LOG_FILE),
+            argv=argv,
+            environment=python_path_variables(argv, has_cwd=True) | variables,
+            cwd=self._directory,
+        )
+
+    async def start(self, script: str, variation: int) -> CommandExecution:
+        if self._execution:
+            await self._execution.close()
+        output = CommandOutput(Path(self._spec.log_path))
+        self._gate.queue = self._execution = execution = CommandExecution(self._gate, output)
+        spec = replace(self._spec, log_path=output.pipe_path)
+        try:
+            execution.watch(await self._host.start(spec, thread=self._network.thread))
+        except InfrastructureError as error:
+            execution.failure = str(error).removeprefix(f"{self._host.name}: ")
+        return execution
+
+    async def close(self) -> None:
+        if self._execution:
+            await self._execution.close()
+        await self._gate.close()
+        self._network.close()
+
+
+def _make_url_variables(
+    system: MultiServiceSystem, urls: Mapping[str, str], addresses: NodeAddresses
+) -> dict[str, str]:
+    names = [name.replace("-", "_") for name in system.services]
+    variables = {f"WEAKLINK_{name.upper()}_URL": urls[name] for name in names if urls[name]}
+    front_end = addresses[system.nodes[0]]
+    if url := urls[front_end.name.replace("-", "_")]:
+        variables["BASE_URL"] = url if url.startswith("http") else front_end.http_url
+    return variables
+
+
+def _fill_known(template: str, urls: Mapping[str, str]) -> str:
+    """Fill in the placeholders of services, and keep all other braces.
+
+    >>> _fill_known("{api}/a %{http_code} {{api}} {{host}}", {"api": "http://h"})
+    'http://h/a %{http_code} {api} {{host}}'
+    """
+
+    def substitute(match: re.Match[str]) -> str:
+        return render_text(match[0], urls) if (match[1] or match[2]) in urls else match[0]
+
+    return restore_braces(PLACEHOLDER_PATTERN.sub(substitute, template))
+
+
+class CommandOutput:
+    """Keeps the end of what is written to `pipe_path`, and saves it in `close`."""
+
+    def __init__(self, log_path: Path) -> None:
+        self._log_path, self._data = log_path, bytearray()
+        self._read_fd, self._write_fd = os.pipe()
+        self.pipe_path = f"/dev/fd/{self._write_fd}"
+        os.set_blocking(self._read_fd, False)
+        asyncio.get_running_loop().add_reader(self._read_fd, self._read)
+
+    def _read(self) -> None:
+        with suppress(BlockingIOError):
+            self._data += os.read(self._read_fd, MAX_LOG_BYTES)
+        if (excess := len(self._data) - MAX_LOG_BYTES) > 0:  # Do not cut a secret in two.
+            del self._data[: self._data.find(b"\n", excess) + 1 or excess]
+
+    def read_tail(self) -> str:
+        self._read()
+        lines = self._data.decode(errors="replace").strip().splitlines()[-MAX_FAILURE_LINES:]
+        return truncate_middle("\n".join(lines), MAX_FAILURE_LENGTH)
+
+    def close(self) -> None:
+        self._read()
+        asyncio.get_running_loop().remove_reader(self._read_fd)
+        os.close(self._read_fd)
+        os.close(self._write_fd)
+        self._log_path.write_bytes(self._data)
+
+
+class CommandExecution(RequestQueue):
+    """A `ScriptExecution` that holds each response until `next_request`, to delay any teardown.
+
+    The command is paused during a long hold, and resumed once the response is in its socket. A
+    client with a timeout for each read then finds the data before it notices the time.
+    """
+
+    def __init__(self, gate: RequestGate, output: CommandOutput) -> None:
+        super().__init__()
+        self._gate, self._output, self._loop = gate, output, asyncio.get_running_loop()
+        self.failure = ""
+        self._process: ProcessHandle | None = None
+        self._watcher: asyncio.Task[None] | None = None
+        self._group: RequestGroup | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_running = self._is_paused = False
+        self._held_since = self._longest_hold_s = 0.0
+
+    def watch(self, process: ProcessHandle) -> None:
+        async def await_exit() -> None:
+            await process.exited.wait()
+            self._is_running = False
+            self.notify()
+
+        self._process, self._is_running = process, True
+        self._watcher = asyncio.create_task(await_exit())
+
+    async def next_request(self) -> RequestGroup | None:
+        await self._end_hold()
+        await self.wait_until(lambda: self.waiting or not self._is_running)
+        count, deadline = 0, self._loop.time() + PAUSE_DELAY_S
+        while count < len(self.waiting) and self._loop.time() < deadline:
+            count = len(self.waiting)
+            await asyncio.sleep(GATHER_WINDOW_S)
+        self._group, self._held_since = self.take_group(), self._loop.time()
+        if self._group:
+            self._set_paused(True, PAUSE_DELAY_S)
+        elif status := await self._reap():
+            self.failure = self._describe_failure(status)
+        return self._group
+
+    def before_send(self) -> None:
+        self._set_paused(False, RESUME_DELAY_S)
+
+    async def after_send(self, group: RequestGroup) -> None:
+        self._set_paused(True, PAUSE_DELAY_S)
+
+    async def _end_hold(self) -> None:
+        if self._group:
+            self._group.release()
+            self._group = None
+            self._longest_hold_s = max(self._longest_hold_s, self._loop.time() - self._held_since)
+        if self._is_paused:
+            await asyncio.sleep(FLUSH_TIME_S)
+        self._set_paused(False)
+
+    def _set_paused(self, is_paused: bool, delay_s: float = 0) -> None:
+        """Pause or resume the process group, in place of any change that is scheduled."""
+        if self._timer:
+            self._timer.cancel()
+        if not self._process or is_paused == self._is_paused:
+            return
+        if delay_s:
+            self._timer = self._loop.call_later(delay_s, self._set_paused, is_paused)
+        else:
+            self._is_paused = is_paused
+            self._process.signal(signal.SIGSTOP if is_paused else signal.SIGCONT)
+
+    async def _reap(self) -> int:
+        status = await self._process.reap() if self._process else 0
+        self._process, self._is_running = None, False
+        return status
+
+    def _describe_failure(self, status: int) -> str:
+        event = f"exited with status {status}" if status > 0 else f"was killed by signal {-status}"
+        if self._longest_hold_s > SHORTEST_CLIENT_TIMEOUT_S:
+            event += (
+                f". Weaklink held a request for {self._longest_hold_s:.0f} s to observe its "
+                "effects; if the command gave up on it, raise its timeout"
+            )
+        tail = self._output.read_tail()
+        return f"the command {event}" + (f". Its output ends with:\n{tail}" if tail else "")
+
+    async def close(self) -> None:
+        if self._gate.queue is not self:
+            return
+        try:
+            await self._reap()  # A reset would start its teardown.
+        finally:
+            if self._watcher:
+                self._watcher.cancel()
+            self._output.close()
+            await self._gate.disconnect()
+            self.waiting.clear()
