@@ -12,12 +12,20 @@ import zlib
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
+FILE_SUFFIXES = ("", "-journal", "-wal")
 _MAGIC = b"SQLite format 3\0"
 _HEADER_BYTES = 100  # They include the change counter.
 _WAL_INDEX_BYTES = 48  # They include the checksum of the last commit.
 _COPY_ATTEMPTS = 5
 _SKIPPED_DIRECTORIES = frozenset({".git", "node_modules", "__pycache__", "site-packages"})
-_SKIP_MARKERS = frozenset({"pyvenv.cfg", "conda-meta", "CACHEDIR.TAG"})
+# The entries of virtual environments, caches, Weaklink's results, and the nodes of other runs.
+_SKIP_MARKERS = (
+    {"pyvenv.cfg"},
+    {"conda-meta"},
+    {"CACHEDIR.TAG"},
+    {"current", "latest"},
+    {"node.log", "command"},
+)
 _TIMESTAMP_TICK_S = 1.0  # A directory that is younger can change without a new timestamp.
 
 
@@ -66,7 +74,8 @@ class SqliteFinder:
             is_settled = modified is not None and modified < time.time() - _TIMESTAMP_TICK_S
             with os.scandir(directory) as scan:
                 entries = [it for it in scan if it.name not in _SKIPPED_DIRECTORIES]
-            if directory not in self._roots and any(it.name in _SKIP_MARKERS for it in entries):
+            names = {it.name for it in entries}
+            if directory not in self._roots and any(map(names.issuperset, _SKIP_MARKERS)):
                 entries = []
             entries = [it for it in entries if it.path not in self._excluded]
             files = sorted(it.path for it in entries if it.is_file() and _may_be_database(it.name))
@@ -94,7 +103,7 @@ def copy_database(path: str, target: str, uses_timestamps: bool = True) -> None:
     """Copy a database with its journal or WAL, as a crash would leave them. Raises OSError."""
     for _ in range(_COPY_ATTEMPTS):
         version = read_version(path, uses_timestamps)
-        for suffix in ("", "-journal", "-wal"):
+        for suffix in FILE_SUFFIXES:
             with open(target + suffix, "wb") as copy:
                 with suppress(FileNotFoundError), open(path + suffix, "rb") as original:
                     shutil.copyfileobj(original, copy)

@@ -76,7 +76,7 @@ class TableComparer(Struct, frozen=True):
         return RowChange(self._format(after), self._format(before), key)
 
     def _pair_similar(self, removed: list[RowFields], added: list[RowFields]) -> Iterator[_RowPair]:
-        """Pair rows without a key, if they differ only in numbers and times, or are the only two."""
+        """Pair rows without a key that differ only in numbers and times, or are the only two."""
         if len(removed) == len(added) == 1:
             yield removed[0], added[0]
             return

@@ -14,6 +14,7 @@ from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts.child_env import locate_working_directory
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
+from weaklink.harness.scenario.stores.redis import RedisReader
 from weaklink.harness.scenario.stores.sqlite import LocalSqliteSource, SqliteReader, SqliteSource
 from weaklink.harness.scenario.stores.stubs import StubReader
 from weaklink.harness.scenario.stores.tables import StoreReader, TableFilter
@@ -25,6 +26,7 @@ class StoreInventory(Struct):
     """The reader of each service, and notes as in `StoreCoverage` for the services without one."""
 
     readers: dict[str, StoreReader] = {}
+    redis_patterns: Sequence[str] = ()
     omitted: list[str] = []
     failed: list[str] = []
 
@@ -33,44 +35,35 @@ def find_stores(
     cluster: ExternalCluster, redis_patterns: Sequence[str], rules: IgnoreRules
 ) -> StoreInventory:
     """Return the stores of an open cluster, without connecting to them."""
-    system, inventory, programs = cluster.system, StoreInventory(), {}
+    system, inventory, programs = cluster.system, StoreInventory({}, redis_patterns), {}
     for name, nodes in (system.services or {system.name: system.nodes}).items():
         adapter, is_ignored = system.service_of(nodes[0]), partial(rules.is_ignored, name)
         address = cluster.network.direct_addresses.get(nodes[0])
         url = node_url(adapter, address) if address and "client" in address.ports else ""
         is_program = isinstance(adapter, ProgramSystem) and not adapter.is_database
-        if is_ignored("*"):
+        if is_ignored("*"):  # The pattern is `service.*`.
             continue
         if isinstance(adapter, StubSystem):
             inventory.readers[name] = StubReader(name, cluster.stubs.calls, is_ignored)
-        elif is_program and (not url or url.startswith("http")):
-            programs[name] = nodes
+        elif not is_program or (url and not url.startswith("http")):
+            _add_server(inventory, name, url, is_ignored)
         else:
-            _add_server(inventory, name, url, redis_patterns, is_ignored)
-    if cluster.hosts.kind in ("ssh", "containers"):
-        inventory.omitted.append("SQLite files on other hosts are not compared")
-        return inventory
-    for name, source in _list_local_sources(cluster, programs):
+            programs[name] = nodes
+    for name, source in _list_sqlite_sources(cluster, programs, inventory):
         inventory.readers[name] = SqliteReader(source, partial(rules.is_ignored, name))
     return inventory
 
 
-def _add_server(
-    inventory: StoreInventory,
-    name: str,
-    url: str,
-    redis_patterns: Sequence[str],
-    is_ignored: TableFilter,
-) -> None:
+def _add_server(inventory: StoreInventory, name: str, url: str, is_ignored: TableFilter) -> None:
     scheme, _, rest = url.partition("://")
     scheme = scheme.partition("+")[0]  # SQLAlchemy appends the name of a driver.
-    if scheme == "redis" and not redis_patterns:
+    if scheme == "redis" and not inventory.redis_patterns:
         inventory.omitted.append(
             f"the keys of {name} are compared only if `observe.redis` names them"
         )
         return
     try:
-        reader = create_server_reader(f"{scheme}://{rest}", redis_patterns, is_ignored)
+        reader = create_server_reader(f"{scheme}://{rest}", inventory.redis_patterns, is_ignored)
     except ImportError as error:
         library = str(error.name).partition(".")[0]
         inventory.failed.append(
@@ -92,22 +85,47 @@ def create_server_reader(
             from weaklink.harness.scenario.stores.postgres import PostgresReader
 
             return PostgresReader(url, is_ignored)
+        case "mysql" | "mariadb":
+            from weaklink.harness.scenario.stores.mysql import MySqlReader
+
+            return MySqlReader(url, is_ignored)
+        case "mongodb":
+            from weaklink.harness.scenario.stores.mongodb import MongoReader
+
+            return MongoReader(url, is_ignored)
+        case "redis":
+            return RedisReader(url, redis_patterns, is_ignored)
     return None
+
+
+def _list_sqlite_sources(
+    cluster: ExternalCluster, programs: Mapping[str, Sequence[NodeId]], inventory: StoreInventory
+) -> Iterator[tuple[str, SqliteSource]]:
+    if cluster.hosts.kind == "ssh":
+        inventory.omitted.append("SQLite files on SSH hosts are not compared")
+    elif cluster.hosts.kind == "containers":
+        from weaklink.harness.scenario.stores.volumes import list_volume_sources
+
+        inventory.omitted.append(
+            "a container's files are compared only if they are SQLite databases in a volume"
+        )
+        yield from list_volume_sources(cluster.hosts, programs)
+    else:
+        yield from _list_local_sources(cluster, programs)
 
 
 def _list_local_sources(
     cluster: ExternalCluster, programs: Mapping[str, Sequence[NodeId]]
 ) -> Iterator[tuple[str, SqliteSource]]:
     """Yield the directories of each service. One that is shared belongs to the first service."""
-    hosts, owners, results = cluster.hosts, dict[str, str](), set[str]()
+    hosts, owners = cluster.hosts, dict[str, str]()
     for name, nodes in programs.items():
         for node in nodes:
             directory = Path(hosts.by_node[node].node_directory(node)).resolve()
             owners[str(directory)] = name
-            results.update(map(str, directory.parents[:4]))  # They have the files of other runs.
             if cwd := cluster.system.service_of(node).node_settings.cwd:
                 owners.setdefault(locate_working_directory(cwd), name)
     for name in programs:
         roots = [path for path, owner in owners.items() if owner == name]
         uses_timestamps = hosts.capabilities.exposes_file_metadata
-        yield name, LocalSqliteSource(roots, [*owners, *results], uses_timestamps)
+        yield name, LocalSqliteSource(roots, [*owners], uses_timestamps)

@@ -18,7 +18,7 @@ class IgnoreRules:
 
     def _match(self, store: str, table: str, column: str = "") -> bool:
         """Return whether a table is ignored or, if one is given, its column."""
-        parts = table.split(".")
+        parts = [table] if _is_route(table) else table.split(".")
         tables = [".".join(parts[start:]) for start in range(len(parts))]
         # An object's members are ignored with it.
         columns = [*accumulate(column.split("."), "{}.{}".format)] if column else []
@@ -44,7 +44,12 @@ def _matches(pattern: str, store: str, tables: Sequence[str], columns: Sequence[
         )
     patterns = [pattern, *(tail for head, tail in splits if head == store)]
     return any(
-        table == it or (fnmatchcase(table, it) and table.count(".") == it.count("."))
+        table == it
+        or (fnmatchcase(table, it) and (_is_route(table) or table.count(".") == it.count(".")))
         for table in tables
         for it in patterns
     )
+
+
+def _is_route(table: str) -> bool:
+    return "/" in table

@@ -19,6 +19,7 @@ from weaklink.harness.scenario.ports import EffectObserver, StoreUnavailableErro
 from weaklink.harness.scenario.stores.changes import TableComparer, merge_changes
 from weaklink.harness.scenario.stores.discovery import StoreInventory, find_stores
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
+from weaklink.harness.scenario.stores.redis import RedisReader
 from weaklink.harness.scenario.stores.sqlite import SqliteReader
 from weaklink.harness.scenario.stores.stubs import StubReader
 from weaklink.harness.scenario.stores.tables import (
@@ -78,6 +79,10 @@ class StoreObserver:
         for store, tables in self._latest.items():
             for name in sorted({table.name for table, it in tables.items() if it.rows is None}):
                 yield f"{store}.{name} is so large that only its number of rows is compared"
+        servers = [it for it in self._inventory.readers.values() if isinstance(it, RedisReader)]
+        for pattern in self._inventory.redis_patterns:
+            if all(pattern in it.unmatched for it in servers):
+                yield f"{pattern} in `observe.redis` matches no key"
         yield from self._rules.list_notes()
 
     async def take_snapshot(self) -> StoreSnapshot:

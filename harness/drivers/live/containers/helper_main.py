@@ -31,6 +31,7 @@ SIGNAL_TIMEOUT_S = 10.0
 TCP_LISTEN = "0A"
 
 _ballast: dict[str, threading.Event] = {}  # By directory. Setting the event releases the space.
+_sqlite_finders: dict[str, Any] = {}  # By their first root.
 _fillers: dict[str, threading.Thread] = {}
 
 
@@ -196,11 +197,25 @@ def release(directory: str) -> None:
     _fillers.pop(directory).join()
 
 
+def find_sqlite_files(roots: list[str], excluded: list[str]) -> dict[str, str]:
+    """Return the result of `SqliteFinder.find_versions`."""
+    from weaklink.harness.drivers.live.sqlite_files import SqliteFinder
+
+    finder: SqliteFinder = _sqlite_finders.setdefault(roots[0], SqliteFinder(roots, excluded))
+    return finder.find_versions()
+
+
+def copy_sqlite_file(path: str, target: str) -> None:
+    from weaklink.harness.drivers.live.sqlite_files import copy_database
+
+    copy_database(path, target)
+
+
 FUNCTIONS: dict[str, Callable[..., Any]] = {
     function.__name__: function
     for function in (
         *(open_socket, open_unix_table, list_sockets, signal_group, signal_others, kill_sender),
-        *(mirror, ensure_exists, clear, fill, release),
+        *(mirror, ensure_exists, clear, fill, release, find_sqlite_files, copy_sqlite_file),
     )
 }
 

@@ -385,6 +385,19 @@ class EngineProject:
             self._storage_helper = self.start_volume_helper(self.list_disks(self._specs))
         return self._storage_helper
 
+    def list_storage_paths(self, nodes: Sequence[NodeId]) -> list[str]:
+        """Return where the storage helper sees the mounts that these nodes can write to."""
+        copies = (it for node in nodes for it in self._specs[node].copies)
+        return [
+            *(f"/volumes/{name}" for name in self.list_disks(nodes)),
+            *(self._locate_copy(it["source"]) for it in copies if not it.get("read_only")),
+        ]
+
+    @property
+    def shared_directory(self) -> Path:
+        """A directory that the controller and all helpers can write to, under the same path."""
+        return self._directory
+
     def start_volume_helper(self, volumes: Iterable[str]) -> HelperContainer:
         """Start a helper that has each volume at /volumes/NAME, or raise InfrastructureError."""
         options = {"Type": "volume", "VolumeOptions": {"NoCopy": True}}

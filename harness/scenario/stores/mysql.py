@@ -1,0 +1,169 @@
+"""Read all databases of a MySQL or MariaDB server.
+
+The server counts each statement when it starts. So the data is unchanged if other sessions have
+started only reads since a moment at which none of their statements was running.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from urllib.parse import unquote, urlsplit
+
+from asyncmy.errors import MySQLError
+from msgspec import Struct
+
+from weaklink.harness.client.mysql import MySqlSession
+from weaklink.harness.client.sql_session import SqlStatementError
+from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.scenario.stores.tables import (
+    EMPTY_TABLE,
+    MAX_TABLE_BYTES,
+    MAX_TABLE_ROWS,
+    StoreAccessError,
+    StoreTables,
+    TableContents,
+    TableFilter,
+    TableId,
+    count_rows,
+    name_columns,
+    quote_identifier,
+)
+
+_LOGIN_ERRORS = (1044, 1045, 1049, 1130, 1698)
+_SCHEMA_COUNTER = re.compile("Com_(create|alter|drop|rename)")
+_SESSION_SETTINGS = (
+    "set session transaction isolation level repeatable read",
+    "set session lock_wait_timeout = 1, time_zone = '+00:00'",  # MySQL's minimum is 1 s.
+)
+_SHOW_COUNTERS = """
+show {} status where value <> '0' and variable_name regexp '^(Com_|wsrep_last_committed)'
+  and variable_name not regexp '^Com_(select|show|admin|stmt)'
+"""
+_COUNT_RUNNING = """
+select count(*) from information_schema.processlist where id <> connection_id() and info is not null
+"""
+_IN_USER_SCHEMA = "table_schema not in ('mysql', 'sys', 'information_schema', 'performance_schema')"
+_LIST_TABLES = f"""
+select table_schema, table_name from information_schema.tables
+where {_IN_USER_SCHEMA} and table_type in ('BASE TABLE', 'SYSTEM VERSIONED') order by 1, 2
+"""
+_LIST_COLUMNS = f"""
+select table_schema, table_name, column_name, column_key from information_schema.columns
+where {_IN_USER_SCHEMA} order by ordinal_position
+"""
+
+
+class _Definition(Struct, frozen=True):
+    source: str
+    columns: tuple[str, ...]
+    key_columns: tuple[str, ...]
+
+    def make_checksum_query(self, index: int) -> str:
+        values = [f"cast({_quote(it)} as binary)" for it in self.columns]
+        checksums = ", ".join(f"ifnull(crc32({it}), '')" for it in values)
+        size = " + ".join(f"ifnull(length({it}), 0)" for it in values)
+        return (
+            f"select {index}, count(*), sum(size), sum(cast(conv(hash, 16, 10) as unsigned)) from ("
+            f"select {size} as size, left(sha2(concat_ws(',', {checksums}), 256), 15) as hash "
+            f"from {self.source} limit {MAX_TABLE_ROWS + 1}) t"
+        )
+
+
+class MySqlReader:
+    """The `StoreReader` of MySQL and MariaDB. A row is encoded as a tuple."""
+
+    def __init__(self, url: str, is_ignored: TableFilter) -> None:
+        self.problems: set[str] = set()
+        # The URL's query has options for the application's client library.
+        self._url, self._is_ignored = urlsplit(url)._replace(query=""), is_ignored
+        self._session: MySqlSession | None = None
+        self._own_counters = Counter[str]()
+        self._version: Mapping[str, int] | None = None
+        self._definitions: dict[TableId, _Definition] = {}
+        self._tables: StoreTables = {}
+
+    async def read(self) -> StoreTables:
+        session = self._session or await self._connect()
+        version = await _read_counters(session, "global") - self._own_counters
+        if version != self._version:
+            ((running,),) = await session.execute(_COUNT_RUNNING)
+            if self._may_have_new_schema(version):
+                self._definitions = await self._list_tables(session)
+            await session.execute("start transaction with consistent snapshot, read only")
+            self._tables = await self._read_tables(session) if self._definitions else {}
+            await session.execute("rollback")
+            self._own_counters = await _read_counters(session, "session")
+            self._version = None if running else version
+        return self._tables
+
+    def _may_have_new_schema(self, version: Mapping[str, int]) -> bool:
+        return self._version is None or any(
+            _SCHEMA_COUNTER.match(name) for name, _ in version.items() - self._version.items()
+        )
+
+    async def _connect(self) -> MySqlSession:
+        try:
+            self._session = await MySqlSession.connect(self._url.geturl(), NodeAddress("", "", {}))
+        except SqlStatementError as error:
+            if isinstance(cause := error.__cause__, MySQLError) and cause.args[0] in _LOGIN_ERRORS:
+                raise StoreAccessError(cause.args[1]) from error
+            raise
+        for statement in _SESSION_SETTINGS:
+            await self._session.execute(statement)
+        self._own_counters = await _read_counters(self._session, "session")
+        return self._session
+
+    async def _list_tables(self, session: MySqlSession) -> dict[TableId, _Definition]:
+        tables, definitions = await session.execute(_LIST_TABLES), {}
+        roles = defaultdict[tuple[str, str], dict[str, str]](dict)
+        for database, table, column, role in await session.execute(_LIST_COLUMNS):
+            roles[database, table][column] = role
+        for database, table in tables:
+            name = table if database == unquote(self._url.path[1:]) else f"{database}.{table}"
+            if (columns := roles[database, table]) and not self._is_ignored(name):
+                primary = tuple(it for it in columns if columns[it] == "PRI")
+                unique = tuple(it for it in columns if columns[it] == "UNI")
+                source = f"{_quote(database)}.{_quote(table)}"
+                definitions[TableId(name)] = _Definition(source, (*columns,), primary or unique[:1])
+        return definitions
+
+    async def _read_tables(self, session: MySqlSession) -> StoreTables:
+        queries = (it.make_checksum_query(n) for n, it in enumerate(self._definitions.values()))
+        summaries = sorted(await session.execute(" union all ".join(queries)))
+        return {
+            table: await self._read_table(session, table, summary[1:])
+            for table, summary in zip(self._definitions, summaries, strict=True)
+        }
+
+    async def _read_table(
+        self, session: MySqlSession, table: TableId, summary: Sequence[int]
+    ) -> TableContents:
+        definition, previous = self._definitions[table], self._tables.get(table, EMPTY_TABLE)
+        (count, size, _), version = summary, (definition, summary)
+        if not count:
+            return EMPTY_TABLE
+        if count > MAX_TABLE_ROWS or size > MAX_TABLE_BYTES:
+            ((count,),) = await session.execute(f"select count(*) from {definition.source}")
+            return TableContents(count, None)
+        if previous.version == version:
+            return previous
+        query = f"select {', '.join(map(_quote, definition.columns))} from {definition.source}"
+        rows = count_rows(await session.execute(query), previous)
+        decode = name_columns(definition.columns)
+        return TableContents(count, rows, decode, definition.key_columns, version)
+
+    async def close(self) -> None:
+        if self._session:
+            self._session.close()
+        self._session = self._version = None
+
+
+async def _read_counters(session: MySqlSession, scope: str) -> Counter[str]:
+    rows = await session.execute(_SHOW_COUNTERS.format(scope))
+    return Counter({name: int(n) for name, n in rows if scope == "global" or name[:4] == "Com_"})
+
+
+def _quote(name: str) -> str:
+    return quote_identifier(name, "`").replace("%", "%%")

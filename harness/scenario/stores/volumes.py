@@ -1,0 +1,52 @@
+"""Reach the SQLite files in the volumes and bind mounts of containers, through a helper."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+from weaklink.harness.drivers.live.containers import helper_main
+from weaklink.harness.drivers.live.containers.engine import run_in_thread
+from weaklink.harness.drivers.live.containers.hosts import ContainerHosts
+from weaklink.harness.drivers.live.containers.project import EngineProject
+from weaklink.harness.drivers.live.hosts.host import HostGroup
+from weaklink.harness.drivers.live.sqlite_files import FILE_SUFFIXES
+from weaklink.harness.history.node_state import NodeId
+
+
+class VolumeSqliteSource:
+    """The `SqliteSource` of a service in containers. The paths are the storage helper's."""
+
+    def __init__(self, project: EngineProject, roots: list[str], excluded: list[str]) -> None:
+        self._project, self._roots, self._excluded = project, roots, excluded
+
+    async def find_versions(self) -> Mapping[str, str]:
+        return dict(await self._call(helper_main.find_sqlite_files, self._roots, self._excluded))
+
+    @asynccontextmanager
+    async def copy(self, path: str) -> AsyncIterator[str]:
+        with tempfile.TemporaryDirectory(dir=self._project.shared_directory) as directory:
+            for suffix in FILE_SUFFIXES:  # Otherwise they would belong to the helper's user.
+                Path(directory, f"copy{suffix}").touch()  # noqa: ASYNC240
+            await self._call(helper_main.copy_sqlite_file, path, f"{directory}/copy")
+            yield f"{directory}/copy"
+
+    async def _call(self, function: Callable[..., Any], *args: Any) -> Any:
+        return await run_in_thread(lambda: self._project.get_storage_helper().call(function, *args))
+
+
+def list_volume_sources(
+    hosts: HostGroup, services: Mapping[str, Sequence[NodeId]]
+) -> Iterator[tuple[str, VolumeSqliteSource]]:
+    """Yield the mounts of each service. One that is shared belongs to the first service."""
+    assert isinstance(hosts, ContainerHosts)
+    owners: dict[str, str] = {}
+    for name, nodes in services.items():
+        for path in hosts.project.list_storage_paths(nodes):
+            owners.setdefault(path, name)
+    for name in services:
+        if roots := [path for path, owner in owners.items() if owner == name]:
+            yield name, VolumeSqliteSource(hosts.project, roots, [*owners])

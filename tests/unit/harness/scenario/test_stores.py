@@ -1,0 +1,127 @@
+"""Rows become effects that are bounded, free of secrets, and independent of the clock."""
+
+import asyncio
+import sqlite3
+from contextlib import closing
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from weaklink.harness.contracts.effects import CURRENT_TIME, RowChange
+from weaklink.harness.scenario.stores.changes import TableComparer
+from weaklink.harness.scenario.stores.ignored import IgnoreRules
+from weaklink.harness.scenario.stores.sqlite import LocalSqliteSource, SqliteReader
+from weaklink.harness.scenario.stores.tables import EMPTY_TABLE, TableContents, count_rows
+from weaklink.harness.scenario.stores.times import TimeFrame
+from weaklink.harness.scenario.stores.values import ValueFormatter
+
+START = datetime(2026, 1, 10, 12, tzinfo=UTC)
+MONTH = timedelta(days=30)
+
+
+def compare(
+    before: list[dict[str, Any]], after: list[dict[str, Any]], now: datetime = START
+) -> list[RowChange]:
+    times = TimeFrame(START.timestamp(), now.timestamp(), now.timestamp() + 5)
+    formatter = ValueFormatter(times, lambda text: text.replace("open sesame", "${WORD}"))
+    old, new = (
+        TableContents(len(rows), count_rows([(*it.items(),) for it in rows], EMPTY_TABLE))
+        for rows in (before, after)
+    )
+    changes = TableComparer("db", "t", formatter, lambda _: False).compare(old, new)
+    return [row for change in changes for row in change.rows]
+
+
+def test_values_are_short_scalars_without_secrets() -> None:
+    row = {
+        "price": Decimal("1.50"),
+        "nan": float("nan"),
+        "big": 2**70,
+        "password_hash": "hunter2",
+        "tokens": 3,
+        "data": '{"auth": {"code": "hunter2"}, "users": [{"token": "hunter2"}]}',
+        "text": "x" * 32 + " open sesame " + "y" * 100,
+    }
+    (change,) = compare([], [row])
+    assert str(change.values.pop("text")).startswith("x" * 32 + " ${WORD} ... #")
+    assert change.values == {
+        "price": 1.5,
+        "nan": "nan",
+        "big": 2.0**70,
+        "password_hash": "<secret>",
+        "tokens": 3,
+        "data.auth.code": "<secret>",
+        "data.users": '[{"token": "<secret>"}]',
+        "data.users.length": 1,
+    }
+
+
+@pytest.mark.parametrize("elapsed_s", [0, 1, 60, 7201])
+@pytest.mark.parametrize(
+    "encode",
+    [lambda it: it, str, datetime.date, datetime.timestamp, lambda it: int(it.timestamp()) * 10**9],
+)
+def test_times_do_not_depend_on_when_the_request_was_sent(elapsed_s: int, encode: Any) -> None:
+    now = START + timedelta(seconds=elapsed_s)
+    old, new = ({"at": encode(it), "expires": encode(it + MONTH)} for it in (START, now))
+    assert compare([], [new], now) == [RowChange({"at": CURRENT_TIME, "expires": "<in about 30d>"})]
+    assert compare([old], [new], now) == []
+    extended = new | {"expires": encode(START + 3 * MONTH)}
+    assert compare([old], [extended], now) == [RowChange({"expires": 60 * 86400}, {"expires": 0})]
+
+
+def test_counters_without_a_key_have_deltas() -> None:
+    before, after = [{"id": 1, "n": 5}, {"id": 2, "n": 6}], [{"id": 2, "n": 5}, {"id": 1, "n": 6}]
+    assert compare(before, after) == [RowChange({"n": 6}, {"n": 5}), RowChange({"n": 5}, {"n": 6})]
+
+
+@pytest.mark.parametrize(
+    ("pattern", "table", "column", "is_ignored"),
+    [
+        ("log*", "audit.logs", "", True),
+        ("audit.*", "audit.logs", "", True),
+        ("db.logs", "logs", "", True),
+        ("other.logs", "logs", "", False),
+        ("d*", "logs", "", False),
+        ("*_log", "users", "last_log", False),
+        ("*.seen", "users", "seen", True),
+        ("*.seen", "seen", "", False),
+        ("db.users.data", "users", "data.city", True),
+        ("POST /*", "POST /chat.send", "", True),
+    ],
+)
+def test_ignore_patterns(pattern: str, table: str, column: str, is_ignored: bool) -> None:
+    rules = IgnoreRules([pattern])
+    assert rules.is_ignored("db", table, column) == is_ignored
+    assert ("matches no" in next(rules.list_notes())) != is_ignored
+
+
+@pytest.mark.parametrize("locking", ["normal", "exclusive"])
+@pytest.mark.parametrize("journal", ["delete", "persist", "wal"])
+def test_sqlite_shows_only_commits_and_leaves_the_files_alone(
+    journal: str, locking: str, tmp_path: Path
+) -> None:
+    reader = SqliteReader(LocalSqliteSource([str(tmp_path)], [], False), lambda _: False)
+
+    def read() -> list[Any]:
+        files = {it: it.read_bytes() for it in tmp_path.iterdir()}
+        tables = asyncio.run(reader.read())
+        assert asyncio.run(reader.read()) is tables
+        assert files == {it: it.read_bytes() for it in tmp_path.iterdir()}
+        return [row for table in tables.values() for row in table.rows or ()]
+
+    with closing(sqlite3.connect(tmp_path / "state", isolation_level=None)) as db:
+        assert read() == []
+        db.executescript(f"pragma locking_mode = {locking}; pragma journal_mode = {journal}")
+        db.executescript("pragma cache_size = 1; create table t (n); insert into t values (0)")
+        for count in range(1, 4):
+            db.execute("update t set n = n + 1")
+            assert read() == [(count,)]
+        db.execute("begin")
+        db.executemany("insert into t values (?)", [["x" * 2000]] * 200)  # It spills to the disk.
+        assert read() == [(3,)]
+        db.execute("commit")
+        assert len(read()) == 2
