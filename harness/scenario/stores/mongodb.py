@@ -6,7 +6,7 @@ snapshot reads, so changed collections are read again if a write has finished me
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
@@ -53,7 +53,7 @@ class MongoReader:
         self._url, self._is_ignored = url, is_ignored
         self._prefix = f"{unquote(urlsplit(url).path[1:])}."
         self._client: Any = None
-        self._versions: Mapping[str, object] = {}  # By namespace. That of the server is "".
+        self._versions: Mapping[str, object] | None = None  # By namespace.
         self._tables: StoreTables = {}
 
     async def read(self) -> StoreTables:
@@ -82,45 +82,43 @@ class MongoReader:
         commits = status.get("transactions", {}).get("totalCommitted")
         expiries = status["metrics"]["ttl"]["deletedDocuments"]
         process = status.get("repl", {}).get("topologyVersion") or status["pid"]
-        return {"": (process, commits, expiries)} | {
-            namespace: it["writeLock"]
-            for namespace, it in usage.items()
-            if self._is_observed(namespace) and it["writeLock"]["count"]
+        return {
+            namespace: (process, commits, expiries, uuid, _count_writes(usage.get(namespace)))
+            async for namespace, uuid in self._list_collections()
+            if not self._is_ignored(namespace.removeprefix(self._prefix))
         }
 
-    def _is_observed(self, namespace: str) -> bool:
-        database, _, collection = namespace.partition(".")
-        if database in _SYSTEM_DATABASES or not collection or collection.startswith("system."):
-            return False
-        return not self._is_ignored(namespace.removeprefix(self._prefix))
+    async def _list_collections(self) -> AsyncIterator[tuple[str, object]]:
+        """Yield each namespace with its UUID, which reveals a replacement by a rename."""
+        for database in sorted({*await self._client.list_database_names()} - {*_SYSTEM_DATABASES}):
+            async for entry in await self._client[database].list_collections():
+                if entry["type"] != "view" and not entry["name"].startswith("system."):
+                    yield f"{database}.{entry['name']}", entry["info"].get("uuid")
 
     async def _read_tables(self, versions: Mapping[str, object]) -> StoreTables:
         tables = {}
-        for database in sorted({*await self._client.list_database_names()} - {*_SYSTEM_DATABASES}):
-            async for entry in await self._client[database].list_collections():
-                namespace = f"{database}.{entry['name']}"
-                if entry["type"] == "view" or not self._is_observed(namespace):
-                    continue
-                table = TableId(namespace.removeprefix(self._prefix))
-                version = versions[""], versions.get(namespace), entry["info"].get("uuid")
-                tables[table] = previous = self._tables.get(table, EMPTY_TABLE)
-                if previous.version != version or not self._versions:
-                    collection = self._client[database][entry["name"]]
-                    tables[table] = await _read_collection(collection, previous, version)
+        for namespace, version in versions.items():
+            table = TableId(namespace.removeprefix(self._prefix))
+            tables[table] = previous = self._tables.get(table, EMPTY_TABLE)
+            if self._versions is None or self._versions.get(namespace) != version:
+                database, _, name = namespace.partition(".")
+                tables[table] = await _read_collection(self._client[database][name], previous)
         return tables
 
     async def close(self) -> None:
-        client, self._client, self._versions = self._client, None, {}
+        client, self._client, self._versions = self._client, None, None
         if client is not None:
             await client.close()
 
 
-async def _read_collection(
-    collection: Any, previous: TableContents, version: object
-) -> TableContents:
+def _count_writes(usage: Any) -> int:
+    return int(usage["writeLock"]["count"]) if usage else 0
+
+
+async def _read_collection(collection: Any, previous: TableContents) -> TableContents:
     if previous.rows is None or (rows := await _fetch_documents(collection)) is None:
-        return TableContents(await collection.count_documents({}), None, version=version)
-    return TableContents(len(rows), count_rows(rows, previous), _decode, ("_id",), version)
+        return TableContents(await collection.count_documents({}), None)
+    return TableContents(len(rows), count_rows(rows, previous), _decode, ("_id",))
 
 
 async def _fetch_documents(collection: Any) -> list[bytes] | None:
