@@ -146,6 +146,22 @@ def mask_background(reference: EffectReference, background: Sequence[Effects]) -
     return _restrict(reference, kept, [*idle, *_list_uncounted_features(background)])
 
 
+def mask_late_changes(reference: EffectReference, late: Effects) -> EffectReference:
+    """Mask changes long after a request, and the inserted rows and values that they may replace."""
+    replaced = {
+        (it.key.store, it.key.table, it.column)
+        for it in filter(is_structural, count_features(late))
+        if it.column or it.key.kind is ChangeKind.DELETE
+    }
+    kept = {
+        it: count
+        for it, count in reference.expected
+        if it.key.kind is not ChangeKind.INSERT
+        or replaced.isdisjoint((it.key.store, it.key.table, name) for name in ("", it.column))
+    }
+    return mask_background(_restrict(reference, kept, ()), [late])
+
+
 def merge_references(first: EffectReference, second: EffectReference) -> EffectReference:
     """Mask what either of two references of the same request masks, and where they differ."""
     shared = dict({*first.expected} & {*second.expected})

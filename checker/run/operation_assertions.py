@@ -70,6 +70,7 @@ class OperationAssertionChecker:
         placement: The node of each client. A node with damaged files need not serve its clients.
         allows_outage: Whether the other nodes need not serve theirs then either.
         has_lasting_faults: Whether a fault may leave a connection broken. This selects a remedy.
+        is_scenario: Whether a sweep chooses the operations, and its probes check the recovery.
     """
 
     name = "operation-assertions"
@@ -84,7 +85,9 @@ class OperationAssertionChecker:
         placement: ClientPlacement = UNKNOWN_PLACEMENT,
         allows_outage: bool = False,
         has_lasting_faults: bool = False,
+        is_scenario: bool = False,
     ) -> None:
+        self._is_scenario = is_scenario
         self._has_lasting_faults = has_lasting_faults
         self._placement, self._allows_outage = placement, allows_outage
         self._operations, self._recovery_time = operations, recovery_time
@@ -124,7 +127,8 @@ class OperationAssertionChecker:
             return CheckResult(Verdict.UNKNOWN, message, data, findings=findings)
         if false_assertions and self._is_python:
             data["warning"] = _describe_excused_assertions(false_assertions)
-        return CheckResult(Verdict.VALID, None, data, gaps=(*self._find_gaps(calls),))
+        gaps = () if self._is_scenario else (*self._find_gaps(calls),)
+        return CheckResult(Verdict.VALID, None, data, gaps=gaps)
 
     def _find_gaps(self, calls: Sequence[Call]) -> Iterator[Gap]:
         """Yield a gap for each operation that never got as far as its last `expect`."""
@@ -190,7 +194,11 @@ class OperationAssertionChecker:
             report = get_operation_report(op)
             if not (_has_unserved_request(op) or report.session_expired):
                 continue
-            if index in damaged_calls or windows.overlaps(call.invoke.time, call.end_time):
+            if (
+                self._is_scenario
+                or index in damaged_calls
+                or windows.overlaps(call.invoke.time, call.end_time)
+            ):
                 excuses[index] = ErrorExcuse.FAULT
             elif index in startup:
                 excuses[index] = ErrorExcuse.STARTUP

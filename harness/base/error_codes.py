@@ -64,6 +64,7 @@ class ErrorCode(StrEnum):
     BUILD_FAILED = "build-failed"
     SPAWN_FAILED = "spawn-failed"
     COMMAND_FAILED = "command-failed"
+    STORE_UNAVAILABLE = "store-unavailable"
     COMMAND_TIMEOUT = "command-timeout"
     HOST_CALL_FAILED = "host-call-failed"
     CLEANUP_TIMEOUT = "cleanup-timeout"

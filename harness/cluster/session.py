@@ -29,7 +29,6 @@ from weaklink.harness.cluster.protocol import (
     TunnelEnd,
     TunnelOpen,
 )
-from weaklink.harness.cluster.step_faults import ArmedStepFault
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import node_url
@@ -59,6 +58,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.manual import DEGRADED_READY_TIMEOUT_S
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
 from weaklink.harness.runner import components
+from weaklink.harness.scenario.step_faults import ArmedStepFault
 
 # A node's connections close slightly before the kernel reports its exit.
 EXIT_NOTICE_DELAY_S = 0.05

@@ -58,6 +58,14 @@ class PollerPort(Protocol):
         """Run the workload, and evaluate the properties during and after it."""
         ...
 
+    async def poll_always(self) -> None:
+        """Poll the `always` properties until this task is canceled."""
+        ...
+
+    async def wait_until_holding(self) -> bool:
+        """Return whether all properties hold, before clients continue."""
+        ...
+
     async def evaluate_each_once(self) -> None:
         """Evaluate the properties after the workload of a smoke run."""
         ...

@@ -45,6 +45,10 @@ class GapCode(StrEnum):
     TRAFFIC_NOT_INTERCEPTED = "traffic-not-intercepted"
     TRAFFIC_NOT_OBSERVED = "traffic-not-observed"
     REQUESTS_NOT_DISTINGUISHED = "requests-not-distinguished"
+    STORE_NOT_OBSERVED = "store-not-observed"
+    NO_OBSERVED_EFFECTS = "no-observed-effects"
+    EFFECTS_MASKED = "effects-masked"
+    REQUEST_NOT_SWEPT = "request-not-swept"
     RACE_WITH_ONE_CLIENT = "race-with-one-client"
 
 

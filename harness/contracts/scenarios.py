@@ -5,7 +5,7 @@ A scenario consists of scripts: a command is one script, and a workload has one 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import TypeAlias
 
@@ -13,11 +13,11 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.effects import Difference, EffectReference, Effects
-from weaklink.harness.contracts.steps import StepEvent, StepFault
+from weaklink.harness.contracts.effects import Difference, EffectOutcome, EffectReference, Effects
+from weaklink.harness.contracts.steps import Step, StepEvent, StepFault
 from weaklink.harness.history.op import WATCH, Op, observation
 
-SCENARIO_F = "scenario"
+SCENARIO_F, EFFECTS_CHECK = "scenario", "effects"
 
 
 class ClientReply(Struct, frozen=True):
@@ -49,7 +49,7 @@ class RequestObservation(Struct, frozen=True, omit_defaults=True):
     Attributes:
         effects: The changes from just before the request until the end of the watch.
         watched: How long they were watched after the reply and the end of any fault.
-        latency: How long after the reply the last change or step occurred.
+        latency: When the last change occurred, from the reply. After a fault, from the request.
         steps: The steps in that time, in order. Their occurrences count from the request's start.
         is_safe: Whether its HTTP method promises not to write, as GET does.
         is_repeatable: Whether its client may send it twice.
@@ -89,6 +89,7 @@ class CaseSpec(Struct, frozen=True):
     Attributes:
         faults: Each fault with its duration. Occurrences count from the start of the request.
         awaits_retries: Whether a service may repeat a write some time after the fault.
+        step_timeout: How long after the reply a step may occur, if that is more than usual.
     """
 
     key: str
@@ -96,25 +97,32 @@ class CaseSpec(Struct, frozen=True):
     request: RequestId
     faults: tuple[tuple[StepFault, Nanos], ...]
     awaits_retries: bool = True
+    step_timeout: Nanos = 0
 
 
 class SessionSpec(Struct, frozen=True, omit_defaults=True):
     """The work of one cluster. Without `profiles`, that is a survey, which learns them.
 
+    Without `cases`, it is a control, which shows what changes during a long watch.
+
     Attributes:
         scripts: The scripts to execute. If there are none, a survey tries all.
         window: How long a request's effects may take without a fault. 0 selects the default.
+        idle_steps: The steps without requests, each with `is_reply` and its line of code.
         is_isolated: Whether this is the only case, whose result is final.
-        known: The fingerprints of the differences that have outlasted a whole watch before.
+        known: The requests and outcomes of earlier differences. Any other ends the session.
+        patience: How long a shared cluster waits, before it leaves a case to its confirmation.
         final_watch: The least time for which to watch the idle system at the end.
     """
 
-    scripts: dict[str, Repeatability] = {}
+    scripts: Mapping[str, Repeatability] = {}
     profiles: tuple[RequestProfile, ...] = ()
     window: Nanos = 0
+    idle_steps: tuple[tuple[Step, bool, str], ...] = ()
     cases: tuple[CaseSpec, ...] = ()
     is_isolated: bool = False
-    known: tuple[str, ...] = ()
+    known: tuple[tuple[str, EffectOutcome], ...] = ()
+    patience: Nanos = 0
     final_watch: Nanos = 0
 
 
@@ -174,7 +182,7 @@ class CaseRecord(Struct, frozen=True, omit_defaults=True, tag="case"):
         failed_probes: The request that went wrong in each of the first and the last probes.
         has_recovered: Whether a probe worked in the end, or None if probes show nothing.
         probe_time: How long the probes took.
-        duration: How long the whole case took.
+        has_failed_check: Whether a property did not hold afterwards, or a node has failed.
     """
 
     key: str
@@ -186,18 +194,41 @@ class CaseRecord(Struct, frozen=True, omit_defaults=True, tag="case"):
     failed_probes: tuple[RequestObservation, ...] = ()
     has_recovered: bool | None = None
     probe_time: Nanos = 0
-    duration: Nanos = 0
+    has_failed_check: bool = False
 
 
-class FinalWatchRecord(Struct, frozen=True, tag="final-watch"):
-    """What changed during the `duration` after the last case."""
+class LateEffectsRecord(Struct, frozen=True, tag="late-effects"):
+    """Changes that belong to no request in progress, and so perhaps to an earlier case."""
 
     effects: Effects
-    duration: Nanos
-    stores: StoreCoverage = StoreCoverage()
 
 
-ScenarioRecord: TypeAlias = SurveyRecord | ProfileRecord | CaseRecord | FinalWatchRecord
+class SessionEndRecord(Struct, frozen=True, tag="end"):
+    """The final watch has ended."""
+
+    stores: StoreCoverage
+
+
+ScenarioRecord: TypeAlias = (
+    SurveyRecord | ProfileRecord | CaseRecord | LateEffectsRecord | SessionEndRecord
+)
+
+
+class RequestSummary(Struct, frozen=True):
+    """What a sweep has learned about a request.
+
+    Attributes:
+        normal: A phrase for each of its effects, such as "+1 orders".
+        masked_counts: The tables whose row counts are not compared.
+        masked_columns: The columns whose values are not compared.
+        is_complete: Whether all its cases were selected, and have a result.
+    """
+
+    label: str
+    normal: tuple[str, ...]
+    masked_counts: tuple[str, ...]
+    masked_columns: tuple[str, ...]
+    is_complete: bool
 
 
 class SweepFinding(Struct, frozen=True):

@@ -173,6 +173,14 @@ class Step(Struct, frozen=True, order=True):
     request: str
 
 
+class StepAnchor(Struct, frozen=True):
+    """One `occurrence` of a step's request, or of its non-empty reply."""
+
+    step: Step
+    is_reply: bool
+    occurrence: int
+
+
 class RequestRule(Struct, frozen=True):
     """An effect, and the requests to which interceptors apply it.
 
@@ -192,6 +200,7 @@ class RequestRule(Struct, frozen=True):
         probability: The probability that a matching request is affected.
         is_immediate: Whether it resets the open connections of `links`, and matches no request.
         only_repeatable: Whether requests that their sender may not repeat are passed over.
+        after: Requests match only after this one. It tells work from polls with the same label.
     """
 
     tag: str
@@ -207,6 +216,7 @@ class RequestRule(Struct, frozen=True):
     probability: float = 1.0
     is_immediate: bool = False
     only_repeatable: bool = False
+    after: StepAnchor | None = None
 
 
 class StepFault(Struct, frozen=True):
@@ -215,7 +225,7 @@ class StepFault(Struct, frozen=True):
     Attributes:
         occurrence: The number of the request, counted from 1 since the start of the workload. If
             the fault `is_at_reply`, only requests with a non-empty reply are counted.
-        error: As in `RequestRule`, like `count`, `probability` and `only_repeatable`.
+        error: As in `RequestRule`, like `count`, `probability`, `only_repeatable` and `after`.
         grace_period: How long a terminated node may take to exit, in nanoseconds.
     """
 
@@ -227,6 +237,7 @@ class StepFault(Struct, frozen=True):
     probability: float = 1.0
     only_repeatable: bool = False
     grace_period: Nanos = DEFAULT_GRACE_PERIOD
+    after: StepAnchor | None = None
 
     @property
     def is_at_reply(self) -> bool:
@@ -270,6 +281,7 @@ class StepFault(Struct, frozen=True):
             count=None if self.effect is StepEffect.PERSISTENT_ERROR else self.count,
             probability=self.probability,
             only_repeatable=self.only_repeatable,
+            after=self.after,
         )
 
 

@@ -39,7 +39,7 @@ from weaklink.harness.protocols.decoder import Request, SharedTable
 from weaklink.harness.protocols.labels import mask_identifiers
 
 MAX_REPETITION = 3  # Later repetitions of a step within one operation are not reported.
-MAX_DISTINCT_STEPS = 50_000
+MAX_DISTINCT_STEPS, MAX_TRACE_LENGTH = 50_000, 10_000
 
 
 class StepOccurrence(Struct):
@@ -77,6 +77,7 @@ class TrackedConnection(Protocol):
 
 class _RuleState(Struct):
     rule: RequestRule
+    anchors: int = 0
     matched: int = 0
     selected: int = 0
     affected: int = 0
@@ -133,6 +134,7 @@ class StepTracker:
         self._services, self._on_report = services, on_report
         self._rules: dict[str, _RuleState] = {}
         self._is_recording = False
+        self._trace: list[StepEvent] | None = None
         self.traffic = TrafficLog(services)
         self.client_requests = 0
         self.connection_numbers = itertools.count(1)
@@ -162,6 +164,11 @@ class StepTracker:
         self.traffic = TrafficLog(self._services)
         for rule in rules:
             self.add_rule(rule)
+
+    def take_trace(self) -> list[StepEvent]:
+        """Return every step since the previous call, up to a limit, with the occurrence 0."""
+        trace, self._trace = self._trace or [], []
+        return trace
 
     def add_rule(self, rule: RequestRule) -> None:
         """Apply a rule from now on. If several select a step, the oldest applies."""
@@ -262,11 +269,15 @@ class StepTracker:
             self._record(step, occurrence)
         chosen = None
         for state in self._rules.values():
-            if _matches(state, step, occurrence):
+            if (anchor := state.rule.after) and state.anchors < anchor.occurrence:
+                state.anchors += (anchor.step, anchor.is_reply) == (step, occurrence.is_reply)
+            elif _matches(state, step, occurrence):
                 state.matched += 1
                 if chosen is None and _is_due(state, occurrence.request, random):
                     state.selected += 1
                     chosen = state.rule
+        if self._trace is not None and len(self._trace) < MAX_TRACE_LENGTH:
+            self._trace.append(_make_trace_event(step, occurrence, chosen))
         return chosen
 
     def report_effect(self, rule: RequestRule, occurrence: StepOccurrence) -> None:
@@ -337,6 +348,25 @@ class StepTracker:
                     origin=None if is_reply or step.receiver == DISK else occurrence.origin,
                 )
             )
+
+
+def _make_trace_event(
+    step: Step, occurrence: StepOccurrence, rule: RequestRule | None
+) -> StepEvent:
+    request, is_reply = occurrence.request, occurrence.is_reply
+    return StepEvent(
+        step,
+        request.kind,
+        0,
+        is_reply,
+        occurrence.site,
+        occurrence.protocol,
+        errors=() if is_reply else tuple(sorted(request.errors)),
+        is_repeatable=request.is_repeatable and request.kind is StepKind.WRITE and not is_reply,
+        connection=occurrence.connection,
+        status=(rule.error if rule else "") or occurrence.status,
+        effect=rule.effect if rule else None,
+    )
 
 
 def _matches(state: _RuleState, step: Step, occurrence: StepOccurrence) -> bool:

@@ -8,9 +8,9 @@ from collections.abc import Iterator, Mapping
 from difflib import get_close_matches
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, DecodeError, Meta, Struct, UnsetType, json
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import suggest_spelling
@@ -33,6 +33,9 @@ from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.system import is_import_path, is_user_class
 from weaklink.harness.history.op import Op, invoke
 from weaklink.harness.plan.ssh_target import has_password, parse_ssh_target
+
+if TYPE_CHECKING:
+    from weaklink.harness.contracts.scenarios import SessionSpec
 
 PROGRAM = "program"  # The system of a plan that gives a `command` instead of a name.
 SERVICES = "services"  # The system of a plan with several kinds of processes.
@@ -189,6 +192,22 @@ def _parse_log_pattern(text: str) -> str:
     return text
 
 
+def _decode_session(text: str) -> SessionSpec:
+    from weaklink.harness.contracts.scenarios import SessionSpec
+
+    try:
+        return json.decode(text, type=SessionSpec)
+    except DecodeError as error:
+        raise ValueError(f"{error}; run `weaklink sweep` again to write this plan") from None
+
+
+def _parse_session(text: str) -> str:
+    if text:
+        _decode_session(text)
+    return text
+
+
+_SweepSession = Annotated[str, ScalarType("JSON text", {"type": "string"}, _parse_session)]
 _NonNegative = Annotated[int, Meta(ge=0)]
 _SystemSpec = Annotated[ComponentSpec, _component_type("name", IMPLIED_SYSTEMS)]
 _WorkloadSpec = Annotated[ComponentSpec, _component_type("name", IMPLIED_WORKLOADS)]
@@ -435,7 +454,7 @@ class PlanDocument(Options, kw_only=False):
     secrets: OneOrMany[str] = ()
     observe: ObserveOptions = ObserveOptions()
     record_steps: bool = False
-    sweep_session: str = ""
+    sweep_session: _SweepSession = ""
 
 
 class Plan(PlanDocument):
@@ -461,6 +480,11 @@ class Plan(PlanDocument):
     def final_read_delay(self) -> Nanos:
         """The time between healing the last fault and the final reads."""
         return 5 * SECOND if self.recovery_time is None else self.recovery_time
+
+    @property
+    def session(self) -> SessionSpec | None:
+        """The work that a sweep has assigned to this run, if any."""
+        return _decode_session(self.sweep_session) if self.sweep_session else None
 
     @property
     def tracks_steps(self) -> bool:

@@ -19,13 +19,20 @@ from weaklink.harness.report.junit import JUnitTest, make_gap_test
 SYMBOLS = {
     "passed": ".",
     "failed": "F",
+    "different": "D",
     "unknown": "?",
     "error": "E",
     "not reached": "-",
     "not run": "o",
 }
-PROBLEM_STATUSES = ("failed", "error", "unknown")
-_JUNIT_TAGS = {"passed": "", "failed": "failure", "unknown": "error", "error": "error"}
+PROBLEM_STATUSES = ("failed", "different", "error", "unknown")
+_JUNIT_TAGS = {
+    "passed": "",
+    "failed": "failure",
+    "different": "failure",
+    "unknown": "error",
+    "error": "error",
+}
 RACE_NOTE = "This is a race: nothing crashed or was lost, and the request was only late."
 MAX_OTHER_CASES = 5  # For each failure in the terminal. The page lists all of them.
 
@@ -39,9 +46,11 @@ class CaseReport(NamedTuple):
         site: The line of code at that fault's step.
         time: When an earlier run performed that step.
         is_second: Whether another fault precedes `fault`.
-        status: "passed", "failed", "unknown", "error", "not reached" or "not run".
+        status: "passed", "failed", "different", "unknown", "error", "not reached" or "not run".
         directory: The saved run, relative to the results directory, or "".
         remedy: How to resolve an unknown verdict, or "".
+        request: The label of the request that got the fault, or "" under the whole workload.
+        note: What else is worth knowing about a pass, or "".
     """
 
     description: str
@@ -55,6 +64,8 @@ class CaseReport(NamedTuple):
     reproduce: str
     directory: str
     remedy: str = ""
+    request: str = ""
+    note: str = ""
 
     @property
     def shows_race(self) -> bool:

@@ -217,7 +217,7 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
     """Collect what a driver needs to run a plan."""
     plan, system, workload = built.plan, built.system, built.workload
     cwd = str(plan.workload.options.get("cwd") or ".")
-    return DriverConfig(
+    config = DriverConfig(
         spec=built.spec,
         system=system,
         nemesis=compose_packages(built.faults).nemesis,
@@ -247,6 +247,11 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
         records_steps=plan.tracks_steps,
         step_faults=_list_step_faults(built),
     )
+    if not plan.sweep_session:
+        return config
+    from weaklink.harness.scenario.session import add_session
+
+    return add_session(config, plan, built.python)
 
 
 def _list_step_faults(built: BuiltPlan) -> tuple[StepFault, ...]:

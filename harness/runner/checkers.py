@@ -46,7 +46,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
         name: ThresholdChecker(item, plan.thresholds, required_ops, nodes)
         for name, item in workload_checkers.items()
     }
-    if not workload_checkers:
+    if not (workload_checkers or plan.sweep_session):
         checkers[EvidenceChecker.name] = EvidenceChecker(
             list_declared_operations(built, required_ops),
             plan.thresholds,
@@ -71,6 +71,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
             live_clients=0 if plan.driver.deterministic else plan.concurrency,
             placement=placement,
             allows_outage=allows_outage,
+            is_scenario=bool(plan.sweep_session),
             is_python=plan.has_user_class,
         )
     is_live = not built.plan.driver.deterministic
@@ -108,6 +109,12 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
             checkers[short_name(name)] = built.custom_checkers[name]
         else:
             checkers.setdefault(name, import_object(REGISTRY[name])())
+    if session := plan.session:
+        from weaklink.checker.effects.checker import EffectChecker
+
+        del checkers["availability"]  # Probes take its place.
+        checkers["faults-applied"] = FaultsAppliedChecker(["step"], required=False)
+        checkers[EffectChecker.name] = EffectChecker(session, plan.recovery_time)
     return checkers
 
 

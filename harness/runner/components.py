@@ -413,6 +413,7 @@ def build_driver(plan: Plan, system: System | None) -> Driver:
         modules = [factory.partition(":")[0]] if factory else []
         if plan.has_user_class or plan.python_properties:
             modules += PYTHON_WORKLOAD_MODULES
+        modules += ["weaklink.harness.scenario.session"] * bool(plan.sweep_session)
         return ProcessSimDriver(plan, modules)
     if kind is DriverKind.SIM:
         from weaklink.harness.drivers.sim.driver import SimDriver

@@ -5,14 +5,25 @@ The rules are defined under "Lasting faults" in docs/reference/sweep.md.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec.structs import asdict
+
 from weaklink.harness.contracts.steps import StepEffect
 from weaklink.harness.plan.schema import Plan
+
+
+def _list_step_faults(plan: Plan) -> list[Mapping[str, Any]]:
+    cases = session.cases if (session := plan.session) else ()
+    planned = [fault.options for fault in plan.nemesis if fault.name == "step"]
+    return [*planned, *(asdict(fault) for case in cases for fault, _ in case.faults)]
 
 
 def has_lasting_faults(plan: Plan) -> bool:
     """Return whether a plan has a lasting effect, or an error that stays with its connection."""
     effects = [effect for effect in StepEffect if effect.is_lasting]
-    steps = [fault.options for fault in plan.nemesis if fault.name == "step"]
+    steps = _list_step_faults(plan)
     return any(it.get("effect") in effects for it in steps) or has_connection_errors(plan)
 
 
@@ -27,7 +38,7 @@ def awaits_late_recovery(plan: Plan) -> bool:
 
 def has_connection_errors(plan: Plan) -> bool:
     """Return whether a plan injects an error that stays with its connection."""
-    if not (steps := [fault.options for fault in plan.nemesis if fault.name == "step"]):
+    if not (steps := _list_step_faults(plan)):
         return False
     from weaklink.harness.protocols.decoder import ErrorScope
     from weaklink.harness.protocols.registry import DECODERS

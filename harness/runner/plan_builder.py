@@ -221,11 +221,13 @@ class PlanBuilder:
                 prop,
                 self.plan.settle,
                 is_simulated=self.plan.driver == DriverMode.SIM,
-                has_faults=bool(self.plan.nemesis),
+                has_faults=bool(self.plan.nemesis or self.plan.sweep_session),
                 has_lasting_faults=has_lasting_faults(self.plan),
             )
             for prop in ({prop.name: prop for prop in self._properties} | declared).values()
         ]
+        if (session := self.plan.session) and not session.cases:  # It has watched an idle system.
+            self._properties = [replace(prop, settle=0) for prop in self._properties]
 
     def _check_expressions(self, operations: Mapping[str, OperationTemplate]) -> None:
         written = self.plan.workload.options["operations"]

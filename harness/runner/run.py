@@ -50,6 +50,7 @@ from weaklink.harness.contracts.driver import (
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.scenarios import find_scenario_records
 from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.contracts.steps import find_step_events
 from weaklink.harness.contracts.traffic import find_undecoded_traffic
@@ -336,9 +337,10 @@ def _drive_test(
     records events.
     """
     is_external = isinstance(test.driver_config.system, ExternalSystem)
+    has_workload = is_external and not test.driver_config.session
     evidence = test.checkers.get(EVIDENCE_CHECK)
     required = evidence.required_successes() if isinstance(evidence, EvidenceChecker) else None
-    health_check = OperationHealthCheck(required) if is_external else None
+    health_check = OperationHealthCheck(required) if has_workload else None
     path = run_dir.path if run_dir else None
     with ExitStack() as stack:
         if path is None and (test.capabilities.runs_processes or _has_forbidden_patterns(test)):
@@ -525,6 +527,7 @@ def _build_run_result(
         state_coverage=find_coverage_points(history),
         steps=find_step_events(history.ops) if plan.tracks_steps else (),
         traffic=find_undecoded_traffic(history.ops if plan.tracks_steps else ()),
+        scenario_records=find_scenario_records(history.ops) if plan.sweep_session else (),
         assertion_coverage=node_reports.assertion_coverage(history),
         evidence=collect_evidence(plan, history, outcomes),
         changed_settings=(

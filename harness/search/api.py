@@ -18,7 +18,8 @@ from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.chaos import chaos_search
 from weaklink.harness.search.events import SearchEvent, run_search
 from weaklink.harness.search.fuzz import fuzz_search
-from weaklink.harness.search.sweep import SweepOptions, SweepResult, sweep_search
+from weaklink.harness.search.sweep import SweepOptions, sweep_search
+from weaklink.harness.search.sweep_result import SweepResult
 from weaklink.harness.search.sweep_selection import CaseSelection
 
 

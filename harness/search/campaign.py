@@ -52,6 +52,7 @@ from weaklink.harness.search.failures import FailedRuns, load_examples, save_fai
 from weaklink.harness.search.shrink import ShrinkResult, shrink_saved_run
 from weaklink.harness.store import campaign_stats, failure_db
 from weaklink.harness.store.run_directory import (
+    delete_run_directory,
     format_directory_name,
     recover_run_result,
     write_json,
@@ -109,6 +110,7 @@ class RunTask(Struct, frozen=True):
         known_signatures: Failures that were already seen. A recurrence is only counted.
         retried_signature: The failure of which the plan is a saved example, or "".
         is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
+        is_screening: As in `PlannedRun`.
     """
 
     plan: Plan
@@ -116,6 +118,7 @@ class RunTask(Struct, frozen=True):
     known_signatures: frozenset[str]
     retried_signature: str = ""
     is_minimal: bool = False
+    is_screening: bool = False
 
     @property
     def is_shrunk_example(self) -> bool:
@@ -314,7 +317,9 @@ class Campaign(Generic[R]):
         """Create the task for a run, and record it as in progress."""
         command = format_repro_command(run.plan, overrides)
         known = frozenset(() if run.saves_known_failure else self._failures)
-        task = RunTask(run.plan, command, known, is_minimal=run.is_minimal)
+        task = RunTask(
+            run.plan, command, known, is_minimal=run.is_minimal, is_screening=run.is_screening
+        )
         self._in_flight[command] = task
         return task
 
@@ -325,13 +330,17 @@ class Campaign(Generic[R]):
         """
         self._in_flight.pop(task.command, None)
         assessment = self._source.assess(task.plan, outcome)
+        if assessment.result is None:
+            if outcome.directory and outcome.directory.exists():
+                delete_run_directory(outcome.directory)
+            return [*assessment.events]
         outcome = assessment.result
         if task.is_shrunk_example and outcome.exit_code == EXIT_UNKNOWN:
             return []
         events = [RunFinished(task.plan, outcome), *assessment.events]
         for point in outcome.state_coverage:
             self._coverage.setdefault(point, len(self._outcomes))
-        outcome = replace(outcome, state_coverage=frozenset(), steps=())
+        outcome = replace(outcome, state_coverage=frozenset(), steps=(), scenario_records=())
         self._outcomes.append(replace(outcome, assertion_coverage={}))  # `_stats` has the totals.
         if task.retried_signature:
             self._stats.retried.setdefault(task.retried_signature, []).append(outcome.exit_code)
@@ -470,9 +479,9 @@ def _execute_task(
             RunOptions(
                 results_dir=results_dir,
                 command=task.command,
-                retention=retention,
+                retention=Retention.NONE if task.is_screening else retention,
                 known_failures=task.known_signatures,
-                replay_failure=True,
+                replay_failure=not task.plan.sweep_session,
             ),
         )
     try:

@@ -25,11 +25,13 @@ class PlannedRun(Struct, frozen=True):
         plan: The plan, including its seed.
         is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
         saves_known_failure: Whether to save the run even if its failure has been seen before.
+        is_screening: Whether another run will confirm a failure, so that this one is not saved.
     """
 
     plan: Plan
     is_minimal: bool = False
     saves_known_failure: bool = False
+    is_screening: bool = False
 
 
 RunBatch: TypeAlias = Iterable[PlannedRun]  # It is consumed lazily, and may be endless.
@@ -39,12 +41,12 @@ class RunAssessment(Struct, frozen=True):
     """What a source concludes from a run.
 
     Attributes:
-        result: The result that the campaign counts.
+        result: The result that the campaign counts, or None if the run decides nothing.
         events: The source's own events, such as one for each case that the run tried.
         settings: The values that the source chose at random for the system's settings.
     """
 
-    result: RunResult
+    result: RunResult | None
     events: Sequence[SearchEvent] = ()
     settings: RandomizedSettings = {}
 

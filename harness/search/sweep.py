@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -10,31 +11,36 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import format_duration
+from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import (
-    EXIT_ERROR,
     EXIT_FAILED,
     EXIT_OK,
     EXIT_UNKNOWN,
-    combine_exit_codes,
 )
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.steps import Step, StepEffect
+from weaklink.harness.contracts.scenarios import (
+    Repeatability,
+    RequestSummary,
+    SessionSpec,
+)
+from weaklink.harness.contracts.steps import StepEffect
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import COMPOSE, Plan, dump_plan
-from weaklink.harness.report import junit, sweep_report
+from weaklink.harness.report import junit
 from weaklink.harness.report.sweep_report import CaseReport
 from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run_options import Retention
-from weaklink.harness.search import sweep_cases, sweep_gaps
+from weaklink.harness.scenario.timing import choose_periods
+from weaklink.harness.search import request_cases, sweep_cases, sweep_gaps
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_result import CampaignResult
+from weaklink.harness.search.case_scheduler import CaseScheduler, ClusterTask
 from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
 from weaklink.harness.search.events import (
     CampaignStarted,
@@ -44,19 +50,28 @@ from weaklink.harness.search.events import (
     SearchNotice,
 )
 from weaklink.harness.search.idle_run import observe_idle_run
+from weaklink.harness.search.scenario_model import ScenarioModel
 from weaklink.harness.search.sweep_cases import SweepCase, SweepStatus
 from weaklink.harness.search.sweep_gaps import CaseCoverage, ObservedActivity, SweepCoverage
+from weaklink.harness.search.sweep_result import (
+    PAGE_FILE,
+    STATE_FILE,
+    SWEEPS_DIRECTORY,
+    CaseResult,
+    SweepResult,
+    SweepState,
+    group_findings,
+    report_case,
+    write_sweep_reports,
+)
 from weaklink.harness.search.sweep_selection import CaseSelection
 from weaklink.harness.store.run_directory import write_json
 from weaklink.harness.store.run_result import RunResult
 
-SWEEPS_DIRECTORY, STATE_FILE, PAGE_FILE = "sweeps", "sweep.json", "coverage.html"
-_STATUS_BY_EXIT_CODE = {
-    EXIT_OK: SweepStatus.PASSED,
-    EXIT_FAILED: SweepStatus.FAILED,
-    EXIT_UNKNOWN: SweepStatus.UNKNOWN,
-    EXIT_ERROR: SweepStatus.ERROR,
-}
+LIVE_JOBS = 4  # A live case mostly waits.
+MAX_SESSION_TIME = 600 * SECOND  # A live cluster starts no case after this.
+_SIMULATED_SESSION_TIME = 3600 * SECOND
+_FRESH_SURVEYS = 2  # Further surveys for the scripts that work only once in a cluster.
 _UNDECIDED_STATUSES = (SweepStatus.NOT_RUN, SweepStatus.UNKNOWN, SweepStatus.ERROR)
 
 
@@ -81,48 +96,6 @@ class SweepOptions(Struct, frozen=True):
     is_isolated: bool = False
 
 
-class CaseResult(Struct, frozen=True, omit_defaults=True):
-    """The result of a case, as sweep.json stores it.
-
-    Attributes:
-        directory: The saved run, relative to the results directory. A failure that has been seen
-            before usually has none.
-        second_faults: The cases that add a fault to the recovery from this one.
-        remedy: How to resolve an unknown verdict.
-        gaps: The gaps of its run.
-        missed_attempts: For each run that did not reach its step, the steps to the same receiver.
-        failed_case: The case if it failed, because the recording of a resumed sweep may lack it.
-    """
-
-    description: str
-    status: SweepStatus
-    signature: str = ""
-    summary: str = ""
-    reproduce: str = ""
-    directory: str = ""
-    second_faults: tuple[SweepCase, ...] = ()
-    remedy: str = ""
-    gaps: tuple[Gap, ...] = ()
-    missed_attempts: tuple[tuple[Step, ...], ...] = ()
-    failed_case: SweepCase | None = None
-
-
-class SweepState(Struct, frozen=True):
-    """The contents of sweep.json.
-
-    Attributes:
-        plan: The plan of the recording.
-        results: The results by case key.
-        exit_code: As in `SweepResult`, like `gaps` and `notes`. It is None until the sweep ends.
-    """
-
-    plan: str
-    results: dict[str, CaseResult] = {}
-    exit_code: int | None = None
-    gaps: Sequence[Gap] = ()
-    notes: Sequence[str] = ()
-
-
 class StepsRecorded(SearchEvent, frozen=True):
     """A sweep's run without faults found `step_count` steps, which give `case_count` cases."""
 
@@ -138,56 +111,6 @@ class CaseFinished(SearchEvent, frozen=True):
     total: int
 
 
-class SweepResult(Struct, frozen=True):
-    """The result of a sweep. Its truth value is `passed`.
-
-    Attributes:
-        recording: The run without faults, or None if it was interrupted.
-        cases: All cases, including those that did not run and those of a resumed sweep.
-        gaps: What the sweep should have tried, but did not. It passes only if all are accepted.
-        notes: What else the sweep did not try.
-        results_dir: The directory in which the runs are saved.
-        page: The HTML page that shows the coverage, or None if there are no cases.
-    """
-
-    recording: RunResult | None
-    cases: Sequence[CaseReport]
-    gaps: Sequence[Gap]
-    notes: Sequence[str]
-    results_dir: Path
-    page: Path | None
-
-    @property
-    def exit_code(self) -> int:
-        """The exit code of `weaklink sweep`. It is 2, for unknown, if a gap is not accepted."""
-        if self.recording is None:
-            return EXIT_UNKNOWN
-        if self.recording.exit_code != EXIT_OK:
-            return self.recording.exit_code
-        statuses = {case.status for case in self.cases}
-        codes = [code for code, status in _STATUS_BY_EXIT_CODE.items() if status in statuses]
-        codes += [EXIT_UNKNOWN for gap in self.gaps if not gap.is_accepted]
-        return combine_exit_codes(codes)
-
-    @property
-    def passed(self) -> bool:
-        """Whether the exit code is 0."""
-        return self.exit_code == EXIT_OK
-
-    @property
-    def summary(self) -> str:
-        """The coverage, each failure with the command that reproduces it, and the gaps."""
-        if (run := self.recording) and run.exit_code != EXIT_OK:
-            return f"The run without faults did not pass: {run.summary}\nReproduce: {run.reproduce}"
-        return sweep_report.format_text(self.cases, self.gaps, self.notes, self.results_dir)
-
-    def __bool__(self) -> bool:
-        return self.passed
-
-    def __repr__(self) -> str:
-        return f"<SweepResult: exit code {self.exit_code}, {pluralize(len(self.cases), 'case')}>"
-
-
 def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Search[SweepResult]:
     """Create a search that sweeps the plan `name`.
 
@@ -196,14 +119,24 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
     """
     if sweep.depth not in (1, 2):
         raise UserError(f"depth: expected 1 or 2, got {sweep.depth!r}")
-    plans = plan_loader.load_runnable_plans([name], options.overrides)
-    if len(plans) != 1:
-        raise UserError(f"{name}: expected one plan, found {len(plans)}")
-    options.executor.select_shard(())  # Report an invalid --shard before the first run.
-    source = _SweepSource(plans[0], options, sweep)
+    plan = plan_loader.load_sweep_plan(name, options.overrides, sweep.command)
+    executor = options.executor
+    executor.select_shard(())  # Report an invalid --shard before the first run.
+    if _can_run_side_by_side(plan) and not (executor.jobs or executor.dask_scheduler):
+        options = replace(options, executor=replace(executor, jobs=LIVE_JOBS))
+    source = _SweepSource(plan, options, sweep)
     if options.junit_path:  # Its tests are cases rather than runs, so the source writes it.
         junit.write_junit_xml(options.junit_path, [])
     return Campaign(source, replace(options, junit_path=None)).run()
+
+
+def _can_run_side_by_side(plan: Plan) -> bool:
+    is_local = plan.hosts == "local" and "base_port" not in plan.driver_options
+    return is_local and _has_scenario(plan) and not plan.driver.deterministic
+
+
+def _has_scenario(plan: Plan) -> bool:
+    return plan.has_command or plan.has_custom_operations
 
 
 class _SweepSource(CaseSource[SweepResult]):
@@ -223,7 +156,12 @@ class _SweepSource(CaseSource[SweepResult]):
         self._long_recording = make_recording(keeps_time_limit=True)
         has_time_limit = overrides.time_limit is not None or "time_limit" in assigned
         self._recording = self._long_recording if has_time_limit else make_recording()
-        build.build_plan(self._recording)  # Report now if steps cannot be observed.
+        built = build.build_plan(self._recording)  # Report now if steps cannot be observed.
+        self._periods = choose_periods(
+            plan, built.properties, is_simulated=plan.driver.deterministic
+        )
+        self._has_properties = bool(built.properties)
+        self._deadline = time.monotonic() + options.max_time / SECOND
         self.plans = [self._recording]
         # The saved plans already contain the other overrides.
         self.overrides = PlanOverrides(seed=plan.seed, results_dir=overrides.results_dir)
@@ -231,7 +169,7 @@ class _SweepSource(CaseSource[SweepResult]):
         self._targets = sweep_cases.find_sweep_targets(
             system,
             is_simulated=plan.driver.deterministic,
-            has_custom_operations=plan.has_custom_operations,
+            has_custom_operations=_has_scenario(plan),
         )
         self._results_dir = overrides.results_dir
         shard = f"-{executor.shard.replace('/', '-of-')}" if executor.shard else ""
@@ -244,11 +182,15 @@ class _SweepSource(CaseSource[SweepResult]):
         self._earlier_plans = {*self._directory.glob("*.yaml")}
         self._recorded: RunResult | None = None
         self._cases: dict[str, SweepCase] = {}
-        self._has_other_shards = self._is_stopped = False
-        self._deselected_count, self._unmatched = 0, list[str]()
+        self._has_other_shards = self._has_load_checks = False
+        self._deselected, self._unmatched = set[SweepCase](), list[str]()
         self._idle = ObservedActivity()
         self._junit_path = options.junit_path
-        self._runs: dict[str, RunResult] = {}  # The latest run of each case, by its description.
+        self._surveys: list[RunResult] = []
+        self._model = ScenarioModel([])
+        self._scheduler: CaseScheduler | None = None
+        self._running: dict[str, ClusterTask] = {}  # By the stem of the plan's file.
+        self._started_count = 0
 
     def _load_state(self) -> None:
         path = self._directory / STATE_FILE
@@ -264,31 +206,19 @@ class _SweepSource(CaseSource[SweepResult]):
 
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         yield CampaignStarted(f"sweep of {self._plan_name}", self._recording.seed)
-        yield [self._prepare_run(self._recording, "no-faults")]
+        yield from self._run_without_faults()
         assert self._recorded is not None  # The first run starts even if the time is up.
-        if self._recorded.exit_code == EXIT_UNKNOWN and self._recording != self._long_recording:
-            self._recording = self._long_recording
-            limit = format_duration(self._recording.time_limit)
-            yield SearchNotice(f"the short recording has no verdict: recording for {limit}")
-            yield [self._prepare_run(self._recording, "no-faults")]
         if self._recorded.exit_code != EXIT_OK:
             return
-        list_cases = partial(
-            sweep_cases.list_cases,
-            self._recorded.steps,
-            self._targets,
-            self._recording.time_limit,
-            self._options.depth,
-        )
-        cases = list_cases(self._options.selection.includes)
-        parts = self._options.selection.split_by_value()
-        self._unmatched = [option for option, part in parts if not list_cases(part.includes)]
-        self._deselected_count = len({*list_cases()} - {*cases})
+        selection = self._options.selection
+        cases = self._list_cases(selection)
+        parts = selection.split_by_value()
+        self._unmatched = [option for option, part in parts if not self._list_cases(part)]
+        self._deselected = {*self._list_cases(CaseSelection())} - {*cases}
         self._has_other_shards = not all(map(self._is_in_shard, cases))
         self._add_cases(it.failed_case for it in self._state.results.values() if it.failed_case)
         cases = self._add_cases(filter(self._is_in_shard, cases))
-        steps = {(it.step, it.site) for it in self._recorded.steps}
-        yield StepsRecorded(len(steps), len(cases))
+        yield StepsRecorded(len({(it.step, it.site) for it in self._recorded.steps}), len(cases))
         if self._options.list_only:
             return
         yield from self._generate_case_batches(cases)
@@ -297,33 +227,111 @@ class _SweepSource(CaseSource[SweepResult]):
             duration = self._recorded.traffic.duration
             self._idle = observe_idle_run(self._recording, duration, self._executor)
 
+    def _run_without_faults(self) -> Iterator[RunBatch | SearchEvent]:
+        """Record the steps under the whole workload, and survey the single requests."""
+        plan = self._recording
+        runs = [] if plan.has_command else [self._prepare_run(plan, "no-faults")]
+        yield [*runs, self._prepare_survey(SessionSpec(), 0)] if _has_scenario(plan) else runs
+        assert self._recorded is not None
+        if self._recorded.exit_code == EXIT_UNKNOWN and runs and plan != self._long_recording:
+            self._recording = self._long_recording
+            limit = format_duration(self._recording.time_limit)
+            yield SearchNotice(f"the short recording has no verdict: recording for {limit}")
+            yield [self._prepare_run(self._recording, "no-faults")]
+        scripts = self._model.scripts.items()
+        if once := {name: mode for name, mode in scripts if mode is Repeatability.NEVER}:
+            yield SearchNotice("the scenario works only once, so each case needs a new cluster")
+            spec = SessionSpec(once, window=self._model.window)
+            yield [self._prepare_survey(spec, index + 1) for index in range(_FRESH_SURVEYS)]
+
+    def _prepare_survey(self, spec: SessionSpec, index: int) -> PlannedRun:
+        # With other seeds than the cases, a process's random ID does not look like a constant.
+        plan = replace(self._make_session_plan(spec), seed=self._recording.seed + 1 + index)
+        return self._prepare_run(plan, f"survey-{index + 1}")
+
+    def _make_session_plan(self, spec: SessionSpec) -> Plan:
+        plan, limit = self._recording, MAX_SESSION_TIME
+        if plan.driver.deterministic:
+            limit = _SIMULATED_SESSION_TIME
+        elif spec.cases[1:]:
+            limit = min(limit, max(1, round(self._deadline - time.monotonic())) * SECOND)
+        title = (
+            spec.cases[0].description if spec.is_isolated else pluralize(len(spec.cases), "case")
+        )
+        return replace(
+            plan,
+            title=title if spec.cases else plan.title,
+            time_limit=limit,
+            sweep_session=msgspec.json.encode(spec).decode(),
+        )
+
+    def _list_cases(self, selection: CaseSelection) -> list[SweepCase]:
+        assert self._recorded is not None
+        depth, steps = self._options.depth, self._recorded.steps
+        cases = request_cases.list_request_cases(self._model, self._targets, selection.includes)
+        if self._has_load_checks:
+            limit = self._recording.time_limit
+            loaded = sweep_cases.list_cases(steps, self._targets, limit, depth, selection.includes)
+            if depth == 1 and self._model.targets:
+                loaded = request_cases.select_load_cases(loaded, steps, self._model, limit)
+            cases += loaded
+        return sorted(cases, key=lambda it: it.cost)
+
     def _generate_case_batches(self, cases: Sequence[SweepCase]) -> Iterator[RunBatch]:
+        assert self._recorded is not None
+        self._scheduler = CaseScheduler(
+            self._model,
+            self._periods,
+            self._targets,
+            self._recorded.steps,
+            jobs=self._executor.parallelism(self.plans) or LIVE_JOBS,
+            is_simulated=self._recording.driver.deterministic,
+            is_isolated=self._options.is_isolated,
+            needs_all_scripts=self._has_properties,
+        )
         if self._options.depth == 1:
-            yield from self._attempt_cases(cases)
+            yield from self._run_cases(cases)
             return
         early = [case for case in cases if case.cost < sweep_cases.SECOND_FAULT_COST]
-        yield from self._attempt_cases(early)
-        results = filter(None, (self._state.results.get(case.key) for case in early))
+        yield from self._run_cases(early)
         seconds: dict[str, SweepCase] = {}
-        for case in (case for result in results for case in result.second_faults):
+        for case in (case for it in early for case in self._get_result(it).second_faults):
             seconds.setdefault(str(case.faults[-1]), case)  # Once for each step of a recovery.
-        yield from self._attempt_cases([*self._add_cases(seconds.values()), *cases[len(early) :]])
+        yield from self._run_cases([*self._add_cases(seconds.values()), *cases[len(early) :]])
 
-    def _attempt_cases(self, cases: Sequence[SweepCase]) -> Iterator[RunBatch]:
-        """Yield a batch of cases, and then a longer second attempt at each write that it missed."""
-        yield self._make_batch(cases)
-        if missed := [*filter(self._needs_second_attempt, cases)]:
-            yield (self._prepare_second_attempt(it) for it in missed if not self._is_stopped)
+    def _run_cases(self, cases: Sequence[SweepCase]) -> Iterator[RunBatch]:
+        """Yield batches until the scheduler has no more work, or the campaign starts none."""
+        assert self._scheduler is not None
+        self._scheduler.add(
+            [it for it in cases if self._get_result(it).status in _UNDECIDED_STATUSES]
+        )
+        started = -1
+        while started < self._started_count:
+            started = self._started_count
+            yield iter(self._prepare_next_run, None)
 
-    def _needs_second_attempt(self, case: SweepCase) -> bool:
-        assert self._recorded is not None
-        has_missed_once = len(self._get_result(case).missed_attempts) == 1
-        return has_missed_once and sweep_gaps.is_recorded_write(case, self._recorded.steps)
+    def _prepare_next_run(self) -> PlannedRun | None:
+        assert self._scheduler is not None
+        if self._is_stopped or not (task := self._scheduler.take_task()):
+            return None
+        self._started_count += 1
+        if task.session:
+            plan = self._make_session_plan(task.session)
+        else:
+            plan = sweep_cases.make_case_plan(self._recording, task.cases[0])
+            extension = self._recording.time_limit * task.is_second_attempt
+            plan = replace(plan, time_limit=plan.time_limit + extension)
+        stem = task.cases[0].key if task.is_decisive else f"cluster-{self._started_count}"
+        self._running[stem] = task
+        # A request that is only held is the best explanation of a failure.
+        only_holds = [it.options["effect"] for it in plan.nemesis] == [StepEffect.HOLD]
+        is_example = only_holds or bool(task.session and not self._options.is_isolated)
+        run = self._prepare_run(plan, stem)
+        return replace(run, saves_known_failure=is_example, is_screening=not task.is_decisive)
 
-    def _prepare_second_attempt(self, case: SweepCase) -> PlannedRun:
-        plan = sweep_cases.make_case_plan(self._recording, case)
-        time_limit = plan.time_limit + self._recording.time_limit
-        return self._prepare_run(replace(plan, time_limit=time_limit), case.key)
+    @property
+    def _is_stopped(self) -> bool:
+        return self._options.fail_fast and bool(self._scheduler and self._scheduler.has_finding)
 
     def _get_result(self, case: SweepCase) -> CaseResult:
         return self._state.results.get(case.key, CaseResult("", SweepStatus.NOT_RUN))
@@ -338,82 +346,61 @@ class _SweepSource(CaseSource[SweepResult]):
         self._cases |= added
         return [*added.values()]
 
-    def _make_batch(self, cases: Sequence[SweepCase]) -> RunBatch:
-        for case in cases:
-            if self._get_result(case).status in _UNDECIDED_STATUSES and not self._is_stopped:
-                yield self._prepare_run(sweep_cases.make_case_plan(self._recording, case), case.key)
-
     def _prepare_run(self, plan: Plan, stem: str) -> PlannedRun:
         """Write a plan to the sweep's directory, so that `weaklink run` reproduces its run."""
         path = self._directory / f"{stem}.yaml"
         ensure_inside(self._results_dir, path)
         self._directory.mkdir(parents=True, exist_ok=True)
         path.write_text(f"# {plan.title}\n{dump_plan(plan, compact=True)}")
-        # A request that is only held is the best explanation of a failure.
-        only_holds = [it.options["effect"] for it in plan.nemesis] == [StepEffect.HOLD]
-        return PlannedRun(replace(plan, path=path), is_minimal=True, saves_known_failure=only_holds)
+        return PlannedRun(replace(plan, path=path), is_minimal=True)
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
-        if plan.nemesis:
-            return RunAssessment(result, [self._record_case(plan, result)])
+        assert plan.path is not None
+        if task := self._running.pop(plan.path.stem, None):
+            return self._assess_cases(task, plan.path, result)
+        if plan.sweep_session:
+            return self._assess_survey(plan, result)
+        is_unchecked = any(
+            it.has_code(FindingCode.NOTHING_CHECKED) for it in result.results.values()
+        )
+        self._has_load_checks = not (is_unchecked and _has_scenario(plan))
+        if not self._has_load_checks and result.exit_code == EXIT_UNKNOWN:
+            self._recorded = replace(
+                result, exit_code=EXIT_OK, results={}, summary="", signature=""
+            )
+            return RunAssessment(None)
         self._recorded = result
         is_last = plan.time_limit == self._long_recording.time_limit
         if result.exit_code == EXIT_UNKNOWN and is_last:  # The campaign reports other failures.
             return RunAssessment(result, [FailureFound(plan, result)])
         return RunAssessment(result)
 
-    def _record_case(self, plan: Plan, outcome: RunResult) -> CaseFinished:
-        assert plan.path is not None and self._recorded is not None
-        case, status = self._cases[plan.path.stem], _classify(outcome)
-        self._is_stopped |= self._options.fail_fast and status is SweepStatus.FAILED
-        result = CaseResult(str(case), status, gaps=outcome.gaps)
-        if status is SweepStatus.NOT_REACHED:
-            receiver = case.faults[0].fault.step.receiver
-            steps = sorted({it.step for it in outcome.steps if it.step.receiver == receiver})
-            attempts = (*self._get_result(case).missed_attempts, tuple(steps))
-            result = CaseResult(str(case), status, missed_attempts=attempts)
-        else:
-            self._runs[str(case)] = replace(outcome, steps=())
-        if status is SweepStatus.PASSED:
-            if plan.path not in self._earlier_plans:
-                plan.path.unlink(missing_ok=True)
-            if len(case.faults) == 1:
-                seconds = sweep_cases.list_second_faults(
-                    case, outcome.steps, self._recorded.steps, self._targets
-                )
-                result = replace(result, second_faults=tuple(seconds))
-        else:
-            saved = outcome.directory
-            result = replace(
-                result,
-                signature=outcome.signature,
-                summary=outcome.summary,
-                reproduce=outcome.reproduce,
-                directory=f"{saved.parent.name}/{saved.name}" if saved else "",
-                remedy=outcome.remedy,
-                failed_case=case if status is SweepStatus.FAILED else None,
+    def _assess_survey(self, plan: Plan, result: RunResult) -> RunAssessment:
+        self._surveys.append(result)
+        self._model = ScenarioModel(self._surveys)
+        if not plan.has_command:
+            return RunAssessment(
+                None if result.exit_code in (EXIT_FAILED, EXIT_UNKNOWN) else result
             )
-        self._state.results[case.key] = result
-        write_json(self._directory / STATE_FILE, self._state)
-        done = len(self._cases.keys() & self._state.results.keys())
-        return CaseFinished(self._report_case(case), done, len(self._cases))
-
-    def _report_case(self, case: SweepCase) -> CaseReport:
-        result = self._get_result(case)
-        last = case.faults[-1]
-        return CaseReport(
-            str(case),
-            last.fault,
-            last.site,
-            last.time,
-            len(case.faults) > 1,
-            result.status.value,
-            result.signature,
-            result.summary,
-            result.reproduce,
-            result.directory,
-            result.remedy,
+        self._model.require_working_command()
+        if not self._recorded or self._recorded.exit_code == EXIT_OK:
+            self._recorded = result
+        return RunAssessment(
+            result, [FailureFound(plan, result)] * (result.exit_code == EXIT_UNKNOWN)
         )
+
+    def _assess_cases(self, task: ClusterTask, path: Path, run: RunResult) -> RunAssessment:
+        assert self._scheduler is not None
+        decided, events = self._scheduler.finish_task(task, run), []
+        for case, result in decided.items():
+            self._state.results[case.key] = result
+            done = len(self._cases.keys() & self._state.results.keys())
+            events.append(CaseFinished(report_case(case, result), done, len(self._cases)))
+        write_json(self._directory / STATE_FILE, self._state)
+        if run.exit_code == EXIT_OK and path not in self._earlier_plans:
+            path.unlink(missing_ok=True)
+        is_final = run.exit_code == EXIT_OK or (task.is_decisive and task.cases[0] in decided)
+        return RunAssessment(run if is_final else None, events)
 
     def _get_coverage(self) -> SweepCoverage:
         assert self._recorded is not None
@@ -427,11 +414,15 @@ class _SweepSource(CaseSource[SweepResult]):
                 for case, it in results.items()
             ],
             has_other_shards=self._has_other_shards,
-            has_deselected_cases=bool(self._deselected_count),
+            has_deselected_cases=bool(self._deselected),
             unmatched_options=self._unmatched,
             is_stopped=self._is_stopped,
             client_count=self._recording.concurrency,
             has_containers=self._recording.system.name == COMPOSE,
+            scenario_gaps=self._model.find_gaps(
+                self._options.selection.requests,
+                has_checks=self._has_load_checks or self._has_properties,
+            ),
         )
 
     def list_gaps(self) -> Sequence[Gap]:
@@ -443,47 +434,46 @@ class _SweepSource(CaseSource[SweepResult]):
         notes = [
             f"{name} is not crashed: {why}" for name, why in self._targets.spared.items() if why
         ]
-        if self._deselected_count:
-            notes.insert(0, f"the selection leaves out {pluralize(self._deselected_count, 'case')}")
-        if self._options.depth == 1:
+        if self._deselected:
+            notes.insert(0, f"the selection leaves out {pluralize(len(self._deselected), 'case')}")
+        if not self._has_load_checks:
+            notes.append("races were not tried: they need a workload, properties and --depth 2")
+        elif self._options.depth == 1:
             notes.append("races and second faults were not tried: add --depth 2")
         coverage = self._get_coverage()
         notes += sweep_cases.describe_unrepeated_writes(coverage.recording.steps, self._targets)
         notes += sweep_cases.describe_sampling(coverage.recording.steps)
+        notes += self._model.list_notes()
+        notes += self._scheduler.list_notes() if self._scheduler else []
         return notes + sweep_gaps.describe_housekeeping(coverage)
+
+    def _summarize_requests(self) -> list[RequestSummary]:
+        untried = [
+            it for it in self._cases.values() if self._get_result(it).status in _UNDECIDED_STATUSES
+        ]
+        incomplete = {it.request.label for it in (*untried, *self._deselected) if it.request}
+        return [
+            replace(it, is_complete=not (self._has_other_shards or it.label in incomplete))
+            for it in self._model.summarize_requests()
+        ]
 
     def finish(self, campaign: CampaignResult) -> SweepResult:
         """Write the coverage page, sweep.json and the JUnit file, and return the result."""
         if self._recorded is None:
             return SweepResult(None, [], [], [], self._results_dir, None)
-        reports, gaps = [*map(self._report_case, self._cases.values())], self.list_gaps()
+        results = {case: self._get_result(case) for case in self._cases.values()}
+        result = SweepResult(
+            self._recorded,
+            [report_case(*it) for it in results.items()],
+            self.list_gaps(),
+            self._list_notes() if results else [],
+            self._results_dir,
+            None,
+            group_findings(results, {name: it[-1] for name, it in self._model.samples.items()}),
+            self._summarize_requests(),
+        )
         if self._options.list_only:
-            gaps = sweep_gaps.find_sweep_gaps(self._get_coverage(), ())
-            return SweepResult(
-                self._recorded, reports, gaps, self._list_notes(), self._results_dir, None
-            )
-        notes, page = [], None
-        if reports:
-            notes, page = self._list_notes(), self._directory / PAGE_FILE
-            page.write_text(
-                sweep_report.render_page(self._plan_name, reports, gaps, notes, self._results_dir)
-            )
-        result = SweepResult(self._recorded, reports, gaps, notes, self._results_dir, page)
-        state = replace(self._state, exit_code=result.exit_code, gaps=gaps, notes=notes)
-        write_json(self._directory / STATE_FILE, state)
-        if self._junit_path:
-            others = [it for it in reports if it.description not in self._runs]
-            junit.write_junit_xml(
-                self._junit_path,
-                [self._recorded, *self._runs.values()],
-                extra_tests=sweep_report.list_junit_tests(others, gaps),
-            )
-        return result
-
-
-def _classify(outcome: RunResult) -> SweepStatus:
-    applied = outcome.results.get("faults-applied")
-    codes = {finding.code for finding in applied.findings} if applied else set()
-    if outcome.exit_code == EXIT_UNKNOWN and FindingCode.FAULT_NOT_SCHEDULED in codes:
-        return SweepStatus.NOT_REACHED
-    return _STATUS_BY_EXIT_CODE.get(outcome.exit_code, SweepStatus.ERROR)
+            return replace(result, gaps=sweep_gaps.find_sweep_gaps(self._get_coverage(), ()))
+        return write_sweep_reports(
+            self._plan_name, result, self._state, self._directory, self._junit_path
+        )

@@ -20,6 +20,7 @@ from msgspec.structs import asdict, replace
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.contracts.scenarios import RequestId
 from weaklink.harness.contracts.steps import (
     DELIVERY_PREFIX,
     DISK,
@@ -53,13 +54,13 @@ DEFAULT_DURATION = SECOND
 QUIET_PERIOD = 15 * SECOND  # A step that recurs this long after the workload is background work.
 
 # The sum of these costs orders the faults. Second faults come before SECOND_FAULT_COST.
-_KIND_COSTS = {
+KIND_COSTS = {
     StepKind.WRITE: 0,
     StepKind.UNCOMMITTED_WRITE: 4,
     StepKind.READ: 4,
     StepKind.SETUP: 12,
 }
-_EFFECT_COSTS = {
+EFFECT_COSTS = {
     StepEffect.POWER_LOSS: 1,
     StepEffect.LOSE_REPLY: 1,
     StepEffect.REPEAT_CONCURRENTLY: 1,
@@ -76,16 +77,16 @@ _EFFECT_COSTS = {
     StepEffect.OUTAGE: 3,
     StepEffect.SILENCE: 4,
 }
-_BACKGROUND_COST, _SINGLE_OCCURRENCE_COST, SECOND_FAULT_COST = 8, 3, 6
+BACKGROUND_COST, _SINGLE_OCCURRENCE_COST, SECOND_FAULT_COST = 8, 3, 6
 _REPETITION_COST, _ORDINALS = 2, {2: "second", 3: "third"}
 MIN_LABELS_WITH_IDS = 4
 # A worker that misses the loss of the connection on which it waits stops for good.
-_DISCONNECTIONS, _WAITING_COST = (StepEffect.OUTAGE, StepEffect.SILENCE), 1
+DISCONNECTIONS, WAITING_COST = (StepEffect.OUTAGE, StepEffect.SILENCE), 1
 _SECOND_EFFECTS = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY)
 # At a database or broker, these are tried once for each kind of step.
-_CONNECTION_EFFECTS = (StepEffect.FRAGMENT_REPLY, StepEffect.PERSISTENT_ERROR, *_DISCONNECTIONS)
+_CONNECTION_EFFECTS = (StepEffect.FRAGMENT_REPLY, StepEffect.PERSISTENT_ERROR, *DISCONNECTIONS)
 _PUT_OR_DELETE = ("PUT ", "DELETE ")
-_DATASTORES = {decoder.name for decoder in DECODERS if decoder.is_datastore}
+DATASTORES = {decoder.name for decoder in DECODERS if decoder.is_datastore}
 _ERROR_SCOPES = {decoder.name: decoder.errors for decoder in DECODERS}
 
 
@@ -122,6 +123,7 @@ class SweepStatus(StrEnum):
 
     PASSED = "passed"
     FAILED = "failed"
+    DIFFERENT = "different"
     UNKNOWN = "unknown"
     ERROR = "error"
     NOT_REACHED = "not reached"
@@ -129,19 +131,27 @@ class SweepStatus(StrEnum):
 
 
 class SweepCase(Struct, frozen=True):
-    """One run of a sweep: a fault, or a fault and a second one during the recovery.
+    """A fault, or a fault and a second one during the recovery.
 
     Attributes:
         cost: Cases with lower costs run first.
         awaits_retries: Whether a simulation watches for late retries, even if all properties hold.
+        request: The request that gets the fault, or None if the whole workload runs meanwhile.
+        title: The request's label, and what tells it from others with that label.
+        is_required: Whether the request writes here every time, so that a miss is a gap.
+        step_timeout: As in `CaseSpec`.
     """
 
     faults: tuple[PlacedFault, ...]
     cost: int
     awaits_retries: bool = True
+    request: RequestId | None = None
+    title: str = ""
+    is_required: bool = False
+    step_timeout: Nanos = 0
 
     def __str__(self) -> str:
-        return ", then ".join(map(str, self.faults))
+        return f"{self.title}: " * bool(self.title) + ", then ".join(map(str, self.faults))
 
     @property
     def key(self) -> str:
@@ -242,26 +252,24 @@ def list_cases(
 ) -> list[SweepCase]:
     """Return a case for each selected fault at each step, in the order in which to run them."""
     cases: list[tuple[SweepCase, Hashable]] = []
-    pools = _find_connection_pools(events)
-    waiting = {
-        it.step for it in events if it.is_waiting or it.step.request.startswith(DELIVERY_PREFIX)
-    }
+    pools = find_connection_pools(events)
+    waiting = find_waiting_steps(events)
     for event, cost in _select_events(events, time_limit):
-        for placed in _place_faults(event, _list_effects(event, targets, depth), targets):
+        for placed in place_faults(event, list_effects(event, targets, depth), targets):
             effect = placed.fault.effect
             # A crash inside a transaction is like one before its COMMIT, but a race is not.
             is_race = effect is StepEffect.HOLD and event.kind is StepKind.UNCOMMITTED_WRITE
-            discount = _KIND_COSTS[event.kind] if is_race else 0
-            case_cost = cost - discount + _EFFECT_COSTS.get(effect, 0)
-            key = _get_equivalence_key(event, placed)
-            if effect in _DISCONNECTIONS and event.step in waiting:
-                step, case_cost = event.step, _WAITING_COST
-                if event.protocol in _DATASTORES:
+            discount = KIND_COSTS[event.kind] if is_race else 0
+            case_cost = cost - discount + EFFECT_COSTS.get(effect, 0)
+            key = get_equivalence_key(event, placed)
+            if effect in DISCONNECTIONS and event.step in waiting:
+                step, case_cost = event.step, WAITING_COST
+                if event.protocol in DATASTORES:
                     key = step.sender, step.receiver, step.request.partition(" ")[0], effect
             if effect is not StepEffect.OUTAGE:  # That one hits all pools at once.
                 key = key, pools.get(event.connection)
             timed = _postpone_until_warm(placed, event, events, time_limit)
-            case = SweepCase((timed,), case_cost, _awaits_retries(event, effect))
+            case = SweepCase((timed,), case_cost, awaits_retries(event, effect))
             cases.append((case, key))
     distinct: dict[Hashable, SweepCase] = {}
     for case, key in sorted(cases, key=lambda it: (it[0].cost, it[0].faults[0].time)):
@@ -270,7 +278,14 @@ def list_cases(
     return [*distinct.values()]
 
 
-def _find_connection_pools(events: Sequence[StepEvent]) -> dict[int, Hashable]:
+def find_waiting_steps(events: Iterable[StepEvent]) -> set[Step]:
+    """Return the steps at which a service waits for work."""
+    return {
+        it.step for it in events if it.is_waiting or it.step.request.startswith(DELIVERY_PREFIX)
+    }
+
+
+def find_connection_pools(events: Sequence[StepEvent]) -> dict[int, Hashable]:
     """Group the connections on which the same steps occur. Each group may have its own settings."""
     from networkx.utils import UnionFind
 
@@ -308,10 +323,10 @@ def _postpone_until_warm(
     return PlacedFault(replace(fault, occurrence=last.occurrence), placed.site, last.time)
 
 
-def _get_equivalence_key(event: StepEvent, placed: PlacedFault) -> Hashable:
+def get_equivalence_key(event: StepEvent, placed: PlacedFault) -> Hashable:
     """Return a value that is equal for the faults of which only one is tried."""
     fault, step = placed.fault, event.step
-    if event.protocol not in _DATASTORES:  # Timeouts and retries are usually set for each call.
+    if event.protocol not in DATASTORES:  # Timeouts and retries are usually set for each call.
         is_sampled = fault.effect is StepEffect.FRAGMENT_REPLY
     elif fault.effect is StepEffect.ERROR:
         is_sampled = _ERROR_SCOPES[event.protocol][fault.error] is ErrorScope.CONNECTION
@@ -322,7 +337,7 @@ def _get_equivalence_key(event: StepEvent, placed: PlacedFault) -> Hashable:
     return placed
 
 
-def _awaits_retries(event: StepEvent, effect: StepEffect) -> bool:
+def awaits_retries(event: StepEvent, effect: StepEffect) -> bool:
     """Return whether a case needs the long watch for a repeated write.
 
     Clients do not retry after the workload. A failed read can make a service repeat a whole job, so
@@ -354,7 +369,7 @@ def _select_events(
             continue
         firsts = [it for it in group if it.repetition == 1] or group
         is_background = group[-1].time > time_limit + QUIET_PERIOD
-        cost = _KIND_COSTS[group[0].kind] + _BACKGROUND_COST * is_background
+        cost = KIND_COSTS[group[0].kind] + BACKGROUND_COST * is_background
         is_repeatable = any(it.is_repeatable for it in group)  # Operations can share a label.
         yield replace(select(firsts), is_repeatable=is_repeatable), cost
         if group[0].kind is StepKind.SETUP or is_background:
@@ -370,8 +385,8 @@ def _select_events(
         # Many labels that each occur once probably contain an ID. A few are initialization.
         has_ids = len(similar) >= MIN_LABELS_WITH_IDS
         for index, event in enumerate(similar):
-            extra = _BACKGROUND_COST * (index != 1) if has_ids else _SINGLE_OCCURRENCE_COST
-            yield event, _KIND_COSTS[event.kind] + extra
+            extra = BACKGROUND_COST * (index != 1) if has_ids else _SINGLE_OCCURRENCE_COST
+            yield event, KIND_COSTS[event.kind] + extra
 
 
 def list_second_faults(
@@ -389,13 +404,14 @@ def list_second_faults(
     seconds: list[PlacedFault] = []
     for key, (event, *_) in _group_events(events).items():
         if key not in known and event.kind is StepKind.WRITE and event.time > first.time:
-            effects = [it for it in _list_effects(event, targets, 1) if it in _SECOND_EFFECTS]
-            seconds += _place_faults(event, effects, targets)
+            effects = [it for it in list_effects(event, targets, 1) if it in _SECOND_EFFECTS]
+            seconds += place_faults(event, effects, targets)
     again = replace(first.fault, occurrence=first.fault.occurrence + 1)
     is_promising = again.effect in (*_SECOND_EFFECTS, StepEffect.ERROR) and case.cost <= 2
     if is_promising and all(second.fault != again for second in seconds):
         seconds.insert(0, PlacedFault(again, "", first.time + 3 * first.duration))
-    return [SweepCase((first, second), SECOND_FAULT_COST) for second in seconds]
+    common = replace(case, cost=SECOND_FAULT_COST, awaits_retries=True, is_required=False)
+    return [replace(common, faults=(first, second)) for second in seconds]
 
 
 def _group_events(events: Iterable[StepEvent]) -> dict[tuple[Step, str, bool], list[StepEvent]]:
@@ -406,7 +422,7 @@ def _group_events(events: Iterable[StepEvent]) -> dict[tuple[Step, str, bool], l
     return groups
 
 
-def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[StepEffect]:
+def list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[StepEffect]:
     """Return the effects that make sense for a kind of step."""
     if event.kind is not StepKind.WRITE and event.repetition > 1:
         # A crash leaves the same state as at the first call. After an error, a program continues.
@@ -419,7 +435,7 @@ def _list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[S
     if event.kind is not StepKind.SETUP:
         effects += [StepEffect.TERMINATE] + [StepEffect.CRASH_PROCESS] * event.is_from_child
     is_from_client = event.step.sender == CLIENTS
-    is_trusted = event.protocol in _DATASTORES  # To keep what it has acknowledged.
+    is_trusted = event.protocol in DATASTORES  # To keep what it has acknowledged.
     if event.kind is StepKind.WRITE and (is_from_client or not is_trusted):
         effects += [StepEffect.CRASH_AFTER_REPLY] + [StepEffect.POWER_LOSS] * targets.has_disks
     if _should_repeat(event, targets):
@@ -446,7 +462,7 @@ def describe_sampling(events: Sequence[StepEvent]) -> list[str]:
     note = (
         "lasting faults of databases and brokers hit one step of each kind: `--step` picks others"
     )
-    return [note] * any(it.protocol in _DATASTORES and it.step.sender != CLIENTS for it in events)
+    return [note] * any(it.protocol in DATASTORES and it.step.sender != CLIENTS for it in events)
 
 
 def describe_unrepeated_writes(events: Sequence[StepEvent], targets: SweepTargets) -> list[str]:
@@ -466,7 +482,7 @@ def describe_unrepeated_writes(events: Sequence[StepEvent], targets: SweepTarget
     ]
 
 
-def _place_faults(
+def place_faults(
     event: StepEvent, effects: Collection[StepEffect], targets: SweepTargets
 ) -> Iterator[PlacedFault]:
     """Yield the faults that start at `event`, except for crashes of spared services."""

@@ -88,6 +88,7 @@ class SweepCoverage(Struct, frozen=True, kw_only=True):
         is_stopped: Whether the user had the sweep stop at a failure.
         client_count: The plan's `concurrency`.
         has_containers: Whether the services are containers.
+        scenario_gaps: The gaps in the comparison of effects.
     """
 
     recording: ObservedActivity
@@ -100,6 +101,7 @@ class SweepCoverage(Struct, frozen=True, kw_only=True):
     is_stopped: bool = False
     client_count: int
     has_containers: bool = False
+    scenario_gaps: Sequence[Gap] = ()
 
 
 def find_sweep_gaps(coverage: SweepCoverage, accepted: Collection[GapCode]) -> tuple[Gap, ...]:
@@ -112,6 +114,7 @@ def find_sweep_gaps(coverage: SweepCoverage, accepted: Collection[GapCode]) -> t
     ]
     if not coverage.recording.traffic.is_complete:
         gaps.append(_UNOBSERVED_TRAFFIC)
+    gaps += coverage.scenario_gaps
     unfailed = (it for it in coverage.cases if it.status is not SweepStatus.FAILED)
     of_runs = [*coverage.recording_gaps, *(gap for it in unfailed for gap in it.gaps)]
     return mark_accepted([*gaps, *{gap.code: gap for gap in of_runs}.values()], accepted)
@@ -177,7 +180,10 @@ def _find_missed_writes(coverage: SweepCoverage) -> list[Step]:
     missed: dict[Step, None] = {}
     for entry in coverage.cases:
         fault = entry.case.faults[0].fault
-        if (
+        if entry.case.request:
+            if entry.status is SweepStatus.NOT_REACHED and entry.case.is_required:
+                missed[fault.step] = None
+        elif (
             entry.status is SweepStatus.NOT_REACHED
             and is_recorded_write(entry.case, coverage.recording.steps)
             and (fault.step, fault.is_at_reply) not in housekeeping

@@ -51,12 +51,13 @@ class CaseSelection(Struct, frozen=True):
         return (
             (not self.services or step.sender in self.services or step.receiver in self.services)
             and (not self.steps or any(it.lower() in text for it in self.steps))
+            and (not self.requests or any(it.lower() in case.title.lower() for it in self.requests))
             and all(map(self._includes_effect, case.faults))
         )
 
     def split_by_value(self) -> Iterator[tuple[str, CaseSelection]]:
         """Yield each value as a command-line option, with the selection narrowed to it."""
-        for name in ("services", "steps", "effects"):
+        for name in ("services", "steps", "effects", "requests"):
             for value in getattr(self, name):
                 yield f"--{name[:-1]} {shlex.quote(value)}", replace(self, **{name: [value]})
 

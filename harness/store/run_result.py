@@ -26,6 +26,7 @@ from weaklink.harness.contracts.checker import (
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding, FindingCode, list_remedies
 from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.contracts.scenarios import ScenarioRecord
 from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.contracts.traffic import UndecodedTraffic
@@ -130,6 +131,7 @@ class RunResult(Struct, frozen=True):
         state_coverage: The combinations of cluster state and fault that the run reached.
         steps: The steps that the history records, if the plan tracks them.
         traffic: The traffic that was not decoded into steps, if the plan only records them.
+        scenario_records: What the run observed for a sweep.
         assertion_coverage: The coverage of each of the nodes' assertions.
         evidence: What the verdicts rest on, and which checks were disabled.
         replay: Whether a simulated failure reproduced, or None if the run was not replayed.
@@ -161,6 +163,7 @@ class RunResult(Struct, frozen=True):
     steps: tuple[StepEvent, ...] = ()
     remedy: str = ""
     traffic: UndecodedTraffic = UndecodedTraffic()
+    scenario_records: tuple[ScenarioRecord, ...] = ()
 
     @property
     def gaps(self) -> tuple[Gap, ...]:

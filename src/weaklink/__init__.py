@@ -163,8 +163,8 @@ if TYPE_CHECKING:
     from weaklink.harness.search.sweep import (
         CaseFinished as CaseFinished,
         StepsRecorded as StepsRecorded,
-        SweepResult as SweepResult,
     )
+    from weaklink.harness.search.sweep_result import SweepResult as SweepResult
     from weaklink.harness.store.history_loader import load as load
     from weaklink.workloads.application.users.api import (
         Indeterminate as Indeterminate,
@@ -225,7 +225,8 @@ _HOMES = {
     "harness.search.events": "CampaignProgress CampaignStarted FailureFound RunFinished"
     " SearchEvent SearchFinished SearchNotice ShrinkStarted",
     "harness.search.failures": "FailedRuns",
-    "harness.search.sweep": "CaseFinished StepsRecorded SweepResult",
+    "harness.search.sweep": "CaseFinished StepsRecorded",
+    "harness.search.sweep_result": "SweepResult",
     "harness.store.history_loader": "load",
     "workloads.application.users.api": "Indeterminate Rejected User always eventually operation",
     "workloads.application.users.json_values": "OperationRecord",

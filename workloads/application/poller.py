@@ -89,6 +89,9 @@ class PropertyPoller:
         self._stub_calls = stub_calls  # The driver appends to it.
         self._baselines: dict[str, QueryAnswer] = {}
         self._workload_end: Nanos | None = None
+        self._has_recorded_baselines = False
+        self._eventual = [prop for prop in properties if prop.kind is PropertyKind.EVENTUALLY]
+        self._withheld: dict[PropertyMonitor, list[Op]] = {}
         self._always = [
             (prop, AlwaysMonitor(prop)) for prop in properties if prop.kind is PropertyKind.ALWAYS
         ]
@@ -127,18 +130,14 @@ class PropertyPoller:
         polled until it passes or fails. The `always` properties are evaluated once more after that
         and after their settling period, because a recovering system often repeats work.
         """
-        for prop in self._properties:
-            if answer := self._baselines.get(prop.name):
-                baseline = Evaluation(EvaluationPhase.BASELINE, 0, 0, answer)
-                self._on_observation(encode_evaluation(prop, baseline))
-        eventual = [prop for prop in self._properties if prop.kind is PropertyKind.EVENTUALLY]
+        self._record_baselines()
         polls = [asyncio.create_task(self._poll_always(*pair)) for pair in self._always]
         tasks = [*polls]
         try:
             await run_workload()
             self._workload_end = self._clock.now()
             tasks.append(asyncio.create_task(self._keep_clock_running()))
-            await asyncio.gather(self._decide_eventual(eventual), self._let_always_settle())
+            await asyncio.gather(self._decide_eventual(self._eventual), self._let_always_settle())
             for task in polls:
                 if not task.cancel():
                     task.result()  # A poll ends only with an exception.
@@ -146,6 +145,36 @@ class PropertyPoller:
         finally:
             for task in tasks:
                 task.cancel()
+
+    async def poll_always(self) -> None:
+        """Poll the `always` properties until this task is canceled."""
+        self._record_baselines()
+        await asyncio.gather(*(self._poll_always(*pair) for pair in self._always))
+
+    async def wait_until_holding(self) -> bool:
+        """Return whether all properties hold, before clients continue.
+
+        An `eventually` property gets its usual time, but need not settle. If it does not hold, that
+        is its verdict. Otherwise nothing is recorded, and `poll_during` decides it later.
+        """
+        self._record_baselines()
+        pairs = [(prop, EventuallyMonitor(replace(prop, settle=0))) for prop in self._eventual]
+        self._withheld = {monitor: [] for _, monitor in pairs}
+        await asyncio.gather(*(self._poll_eventually(*pair) for pair in pairs))
+        self._eventual = [prop for prop, monitor in pairs if monitor.has_passed]
+        for _, monitor in pairs:
+            for op in () if monitor.has_passed else self._withheld[monitor]:
+                self._on_observation(op)
+        await asyncio.gather(*(self._evaluate(*pair) for pair in self._always))
+        is_violated = any(self._is_violated(*pair) for pair in self._always)
+        return len(self._eventual) == len(pairs) and not is_violated
+
+    def _record_baselines(self) -> None:
+        for prop in () if self._has_recorded_baselines else self._properties:
+            if answer := self._baselines.get(prop.name):
+                baseline = Evaluation(EvaluationPhase.BASELINE, 0, 0, answer)
+                self._on_observation(encode_evaluation(prop, baseline))
+        self._has_recorded_baselines = True
 
     async def evaluate_each_once(self) -> None:
         """Evaluate one property after another, and record the results for a smoke run.
@@ -206,13 +235,13 @@ class PropertyPoller:
 
     async def _let_always_settle(self) -> None:
         """Wait for the settling period of the `always` properties that are not yet violated."""
-        periods = [0]
-        for prop, monitor in self._always:
-            # An operation that was in progress during the evaluation may explain it by now.
-            suspect = monitor.conclude().evaluation
-            if not suspect or self._assess(prop, suspect).status is not AssessmentStatus.WRONG:
-                periods.append(prop.settle)
-        await asyncio.sleep(max(periods) / SECOND)
+        periods = [it.settle for it, monitor in self._always if not self._is_violated(it, monitor)]
+        await asyncio.sleep(max(periods, default=0) / SECOND)
+
+    def _is_violated(self, prop: Property, monitor: AlwaysMonitor) -> bool:
+        # An operation that was in progress during the evaluation may explain it by now.
+        suspect = monitor.conclude().evaluation
+        return suspect is not None and self._assess(prop, suspect).status is AssessmentStatus.WRONG
 
     async def _poll_always(self, prop: Property, monitor: AlwaysMonitor) -> None:
         task = asyncio.current_task()
@@ -294,7 +323,10 @@ class PropertyPoller:
 
     def _record(self, prop: Property, monitor: PropertyMonitor, evaluation: Evaluation) -> None:
         counted = replace(evaluation, evaluated=monitor.evaluated, failed=monitor.failed)
-        self._on_observation(encode_evaluation(prop, counted))
+        record = (
+            self._withheld[monitor].append if monitor in self._withheld else self._on_observation
+        )
+        record(encode_evaluation(prop, counted))
 
     async def _run_queries(self, prop: Property, phase: EvaluationPhase) -> Evaluation:
         """Query the system for a property, and return the answers with their timing.

@@ -21,9 +21,9 @@ from weaklink.harness.search.sweep import (
     CaseFinished,
     StepsRecorded,
     SweepOptions,
-    SweepResult,
     sweep_search,
 )
+from weaklink.harness.search.sweep_result import SweepResult
 
 
 def run_sweep(name: str, options: CampaignOptions, sweep: SweepOptions) -> int:

@@ -59,7 +59,7 @@ from weaklink.harness.contracts.nemesis import (
     TerminateNode,
     command_ended_state,
 )
-from weaklink.harness.contracts.request_faults import InterceptionReport
+from weaklink.harness.contracts.request_faults import BrokenConnection, InterceptionReport
 from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.contracts.steps import (
     DISK,
@@ -152,6 +152,7 @@ class ExternalCluster(LiveCluster):
         self._step_origins: dict[str, StepOrigin] = {}
         self._is_child_by_origin: dict[StepOrigin, bool] = {}
         self._has_recorded_traffic = False
+        self.broken_connections = 0  # Those that keep getting an injected error.
         self._killed_senders: dict[str, NodeId] = {}  # While their faults are active.
         self._step_reached = asyncio.Event()  # Set while a step fault waits for the nemesis.
         self._step_skip_reasons: dict[str, str] = {}  # By trigger.
@@ -269,12 +270,17 @@ class ExternalCluster(LiveCluster):
         """Wait for a fault's step from now on, then call `on_reached` with the affected node."""
         self._step_faults[fault.trigger], self._step_callbacks[fault.trigger] = fault, on_reached
         self.network.interception.add_rule(fault.to_rule())
+        if self._bypass_monitor:  # Only a run without faults reports its traffic.
+            self._bypass_monitor.close()
+            self._bypass_monitor = None
 
     def _on_interception_report(self, report: InterceptionReport) -> None:
         if self._has_recorded_traffic:  # The shutdown of the nodes is not part of the test.
             return
         if isinstance(report, StepEvent) and (origin := report.origin):
             report = replace(report, origin=None, is_from_child=self._is_from_child(origin))
+        if isinstance(report, BrokenConnection):
+            self.broken_connections += -1 if report.is_closed else 1
         if isinstance(report, StepReached):
             self._step_reached.set()
             self._step_skip_reasons[report.tag] = report.skip_reason

@@ -648,6 +648,7 @@ class _ControllerSession:
             "add rule": lambda rule: tracker.add_rule(pickle.loads(rule)),
             "remove rule": tracker.remove_rule,
             "list flows": lambda: msgspec.msgpack.encode(tracker.traffic.list_flows()),
+            "take trace": lambda: msgspec.msgpack.encode(tracker.take_trace()),
             "file step": tracker.on_file_operation,
         }
 

@@ -17,7 +17,7 @@ from weaklink.harness.contracts.nemesis import (
     ShapeLinks,
 )
 from weaklink.harness.contracts.request_faults import InterceptionReport
-from weaklink.harness.contracts.steps import RequestRule
+from weaklink.harness.contracts.steps import RequestRule, StepEvent
 from weaklink.harness.contracts.stub_calls import RunCertificate
 from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
@@ -106,6 +106,9 @@ class SimulatedInterception:
 
     def start_recording(self, rules: Sequence[RequestRule]) -> None:
         call_simulator("record steps", pickle.dumps(rules))
+
+    def take_trace(self) -> list[StepEvent]:
+        return msgspec.msgpack.decode(call_simulator("take trace"), type=list[StepEvent])
 
     def add_rule(self, rule: RequestRule) -> None:
         call_simulator("add rule", pickle.dumps(rule))

@@ -17,7 +17,7 @@ from typing import Protocol, runtime_checkable
 
 from weaklink.harness.contracts.nemesis import DropLinks, ShapeLinks
 from weaklink.harness.contracts.request_faults import InterceptionReport
-from weaklink.harness.contracts.steps import RequestRule
+from weaklink.harness.contracts.steps import RequestRule, StepEvent
 from weaklink.harness.contracts.stub_calls import RunCertificate
 from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.drivers.live.network.connections import SocketAddress
@@ -125,6 +125,10 @@ class RequestInterception(Protocol):
 
     def start_recording(self, rules: Sequence[RequestRule]) -> None:
         """Start to report steps, and add `rules`. Earlier steps belong to the system's startup."""
+        ...
+
+    def take_trace(self) -> list[StepEvent]:
+        """Return every step since the previous call."""
         ...
 
     def add_rule(self, rule: RequestRule) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.nemesis import DirectedLink
 from weaklink.harness.contracts.request_faults import InterceptionReport
-from weaklink.harness.contracts.steps import RequestRule
+from weaklink.harness.contracts.steps import RequestRule, StepEvent
 from weaklink.harness.contracts.stub_calls import RunCertificate
 from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.history.node_state import NodeId
@@ -176,6 +176,10 @@ class RelayInterception:
     def start_recording(self, rules: Sequence[RequestRule]) -> None:
         assert self._tracker is not None
         self._tracker.start_recording(rules)
+
+    def take_trace(self) -> list[StepEvent]:
+        assert self._tracker is not None
+        return self._tracker.take_trace()
 
     def add_rule(self, rule: RequestRule) -> None:
         assert self._tracker is not None

@@ -11,6 +11,7 @@ from weaklink.harness.contracts.nemesis import Action, ActionResult
 from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import INFO, NEMESIS, Op
 from weaklink.nemesis.steps import StepNemesis
 
 
@@ -20,6 +21,10 @@ class ArmedStepFault:
     Args:
         duration: How long it lasts from then on, or None if it lasts until `end` is called.
         apply: Applies actions to `cluster`.
+        record: Receives the events for a history.
+
+    Attributes:
+        is_reached: Set when the fault starts.
     """
 
     def __init__(
@@ -28,7 +33,9 @@ class ArmedStepFault:
         duration: Nanos | None,
         cluster: ExternalCluster,
         apply: Callable[[Sequence[Action]], Awaitable[list[ActionResult]]],
+        record: Callable[[Op], object] = lambda op: None,
     ) -> None:
+        self.is_reached, self._record = asyncio.Event(), record
         self._nemesis, self._cluster, self._apply = StepNemesis(fault), cluster, apply
         self._duration_s = duration / SECOND if duration else None
         self._is_ending = asyncio.Event()
@@ -42,19 +49,35 @@ class ArmedStepFault:
         await (self._task or self._heal())
         return self._results
 
+    async def wait_until_healed(self) -> None:
+        """Wait for the end of a fault that has started. Return at once if it has not."""
+        if self._task:
+            await asyncio.shield(self._task)
+
+    def cancel(self) -> None:
+        """Apply no further action, because the cluster is being stopped."""
+        self._is_ending.set()
+        if self._task:
+            self._task.cancel()
+
     def _on_reached(self, node: NodeId) -> None:
         if not self._is_ending.is_set():
+            self.is_reached.set()
             self._task = asyncio.create_task(self._run(node))
 
     async def _run(self, node: NodeId) -> None:
-        await self._apply_in_order(self._nemesis.plan_start(node))
+        details = {"targets": node, "trigger": self._nemesis.step_fault.describe()}
+        await self._perform("start-step", self._nemesis.plan_start(node), details)
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._is_ending.wait(), self._duration_s)
         await self._heal()
 
     async def _heal(self) -> None:
-        await self._apply_in_order(self._nemesis.plan_stop(self._cluster.view()))
+        await self._perform("stop-step", self._nemesis.plan_stop(self._cluster.view()), {})
 
-    async def _apply_in_order(self, actions: Sequence[Action]) -> None:
-        for action in actions:
-            self._results += await self._apply([action])
+    async def _perform(self, f: str, actions: Sequence[Action], details: dict[str, str]) -> None:
+        op = Op(-1, -1, NEMESIS, INFO, f, {"package": "step", **details})
+        self._record(op)
+        results = [result for action in actions for result in await self._apply([action])]
+        self._results += results
+        self._record(self._nemesis.complete_op(op, actions, results))

@@ -1,0 +1,93 @@
+"""Check the cases that a sweep has recorded in a history."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from weaklink.checker.effects.outcomes import classify_case
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.effects import Difference, EffectOutcome
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.scenarios import (
+    EFFECTS_CHECK,
+    CaseRecord,
+    ProfileRecord,
+    SessionEndRecord,
+    SessionSpec,
+    StoreCoverage,
+    find_scenario_records,
+)
+from weaklink.harness.history.formatting import join_truncated, pluralize
+from weaklink.harness.history.history import History
+
+_MAX_LISTED_DEVIATIONS = 2
+
+
+def describe_difference(difference: Difference) -> str:
+    """Return one line with the first deviations, and what the client saw."""
+    texts = [*map(str, difference.deviations[:_MAX_LISTED_DEVIATIONS])]
+    if rest := len(difference.deviations) - len(texts):
+        texts.append(f"and {rest} more")
+    return "; ".join([*texts, difference.context])
+
+
+def find_store_gaps(stores: StoreCoverage) -> Iterator[Gap]:
+    """Yield a gap for each store that should have been observed."""
+    for reason in stores.failed:
+        remedy = "Make the store readable, or add it to the plan's `observe: {ignore: [...]}`."
+        yield Gap(GapCode.STORE_NOT_OBSERVED, reason, remedy)
+
+
+class EffectChecker:
+    """Reports the differences between faulted requests and their references.
+
+    Args:
+        session: What the run was to do.
+        recovery_time: The plan's limit. With one, a system that does not recover has failed.
+    """
+
+    name = EFFECTS_CHECK
+
+    def __init__(self, session: SessionSpec, recovery_time: Nanos | None) -> None:
+        self._session, self._recovery_time = session, recovery_time
+
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+        """Classify each recorded case. The verdict is unknown if one could not be carried out."""
+        records = find_scenario_records(history.ops)
+        recorded = (it for it in records if isinstance(it, ProfileRecord))
+        profiles = {it.request: it for record in recorded for it in record.profiles}
+        cases = [it for it in records if isinstance(it, CaseRecord)]
+        differences = [it for case in cases for it in classify_case(profiles, case)]
+        findings = [*map(self._make_finding, sorted(differences, key=lambda it: it.rank))]
+        if findings:
+            message = "\n".join(it.message for it in findings)
+            return CheckResult(
+                Verdict.INVALID, message, summary=findings[0].message, findings=(*findings,)
+            )
+        if question := self._find_question(cases):
+            return CheckResult.unknown(question)
+        ends = (it for it in records if isinstance(it, SessionEndRecord))
+        gaps = tuple(gap for end in ends for gap in find_store_gaps(end.stores))
+        evidence = f"{pluralize(len(cases), 'faulted request')} compared"
+        return CheckResult(Verdict.VALID, data={"evidence": evidence}, gaps=gaps)
+
+    def _make_finding(self, difference: Difference) -> Finding:
+        request, outcome = difference.request, difference.outcome
+        message = f"{request} {outcome}: {describe_difference(difference)}"
+        if outcome is EffectOutcome.NOT_RECOVERED and self._recovery_time is not None:
+            return FindingCode.SCENARIO_NOT_RECOVERED.finding(message, request=request)
+        return FindingCode.EFFECTS_DIFFER.finding(message, request=request, outcome=outcome.value)
+
+    def _find_question(self, cases: Sequence[CaseRecord]) -> Finding | None:
+        if problem := next((it.problem for it in cases if it.problem), ""):
+            remedy = "Look for the cause in the logs of the nodes, or omit the case's effect."
+            return FindingCode.CASE_NOT_COMPLETED.finding(problem, remedy=remedy)
+        reached = {it.key for it in cases if it.is_reached}
+        if missed := [it.description for it in self._session.cases if it.key not in reached]:
+            return FindingCode.CASE_NOT_COMPLETED.finding(
+                f"a step was not reached: {join_truncated(missed, 1)}",
+                remedy="If the code has changed, sweep this request again with `--request`.",
+            )
+        return None

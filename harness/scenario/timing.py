@@ -1,0 +1,61 @@
+"""How long a sweep waits for effects. docs/reference/sweep.md lists the periods."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.properties.syntax import Property
+from weaklink.harness.properties.watch_periods import (
+    SIMULATED_MAX_DELAY,
+    SIMULATED_SETTLE_AFTER_FAULTS,
+)
+
+QUIET_TIME = 150 * MS  # The least time for which a faulted request's effects must stay the same.
+REPLY_TIMEOUT = 60 * SECOND  # For a request without a fault.
+SCRIPT_TIMEOUT = 120 * SECOND  # For a script to send its next request, or to end.
+
+
+class WatchPeriods(Struct, frozen=True):
+    """The periods of a session, in nanoseconds.
+
+    Attributes:
+        window: How long the effects of a request may take without a fault.
+        backoff: How long a case waits for a service to repeat a write, before the next one starts.
+        settle: How long the last case of a cluster is watched.
+        patience: How long a case that runs alone waits for missing effects.
+        recovery: How long it waits for a probe to work.
+    """
+
+    window: Nanos
+    backoff: Nanos
+    settle: Nanos
+    patience: Nanos
+    recovery: Nanos
+
+
+# Queues commonly redeliver a job after at most 60 s.
+_LIVE = WatchPeriods(3 * SECOND, SECOND, 10 * SECOND, 65 * SECOND, 65 * SECOND)
+_SIMULATED = WatchPeriods(
+    15 * SECOND, 3 * SECOND, SIMULATED_SETTLE_AFTER_FAULTS, SIMULATED_MAX_DELAY, SIMULATED_MAX_DELAY
+)
+
+
+def choose_periods(
+    plan: Plan, properties: Sequence[Property], *, is_simulated: bool
+) -> WatchPeriods:
+    """Return the defaults of a driver, replaced by the limits that a plan declares."""
+    default = _SIMULATED if is_simulated else _LIVE
+    declared = [it.within for it in properties if it.sets_within]
+    declared += [] if plan.recovery_time is None else [plan.recovery_time]
+    settle = max((it.settle for it in properties if it.sets_settle), default=default.settle)
+    return WatchPeriods(
+        default.window,
+        default.backoff,
+        settle if plan.settle is None else plan.settle,
+        max(declared, default=default.patience),
+        default.recovery if plan.recovery_time is None else plan.recovery_time,
+    )

@@ -1,0 +1,204 @@
+"""Derive the cases that inject a fault into a single request. See docs/reference/sweep.md."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterator, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.contracts.scenarios import CaseSpec, RequestId, RequestObservation
+from weaklink.harness.contracts.steps import (
+    CLIENTS,
+    REPEATABLE_EFFECTS,
+    StepAnchor,
+    StepEffect,
+    StepEvent,
+    StepKind,
+)
+from weaklink.harness.scenario.traces import StepKey, generalize_labels, get_step_key
+from weaklink.harness.search import sweep_cases
+from weaklink.harness.search.scenario_model import ScenarioModel
+from weaklink.harness.search.sweep_cases import PlacedFault, SweepCase, SweepTargets
+
+MAX_CALLS = 3  # Of a step that a request repeats, these and the last get faults.
+BRIEF_DURATION = 100 * MS
+_SENDER_CRASHES = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER)
+_STATEMENT_FAILURES = (StepEffect.LOSE_REPLY, StepEffect.ERROR)
+
+
+class _FaultSite(Struct, frozen=True):
+    """An occurrence of a step within a request.
+
+    Attributes:
+        segment: How many writes its sender has committed before.
+        is_regular: Whether it occurred in every execution.
+    """
+
+    request: RequestId
+    event: StepEvent
+    after: StepAnchor | None = None
+    segment: int = 0
+    is_regular: bool = False
+    is_housekeeping: bool = False
+
+
+def list_request_cases(
+    model: ScenarioModel, targets: SweepTargets, is_selected: Callable[[SweepCase], bool]
+) -> list[SweepCase]:
+    """Return a case for each selected fault at each step of each target, in the order of cost."""
+    sites = [site for name in model.targets for site in _list_sites(model, name)]
+    sites += _list_housekeeping_sites(model, sites)
+    traced = [event for seen in model.samples.values() for it in seen for event in it.steps]
+    pools = sweep_cases.find_connection_pools([*traced, *model.idle_steps])
+    waiting = sweep_cases.find_waiting_steps(model.recorded_steps)
+    from_children = {it.step for it in model.recorded_steps if it.is_from_child}
+    reads = {*filter(model.is_read, model.targets)}
+    cases: list[tuple[SweepCase, Hashable]] = []
+    for site in sites:
+        event = replace(site.event, is_from_child=site.event.step in from_children)
+        effects = sweep_cases.list_effects(event, targets, depth=1)
+        for placed in sweep_cases.place_faults(event, effects, targets):
+            case, effect, step = _make_case(model, site, placed), placed.fault.effect, event.step
+            key = _get_equivalence_key(site, placed, is_read=site.request in reads)
+            if effect in sweep_cases.DISCONNECTIONS and step in waiting:
+                case = replace(case, cost=sweep_cases.WAITING_COST)
+                key = step.sender, step.receiver, step.request.partition(" ")[0], effect
+            pool = None if effect is StepEffect.OUTAGE else pools.get(event.connection)
+            cases.append((case, (key, pool if event.protocol in sweep_cases.DATASTORES else None)))
+    distinct: dict[Hashable, SweepCase] = {}
+    for case, key in sorted(cases, key=lambda it: (it[0].cost, it[0].request in reads)):
+        if is_selected(case):
+            distinct.setdefault(key, case)
+    return [*distinct.values()]
+
+
+def _make_case(model: ScenarioModel, site: _FaultSite, placed: PlacedFault) -> SweepCase:
+    event, effect = site.event, placed.fault.effect
+    cost = sweep_cases.KIND_COSTS[event.kind] + sweep_cases.EFFECT_COSTS.get(effect, 0)
+    return SweepCase(
+        (replace(placed, fault=replace(placed.fault, after=site.after)),),
+        cost + sweep_cases.BACKGROUND_COST * site.is_housekeeping,
+        sweep_cases.awaits_retries(event, effect),
+        site.request,
+        model.targets[site.request],
+        is_required=site.is_regular and event.kind is StepKind.WRITE and not site.after,
+        step_timeout=model.idle_time * site.is_housekeeping,
+    )
+
+
+def _get_equivalence_key(site: _FaultSite, placed: PlacedFault, *, is_read: bool) -> Hashable:
+    """Return a value that is equal for the faults of which only one is tried."""
+    event, fault = site.event, placed.fault
+    link, effect = (event.step.sender, event.step.receiver), fault.effect
+    scope = site.request, site.is_housekeeping
+    if is_read:  # Only the recovery is at stake.
+        return link, effect, fault.error
+    if (key := sweep_cases.get_equivalence_key(event, placed)) is not placed:
+        return key, site.request if event.kind is StepKind.WRITE else None
+    is_passive = event.protocol in sweep_cases.DATASTORES or event.kind is StepKind.SETUP
+    if event.kind is StepKind.WRITE or not is_passive or effect in _STATEMENT_FAILURES:
+        return scope, placed
+    if effect in _SENDER_CRASHES:  # The stores are the same until the next write.
+        return scope, link, site.segment
+    return scope, link, effect
+
+
+def _list_sites(model: ScenarioModel, name: RequestId) -> Iterator[_FaultSite]:
+    """Yield the steps that most executions of a request have."""
+    executions = [dict(_number_calls(model, it)) for it in model.samples[name]]
+    counts = Counter(call for sites in executions for call in sites)
+    usual = {
+        call: site
+        for it in executions
+        for call, site in it.items()
+        if 2 * counts[call] > len(executions)
+    }
+    for (key, number), site in usual.items():
+        is_regular = counts[key, number] == len(executions)
+        if (number <= MAX_CALLS or (key, number + 1) not in usual) and (
+            is_regular or not site.after
+        ):
+            place = ", ".join(filter(None, (site.event.site, f"call {number}" * (number > 1))))
+            yield replace(site, event=replace(site.event, site=place), is_regular=is_regular)
+
+
+def _number_calls(
+    model: ScenarioModel, observed: RequestObservation
+) -> Iterator[tuple[tuple[StepKey, int], _FaultSite]]:
+    """Yield each step with its number. One that shares its label with a poll gets an anchor."""
+    polled, label = {key[:2] for key in model.idle_keys}, observed.request.label
+    calls, writes = Counter[StepKey](), Counter[str]()
+    anchors: dict[str, StepAnchor] = {}  # By sender.
+    since_anchor = Counter[Hashable]()
+    for position, traced in enumerate(observed.steps):
+        event, step, anchor = replace(traced, time=position), traced.step, None
+        if step.sender == CLIENTS and generalize_labels(label, step.request) == label:
+            event = replace(event, step=replace(step, request=label))
+        if (step, event.is_reply) not in polled:
+            anchors[step.sender] = StepAnchor(step, event.is_reply, event.occurrence)
+        elif anchor := anchors.get(step.sender):
+            since_anchor[anchor, step, event.is_reply] += 1
+            event = replace(event, occurrence=since_anchor[anchor, step, event.is_reply])
+        else:
+            event = replace(event, occurrence=1)
+        calls[key := get_step_key(event)] += 1
+        yield (key, calls[key]), _FaultSite(observed.request, event, anchor, writes[step.sender])
+        writes[step.sender] += event.kind is StepKind.WRITE and not event.is_reply
+
+
+def _list_housekeeping_sites(model: ScenarioModel, sites: Sequence[_FaultSite]) -> list[_FaultSite]:
+    """Place each other step of an idle system in the request that uses its sender the most."""
+    covered = {get_step_key(it.event) for it in sites}
+    usage = Counter((it.request, it.event.step.sender) for it in sites)
+    return [
+        _FaultSite(
+            max(model.targets, key=lambda name: usage[name, event.step.sender]),
+            replace(event, occurrence=1, time=len(sites) + position),
+            is_housekeeping=True,
+        )
+        for position, event in enumerate(model.idle_steps if model.targets else ())
+        if get_step_key(event) not in covered
+    ]
+
+
+def select_load_cases(
+    cases: Sequence[SweepCase], events: Sequence[StepEvent], model: ScenarioModel, time_limit: Nanos
+) -> list[SweepCase]:
+    """Return the cases under the whole workload for which single requests are no substitute.
+
+    Those are at steps that only the workload reaches, and one deploy of each node with a backlog.
+    """
+    known = {(it.step, it.site) for seen in model.samples.values() for it in seen[-1].steps}
+    known |= {(it.step, it.site) for it in model.idle_steps}
+    unreached = {
+        it.step
+        for it in events
+        if (it.step, it.site) not in known
+        and it.kind is not StepKind.SETUP
+        and (it.kind is not StepKind.READ or (it.occurrence > 1 and it.time < time_limit))
+    }
+    selected: dict[Hashable, SweepCase] = {}
+    for case in cases:
+        fault = case.faults[0].fault
+        if fault.step in unreached:
+            selected[case] = case
+        elif fault.effect is StepEffect.TERMINATE and fault.hits_sender:
+            selected.setdefault((fault.step.sender, fault.step.receiver), case)
+    return [*selected.values()]
+
+
+def make_case_spec(case: SweepCase, patience: Nanos) -> CaseSpec:
+    """Return a case for a session. The step of a second fault is awaited for `patience`."""
+    assert case.request is not None
+    faults = tuple((it.fault, _choose_duration(it)) for it in case.faults)
+    timeout = patience if faults[1:] else case.step_timeout
+    return CaseSpec(case.key, str(case), case.request, faults, case.awaits_retries, timeout)
+
+
+def _choose_duration(placed: PlacedFault) -> Nanos:
+    effect = placed.fault.effect
+    is_brief = effect in (*_SENDER_CRASHES, *REPEATABLE_EFFECTS)
+    return BRIEF_DURATION if is_brief and effect not in sweep_cases.DURATIONS else placed.duration

@@ -1,0 +1,238 @@
+"""What a sweep has learned about a scenario from its surveys, and what it cannot compare."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from weaklink.checker.effects.checker import find_store_gaps
+from weaklink.checker.effects.reference import (
+    describe_masks,
+    describe_reference,
+    learn_reference,
+    mask_late_changes,
+    merge_references,
+)
+from weaklink.harness.base.durations import format_duration
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.contracts.effects import Effects, TableKey
+from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.scenarios import (
+    Repeatability,
+    RequestId,
+    RequestObservation,
+    RequestProfile,
+    RequestSummary,
+    StoreCoverage,
+    SurveyRecord,
+)
+from weaklink.harness.contracts.steps import CLIENTS, StepEvent, StepKind
+from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.scenario.traces import get_step_key
+from weaklink.harness.store.run_result import RunResult
+
+_NO_SURVEY = SurveyRecord({}, (), (), (), (), 0, 0, StoreCoverage())
+_MAX_LISTED = 4
+
+
+class ScenarioModel:
+    """The normal behavior of a scenario.
+
+    Args:
+        runs: The survey, followed by those that repeated a script in a new cluster.
+
+    Attributes:
+        samples: The executions of each request that occurs every time.
+        profiles: What those requests normally do. Later runs can add masks.
+        targets: The requests that get faults, each with a unique title.
+        recorded_steps: The steps in the histories of `runs`.
+    """
+
+    def __init__(self, runs: Sequence[RunResult]) -> None:
+        self._runs = runs
+        surveys = [it for run in runs if run.exit_code == EXIT_OK for it in _list_surveys(run)]
+        self._survey = first = surveys[0] if surveys else _NO_SURVEY
+        self.scripts, self.window, self.idle_time = first.scripts, first.window, first.idle_time
+        self.idle_steps = first.idle_steps
+        self.idle_keys = {*map(get_step_key, first.idle_steps)}
+        self.recorded_steps = [step for run in runs for step in run.steps]
+        executions = [it for survey in surveys for it in survey.executions if it]
+        counts = Counter(it[0].request.script for it in executions)
+        self._seen: dict[RequestId, list[RequestObservation]] = {}
+        for observed in (it for execution in executions for it in execution):
+            self._seen.setdefault(observed.request, []).append(observed)
+        self.samples = {
+            name: seen for name, seen in self._seen.items() if len(seen) == counts[name.script]
+        }
+        self._background = [it for survey in surveys for it in survey.background]
+        self.profiles = {name: self._learn_profile(name) for name in self.samples}
+        self.targets = self._select_targets()
+
+    def _learn_profile(self, name: RequestId) -> RequestProfile:
+        seen = self.samples[name]
+        reference = learn_reference(
+            [it.effects for it in seen],
+            self._background,
+            has_repeated_ids=self.scripts[name.script] is Repeatability.NEVER,
+        )
+        return RequestProfile(
+            name, seen[-1].reply.status, reference, max(it.latency for it in seen)
+        )
+
+    def _select_targets(self) -> dict[RequestId, str]:
+        """Return one of the requests that have the same label, tables and steps."""
+        distinct: dict[Hashable, RequestId] = {}
+        for name, seen in self.samples.items():
+            tables, steps = self._list_compared_tables(name), self._list_caused(seen[-1])
+            if tables or steps or not seen[-1].is_safe:
+                common = frozenset.intersection(
+                    *(frozenset(map(get_step_key, self._list_caused(it))) for it in seen)
+                )
+                distinct.setdefault((name.label, frozenset(tables), common), name)
+        titles, counts = {}, Counter[str]()
+        for name in distinct.values():
+            counts[name.label] += 1
+            titles[name] = name.label + f" #{counts[name.label]}" * (counts[name.label] > 1)
+        return titles
+
+    def _list_compared_tables(self, name: RequestId) -> set[TableKey]:
+        return {feature.key for feature, _ in self.profiles[name].reference.expected}
+
+    def _list_caused(self, observed: RequestObservation) -> list[StepEvent]:
+        events = (it for it in observed.steps if it.step.sender != CLIENTS)
+        return [it for it in events if get_step_key(it) not in self.idle_keys]
+
+    def is_read(self, name: RequestId) -> bool:
+        """Return whether a request has no effects, and nothing suggests that it writes."""
+        last = self.samples[name][-1]
+        kinds = {it.kind for it in self._list_caused(last)}
+        only_reads = StepKind.READ in kinds and StepKind.WRITE not in kinds
+        is_harmless = last.is_safe or only_reads or last.reply.status >= 400
+        return is_harmless and not self._list_compared_tables(name)
+
+    def adopt_masks(self, profiles: Iterable[RequestProfile]) -> None:
+        """Mask what the control executions of another cluster have shown to vary."""
+        for profile in profiles:
+            own = self.profiles[profile.request]
+            reference = merge_references(own.reference, profile.reference)
+            self.profiles[profile.request] = replace(own, reference=reference)
+
+    def mask_late_changes(self, effects: Effects) -> None:
+        """Mask what has changed during a long watch without a fault."""
+        for name, it in self.profiles.items():
+            self.profiles[name] = replace(it, reference=mask_late_changes(it.reference, effects))
+
+    def require_working_command(self) -> None:
+        """Raise UserError if the command failed without a fault, or sent no request."""
+        for survey in _list_surveys(self._runs[0]):
+            for failure in survey.failures.values():
+                raise UserError(f"the command does not work without faults: {failure}")
+
+    def summarize_requests(self) -> list[RequestSummary]:
+        """Describe the references of the targets."""
+        summaries = []
+        for name in self.targets:
+            reference = self.profiles[name].reference
+            counts, columns = describe_masks(reference)
+            normal = (*describe_reference(reference),)
+            summaries.append(RequestSummary(name.label, normal, (*counts,), (*columns,), True))
+        return summaries
+
+    def find_gaps(self, selected: Sequence[str], *, has_checks: bool) -> list[Gap]:
+        """Return what should have been compared.
+
+        Args:
+            selected: Parts of the labels of the requests in question. If empty, all are.
+            has_checks: Whether written checks apply, so that no verdict needs the effects.
+        """
+        if has_checks:
+            return [*find_store_gaps(self._survey.stores)]
+        remedy = "Make it work alone, with the same requests each time, or add properties."
+        gaps = [Gap(GapCode.REQUEST_NOT_SWEPT, it, remedy) for it in self._describe_unswept()]
+        for name in self.targets:
+            if not selected or any(it.lower() in name.label.lower() for it in selected):
+                gaps += self._find_target_gaps(name)
+        if self.targets and all(map(self.is_read, self.targets)):
+            gaps.append(_make_unobserved_gap("the scenario"))
+        return [*find_store_gaps(self._survey.stores), *dict.fromkeys(gaps)]
+
+    def _describe_unswept(self) -> Iterator[str]:
+        for run in (it for it in self._runs if it.exit_code != EXIT_OK):
+            yield f"no effects were compared, because single requests did not pass: {run.summary}"
+        for script, failure in self._survey.failures.items():
+            yield f"the effects of `{script}` were not compared: {failure}"
+        regular = {name.label for name in self.samples}
+        labels = {name.label for name, seen in self._seen.items() if not seen[0].is_safe} - regular
+        if labels:
+            yield f"{join_truncated(sorted(labels), _MAX_LISTED)} did not occur in every execution"
+
+    def _find_target_gaps(self, name: RequestId) -> Iterator[Gap]:
+        seen, compared = self.samples[name], self._list_compared_tables(name)
+        busy = {it.key for effects in self._background for it in effects}
+        regular = set.intersection(*({it.key for it in sample.effects} for sample in seen))
+        if masked := sorted({key.table for key in regular - compared - busy}):
+            yield Gap(
+                GapCode.EFFECTS_MASKED,
+                f"what {name.label} does to {join_truncated(masked, _MAX_LISTED)} varies without "
+                "a fault, and was not compared",
+                "Have the scenario do the same each time. If the effects take long, set the plan's "
+                f"`settle`. If they do not matter, add `observe: {{ignore: [{masked[0]}]}}`.",
+            )
+        elif not compared and not self.is_read(name):
+            yield _make_unobserved_gap(name.label)
+        writes = [
+            {it.step for it in self._list_caused(sample) if it.kind is StepKind.WRITE}
+            for sample in seen
+        ]
+        counts = Counter(step for steps in writes for step in steps)
+        unique = [sorted(it for it in steps if counts[it] == 1) for steps in writes]
+        if all(unique) and unique[1:]:
+            yield Gap(
+                GapCode.WRITE_NOT_REACHED,
+                f"{name.label} has a write with a new label each time: {unique[0][0].request}",
+                "If that label contains a random ID, put a digit in the IDs to have them masked.",
+            )
+
+    def list_notes(self) -> list[str]:
+        """Return what else was not compared."""
+        notes = [*self._survey.stores.omitted, *self._describe_unswept()]
+        later = {it.key.table for seen in self._seen.values() for one in seen for it in one.effects}
+        later |= {it.key.table for effects in self._background for it in effects}
+        if (
+            once := {it.key.table for first in self._survey.warm_ups for it in first.effects}
+            - later
+        ):
+            tables = join_truncated(sorted(once), _MAX_LISTED)
+            notes.append(f"only the first execution changed {tables}, so that was not swept")
+        if Repeatability.NEVER in self.scripts.values():
+            notes.append(
+                "the scenario works only once in a cluster, so its recovery was not probed: random "
+                "names would allow that, and make the sweep much faster"
+            )
+        if Repeatability.AFTER_TEARDOWN in self.scripts.values():
+            notes.append(
+                "the command works only after its teardown, so a failed probe after a failed "
+                "execution was not reported: use random names"
+            )
+        if self.targets:
+            notes.append(
+                f"effects that normally take over {format_duration(self.idle_time)} were not "
+                "learned: the plan's `settle` extends this, and the watch for late duplicates"
+            )
+        return notes
+
+
+def _list_surveys(run: RunResult) -> list[SurveyRecord]:
+    return [it for it in run.scenario_records if isinstance(it, SurveyRecord)]
+
+
+def _make_unobserved_gap(subject: str) -> Gap:
+    return Gap(
+        GapCode.NO_OBSERVED_EFFECTS,
+        f"{subject} changes nothing that is observed, so only its recovery was checked",
+        "Name its Redis keys in the plan's `observe`, replace the service that it calls with a "
+        "stub, or add a property.",
+    )
