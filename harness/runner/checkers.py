@@ -104,7 +104,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
         is_python=plan.has_user_class,
     )
     checkers.setdefault("availability", availability)  # A workload may have its own.
-    for name in ("stats", *plan.checkers):
+    for name in plan.checkers if plan.has_command else ("stats", *plan.checkers):
         if is_import_path(name):
             checkers[short_name(name)] = built.custom_checkers[name]
         else:

@@ -1,10 +1,12 @@
+import json
 import os
-
-import httpx
+from urllib.request import urlopen
 
 BASE_URL = os.environ.get("BASE_URL", "http://localhost:8000")
 
 
 def test_checkout():
-    order = httpx.post(f"{BASE_URL}/orders", json={"item": "book"}).json()
-    assert httpx.get(f"{BASE_URL}/orders/{order['id']}").json()["item"] == "book"
+    with urlopen(f"{BASE_URL}/orders", b'{"item": "book"}') as response:
+        order = json.load(response)
+    with urlopen(f"{BASE_URL}/orders/{order['id']}") as response:
+        assert json.load(response)["item"] == "book"
