@@ -44,16 +44,23 @@ class TableComparer(Struct, frozen=True):
         removed, added = _subtract(before, after), _subtract(after, before)
         keys = after.key_columns or before.key_columns
         pairs = _pair_by_key(removed, added, keys) if keys else self._pair_similar(removed, added)
+        unpaired = defaultdict[ChangeKind, list[RowFields]](list)
         for old, new in pairs:
-            row = new or old or {}
-            key = ", ".join(self.formatter.format_key(it, row.get(it)) for it in keys if it in row)
-            if old is None or new is None:
-                kind = self.insert_kind if old is None else ChangeKind.DELETE
-                change = RowChange(self._format(self._flatten(row)), key=key)
-            else:
-                kind, change = ChangeKind.UPDATE, self._describe_update(old, new, key)
-            if change.values or kind is not ChangeKind.UPDATE:
-                yield TableChange(TableKey(self.store, self.table, kind), 1, (change,))
+            if old is None:
+                unpaired[self.insert_kind].append(new or {})
+            elif new is None:
+                unpaired[ChangeKind.DELETE].append(old)
+            elif (change := self._describe_update(old, new, self._format_key(new, keys))).values:
+                yield TableChange(TableKey(self.store, self.table, ChangeKind.UPDATE), 1, (change,))
+        for kind, rows in unpaired.items():
+            recorded = tuple(
+                RowChange(self._format(self._flatten(row)), key=self._format_key(row, keys))
+                for row in rows[:MAX_RECORDED_ROWS]
+            )
+            yield TableChange(TableKey(self.store, self.table, kind), len(rows), recorded)
+
+    def _format_key(self, row: RowFields, keys: Sequence[str]) -> str:
+        return ", ".join(self.formatter.format_key(it, row[it]) for it in keys if it in row)
 
     def _flatten(self, row: RowFields) -> dict[str, Any]:
         return {name: it for name, it in flatten_row(row).items() if not self.is_ignored(name)}

@@ -58,6 +58,7 @@ class StoreObserver:
         self._start = time.time()
         self._lock = asyncio.Lock()
         self._latest: dict[str, StoreTables] = {}
+        self._timeouts_s: dict[str, float] = {}
         self._refusals: dict[str, str] = {}
 
     @property
@@ -93,15 +94,17 @@ class StoreObserver:
             return StoreSnapshot(time.time(), dict(self._latest))
 
     async def _read_store(self, name: str, reader: StoreReader) -> None:
-        timeout_s = READ_TIMEOUT_S if name in self._latest else FIRST_READ_TIMEOUT_S
+        start, timeout_s = time.monotonic(), self._timeouts_s.get(name, FIRST_READ_TIMEOUT_S)
         try:
             async with asyncio.timeout(timeout_s):
                 try:
                     self._latest[name] = await _read_or_close(reader)
                 except Exception:  # The connection may date from before a restart.
                     self._latest[name] = await _read_or_close(reader)
+            # After a restart, every table is fetched again.
+            self._timeouts_s.setdefault(name, READ_TIMEOUT_S + 2 * (time.monotonic() - start))
         except TimeoutError:
-            raise StoreUnavailableError(f"{name} did not respond in {timeout_s:g} s") from None
+            raise StoreUnavailableError(f"{name} did not respond in {timeout_s:.0f} s") from None
         except Exception as error:  # A client library can raise anything.
             reason = f"{name} cannot be read: {str(error) or type(error).__name__}"
             if not isinstance(error, StoreAccessError) or name in self._latest:

@@ -9,11 +9,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from weaklink.harness.contracts.effects import CURRENT_TIME, RowChange
+from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.scenario.stores.changes import TableComparer
+from weaklink.harness.scenario.stores.discovery import StoreInventory
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
+from weaklink.harness.scenario.stores.observer import StoreObserver
 from weaklink.harness.scenario.stores.sqlite import LocalSqliteSource, SqliteReader
+from weaklink.harness.scenario.stores.stubs import StubReader
 from weaklink.harness.scenario.stores.tables import EMPTY_TABLE, TableContents, count_rows
 from weaklink.harness.scenario.stores.times import TimeFrame
 from weaklink.harness.scenario.stores.values import ValueFormatter
@@ -125,3 +130,15 @@ def test_sqlite_shows_only_commits_and_leaves_the_files_alone(
         assert read() == [(3,)]
         db.execute("commit")
         assert len(read()) == 2
+
+
+def test_applied_calls_are_counted_and_only_some_are_recorded() -> None:
+    call = StubCall(service="pay", method="POST", path="/c", route="POST /c", json={"a": 1, "b": 2})
+    calls = [call]
+    inventory = StoreInventory({"pay": StubReader("pay", calls, lambda _: False)})
+    observer = StoreObserver(inventory, IgnoreRules(["POST /c.b"]))
+    before = asyncio.run(observer.take_snapshot())
+    calls += [call, replace(call, is_applied=False), replace(call, service="other")] * 300
+    (change,) = observer.compare(before, asyncio.run(observer.take_snapshot()))
+    assert (change.key.table, change.key.kind, change.count) == ("POST /c", "call", 300)
+    assert change.rows == (RowChange({"a": 1}),) * 200
