@@ -48,6 +48,7 @@ from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.report import attribution as blame
 from weaklink.harness.report.ascii_timeline import describe_edges
 from weaklink.harness.report.attribution import FailureAttribution
+from weaklink.harness.report.case_view import describe_case, find_only_case
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.html.run_page import create_jinja_env, format_evidence, read_stylesheet
 from weaklink.harness.report.item_sequence import ItemSequence, drop_startup_lines
@@ -187,6 +188,7 @@ class FailureReport(Struct, frozen=True):
     sequence: ItemSequence | None = None
     divergence: ReplicaDivergence | None = None
     remedies: dict[str, str] = {}
+    sweep_case: str = ""
 
 
 def write_failure_report(
@@ -287,6 +289,7 @@ def write_failure_report(
         replay=replay,
         sequence=sequence,
         remedies={name: outcome.remedy for name, outcome in failures.items() if outcome.remedy},
+        sweep_case=describe_case(case) if (case := find_only_case(history.ops)) else "",
     )
     _save_report(run_dir, report)
 

@@ -20,6 +20,7 @@ from weaklink.harness.report.evidence import describe_gap_counts
 from weaklink.harness.report.html.index_page import format_triage_title
 from weaklink.harness.report.markdown import escape_markdown, format_code_block
 from weaklink.harness.store.triage import (
+    ACCEPTED,
     NEW,
     ONGOING,
     REGRESSED,
@@ -28,7 +29,7 @@ from weaklink.harness.store.triage import (
     format_day_and_time,
 )
 
-ACTIVE_STATES = (NEW, REGRESSED, ONGOING)  # Seen in the latest session.
+ACTIVE_STATES = (NEW, REGRESSED, ONGOING)  # Seen in the latest session, and not accepted.
 # GitHub does not show a summary larger than 1 MB.
 MAX_DETAILED_GROUPS, MAX_LISTED_GROUPS, MAX_SESSIONS = (10, 30, 7)
 MAX_TITLE_CHARS, MAX_BODY_CHARS = 200, 60_000  # GitHub's limits for issues are 256 and 65,536.
@@ -80,7 +81,8 @@ def format_job_summary(triage: TriageReport, links: GitHubLinks, notes: list[str
             for group in others[:MAX_LISTED_GROUPS]
         ]
         more = [f"- {len(others) - MAX_LISTED_GROUPS:,} more"] * (len(others) > MAX_LISTED_GROUPS)
-        heading = "### Other failures" if detailed else "### Earlier failures"
+        is_current = detailed or others[0].state == ACCEPTED
+        heading = "### Other failures" if is_current else "### Earlier failures"
         parts += [heading, "\n".join(lines + more)]
     rows = [
         f"| {format_day_and_time(session.start_time)} | {session.runs:,} | {session.passed:,} "

@@ -32,6 +32,7 @@ USER_PLANS_DIR = Path("plans")
 # The same relative path works in a checkout and in an installed package.
 BUNDLED_PLANS_DIR = Path(__file__).resolve().parents[2] / "plans"
 PLAN_SUFFIXES = (".yaml", ".yml")
+ACCEPTED_SUFFIX = ".accepted.yaml"  # The accepted differences of a sweep, beside its plan.
 
 
 class PlanOverrides(Struct, frozen=True):
@@ -268,7 +269,8 @@ def list_plan_directories(root: Path) -> list[Path]:
 
 def list_plans_in(directory: Path) -> list[Path]:
     """Return the plan files in a directory, sorted by name. A missing directory has none."""
-    return sorted(path for suffix in PLAN_SUFFIXES for path in directory.glob(f"*{suffix}"))
+    paths = (path for suffix in PLAN_SUFFIXES for path in directory.glob(f"*{suffix}"))
+    return sorted(path for path in paths if not path.name.endswith(ACCEPTED_SUFFIX))
 
 
 def find_run_directory(name: str, results_dir: Path = Path("results")) -> Path:

@@ -191,6 +191,9 @@ class Campaign(Generic[R]):
             if gaps := self._source.list_gaps():
                 name = f"{self._source.plans[0].name} {self._options.executor.shard}".strip()
                 self._stats.search_gaps = {name: [*gaps]}
+            reasons = self._source.get_accepted_reasons()
+            for signature, stats in self._stats.failures.items():
+                stats.accepted_reason = reasons.get(signature, "")
             self._save_failures()
             try:
                 events.append(SearchFinished(self._source.finish(self._build_result())))

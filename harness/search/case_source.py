@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Protocol, TypeAlias, TypeVar
 
 from msgspec import Struct
@@ -79,6 +79,10 @@ class CaseSource(Protocol[R_co]):
     def list_gaps(self) -> Sequence[Gap]:
         """Return what the search as a whole should have checked, but did not."""
         return ()
+
+    def get_accepted_reasons(self) -> Mapping[str, str]:
+        """Return the user's reason for each failure signature that does not fail the search."""
+        return {}
 
     def finish(self, campaign: CampaignResult) -> R_co:
         """Return the result of the search. This is called once, even after an interrupt."""

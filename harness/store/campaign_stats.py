@@ -88,7 +88,7 @@ class FailureStats(Struct, omit_defaults=True):
     `runs` is the total, and `configurations` counts runs by configuration (see
     `describe_configuration`). `first` and `last` are the start times of the first and last run. The
     other fields describe the best example. Its directory is relative to the results directory, or
-    "" if it was deleted.
+    "" if it was deleted. `accepted_reason` is "" unless the user has accepted every occurrence.
     """
 
     runs: RunCount
@@ -100,6 +100,7 @@ class FailureStats(Struct, omit_defaults=True):
     reproduce: str
     directory: str = ""
     remedy: str = ""
+    accepted_reason: str = ""
 
 
 class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMAT_VERSION):
@@ -364,6 +365,7 @@ def _merge_failure_stats(preferred: FailureStats, other: FailureStats) -> Failur
         configurations=dict(Counter(preferred.configurations) + Counter(other.configurations)),
         first=min(preferred.first, other.first),
         last=max(preferred.last, other.last),
+        accepted_reason=other.accepted_reason and preferred.accepted_reason,
     )
 
 

@@ -30,7 +30,8 @@ FAILURES_FILE = "failures.json"
 
 NEW, REGRESSED, ONGOING = "new", "regressed", "ongoing"  # Seen in the latest session.
 NOT_SEEN, NOT_RUN, RESOLVED = "not seen", "not run", "resolved"
-TRIAGE_STATES = (NEW, REGRESSED, ONGOING, NOT_SEEN, NOT_RUN, RESOLVED)
+ACCEPTED = "accepted"  # Seen in the latest session, by a sweep that accepts it.
+TRIAGE_STATES = (NEW, REGRESSED, ONGOING, ACCEPTED, NOT_SEEN, NOT_RUN, RESOLVED)
 
 # A failure is resolved once it would have been expected this many times without occurring.
 MIN_EXPECTED_OCCURRENCES = 3
@@ -237,7 +238,8 @@ class _FailureTracker:
             self.passed_since.clear()
             self.failed.update(stats.configurations)
             self.passed.update({config: session.passed.get(config, 0) for config in self.failed})
-            self.state = {"": NEW, RESOLVED: REGRESSED}.get(self.state, ONGOING)
+            state = {"": NEW, ACCEPTED: NEW, RESOLVED: REGRESSED}.get(self.state, ONGOING)
+            self.state = ACCEPTED if stats.accepted_reason else state
             return SessionStatus(self.state, stats.runs)
         passed = {config: session.passed.get(config, 0) for config in self.failed}
         self.passed_since.update(passed)
@@ -325,6 +327,8 @@ def _explain_state(
     ]
     session = tallies[-1]
     stats, retried = sightings[-1], session.retried.get(tracker.signature, [])
+    if tracker.state == ACCEPTED:
+        return [f"Reason: {sanitize_line(stats.accepted_reason)}"]
     is_fixed = bool(retried) and not any(retried)
     if tracker.state in (NEW, REGRESSED, ONGOING):
         sentences = [

@@ -22,6 +22,7 @@ from weaklink.harness.store.campaign_stats import SavedRunSummary
 from weaklink.harness.store.file_ownership import INDEX_PAGE, check_replaceable
 from weaklink.harness.store.run_directory import write_atomic
 from weaklink.harness.store.triage import (
+    ACCEPTED,
     NEW,
     NOT_RUN,
     NOT_SEEN,
@@ -43,6 +44,7 @@ _STATE_DESCRIPTIONS = {
     NEW: "First seen in the latest session.",
     REGRESSED: "These failures were resolved, but occurred again in the latest session.",
     ONGOING: "Seen in earlier sessions and in the latest one.",
+    ACCEPTED: "Seen in the latest session, and listed in a file of accepted differences.",
     NOT_SEEN: "Not seen in the latest session, but too few runs have passed to "
     "consider these failures resolved.",
     NOT_RUN: "The latest session has no passing run of the plans that showed these failures.",

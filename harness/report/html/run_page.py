@@ -28,6 +28,7 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import COMPOSE, Plan, format_hosts
+from weaklink.harness.report.case_view import build_case_view, find_only_case
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.plots.palette import get_fault_color
 from weaklink.harness.report.plots.panels import list_display_events
@@ -353,6 +354,7 @@ def write_run_page(
         seeded_bugs=[sanitize_line(line) for line in describe_seeded_bugs(plan, system, outcomes)],
         facts=[*facts, *_list_run_facts(plan, system, history)],
         command=command,
+        case_views=build_case_view(case) if (case := find_only_case(history.ops)) else (),
         has_failure_report=(run_dir / FAILURE_REPORT_FILE).is_file(),
         anomalies=[
             {

@@ -1,0 +1,137 @@
+"""Select what pages and failure reports show of one case of a sweep."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.contracts.effects import (
+    Deviation,
+    Difference,
+    RowChange,
+    TableChange,
+    TableKey,
+    describe_count,
+)
+from weaklink.harness.contracts.scenarios import (
+    CaseRecord,
+    RequestObservation,
+    find_scenario_records,
+)
+from weaklink.harness.history.formatting import join_truncated, truncate_end
+from weaklink.harness.history.op import Op
+from weaklink.harness.report.request_diagram import RequestDiagram, build_diagram
+
+MAX_ROWS, MAX_COLUMNS, MAX_VALUE_CHARS = 5, 10, 48
+
+
+class TableComparison(NamedTuple):
+    """The changes to one table without and with a fault. Each side has a count, and then rows."""
+
+    key: TableKey
+    deviations: Sequence[Deviation]
+    normal: Sequence[str]
+    actual: Sequence[str]
+
+
+class ExecutionView(NamedTuple):
+    """The faulted request, its retry or a failed probe, next to the normal request if known."""
+
+    title: str
+    observed: RequestObservation
+    normal: RequestObservation | None
+    diagram: RequestDiagram
+    tables: Sequence[TableComparison]
+
+
+def build_case_view(
+    case: CaseRecord,
+    normal: RequestObservation | None = None,
+    differences: Sequence[Difference] = (),
+) -> list[ExecutionView]:
+    """Return the executions of a case. The tables in `differences` come first in each."""
+    views = []
+    for title, observed, is_probe in _list_executions(case):
+        reference = normal if normal and normal.request == observed.request else None
+        deviations = [d for it in differences if it.is_in_probe == is_probe for d in it.deviations]
+        tables = _compare_tables(reference, observed, deviations)
+        diagram = build_diagram(reference, observed)
+        views.append(ExecutionView(title, observed, reference, diagram, tables))
+    return views
+
+
+def _list_executions(case: CaseRecord) -> Iterator[tuple[str, RequestObservation, bool]]:
+    if case.faulted:
+        yield "With the fault", case.faulted, False
+    if case.retry:
+        yield "The retry, with the effects of both attempts", case.retry, False
+    for probe in case.failed_probes:
+        yield f"A later {probe.request.label}, without a fault", probe, True
+
+
+def _compare_tables(
+    normal: RequestObservation | None, observed: RequestObservation, deviations: Sequence[Deviation]
+) -> list[TableComparison]:
+    before = {it.key: it for it in normal.effects} if normal else {}
+    after = {it.key: it for it in observed.effects}
+    tables = []
+    for key in dict.fromkeys([*(it.key for it in deviations), *before, *after]):
+        old, new = (side.get(key, TableChange(key, 0)) for side in (before, after))
+        # A row count may deviate only before the retry, or only after it.
+        own = [d for d in deviations if d.key == key and (d.column or d.actual == str(new.count))]
+        columns = [it.column for it in own]
+        sides = _describe_change(old, columns), _describe_change(new, columns)
+        tables.append(TableComparison(key, own, *sides))
+    return tables
+
+
+def _describe_change(change: TableChange, first_columns: Sequence[str] = ()) -> list[str]:
+    rows = [_describe_row(it, first_columns) for it in change.rows[:MAX_ROWS]]
+    rest = [f"and {change.count - len(rows)} more"] * (0 < len(rows) < change.count)
+    return [describe_count(change.key, change.count), *rows, *rest]
+
+
+def _describe_row(row: RowChange, first_columns: Sequence[str]) -> str:
+    cells = []
+    for column in sorted(row.values, key=lambda it: it not in first_columns):
+        values = (it[column] for it in (row.before, row.values) if column in it)
+        texts = (truncate_end(json.dumps(it, ensure_ascii=False), MAX_VALUE_CHARS) for it in values)
+        cells.append(f"{column}: {' → '.join(texts)}")
+    return f"[{row.key}] " * bool(row.before and row.key) + join_truncated(cells, MAX_COLUMNS)
+
+
+def format_watch(duration: Nanos) -> str:
+    """Say for how long effects were watched."""
+    return f"watched for {round(duration / SECOND, 1):g} s"
+
+
+def find_only_case(ops: Sequence[Op]) -> CaseRecord | None:
+    """Return the case of a run that has exactly one, as a run that confirms a finding does."""
+    cases = [it for it in find_scenario_records(ops) if isinstance(it, CaseRecord)]
+    return cases[0] if len(cases) == 1 else None
+
+
+def describe_case(case: CaseRecord) -> str:
+    """Return the steps and effects of a case as plain text."""
+    lines = [f"Fault: {case.description}"]
+    for title, observed, _ in _list_executions(case):
+        lines += ["", f"{title}:", *_describe_steps(observed)]
+        lines.append(f"  The client got {observed.reply}. {observed.reply.excerpt}".rstrip())
+        lines.append(
+            f"  Effects, {format_watch(observed.watched)}:" + " none" * (not observed.effects)
+        )
+        for count, *rows in map(_describe_change, observed.effects):
+            lines += [f"    {count}", *(f"      {row}" for row in rows)]
+    return "\n".join(lines)
+
+
+def _describe_steps(observed: RequestObservation) -> Iterator[str]:
+    for rows, summary in build_diagram(None, observed).sections:
+        if summary:
+            yield f"  ({summary})"
+            continue
+        for arrow in filter(None, (row.actual for row in rows)):
+            fault = f"  <-- FAULT: {arrow.fault}" * bool(arrow.fault)
+            yield f"  {' -> '.join(arrow.ends)}: {arrow.label}{fault}"

@@ -1,0 +1,204 @@
+"""Decide which findings of a sweep the user has accepted. docs/reference/effects.md has the rules."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from typing import Annotated, Literal, TypeAlias
+
+from msgspec import Meta
+from msgspec.structs import replace
+
+from weaklink.harness.base.options import Options
+from weaklink.harness.contracts.effects import (
+    ChangeKind,
+    Deviation,
+    DeviationKind,
+    Difference,
+    EffectOutcome,
+)
+from weaklink.harness.contracts.scenarios import RequestSummary, SweepFinding
+from weaklink.harness.history.formatting import join_truncated
+
+Reason = Annotated[str, Meta(pattern=r"\s*\S", title="a reason that is not empty")]
+
+
+class AcceptedDeviation(Options):
+    """A `Deviation` of at most `size`. The `table` of a stub is a route."""
+
+    kind: DeviationKind
+    change: ChangeKind
+    service: str
+    table: str
+    column: str = ""
+    size: Annotated[int, Meta(ge=1)] = 1
+
+    @classmethod
+    def from_deviation(cls, it: Deviation) -> AcceptedDeviation:
+        """Return the least that covers a deviation."""
+        return cls(
+            kind=it.kind,
+            change=it.key.kind,
+            service=it.key.store,
+            table=it.key.table,
+            column=it.column,
+            size=max(1, it.size),
+        )
+
+    def covers(self, deviation: Deviation) -> bool:
+        """Return whether a deviation is this one, or a smaller one."""
+        other = self.from_deviation(deviation)
+        return other.size <= self.size and replace(other, size=self.size) == self
+
+
+class AcceptedDifference(Options):
+    """An outcome of a request that does not fail a sweep.
+
+    Attributes:
+        in_probe: Whether it concerns a request after the faulted one.
+        depth: The depth of the sweep that found it. A shallower one cannot show that it is gone.
+    """
+
+    request: str
+    outcome: EffectOutcome
+    in_probe: bool = False
+    depth: Literal[1, 2] = 1
+    reason: Reason
+    deviations: tuple[AcceptedDeviation, ...] = ()
+
+    def applies_to(self, it: Difference) -> bool:
+        """Return whether a difference has this outcome, and one of these deviations of any size."""
+        if (it.request, it.outcome, it.is_in_probe) != (self.request, self.outcome, self.in_probe):
+            return False
+        if not it.deviations:  # A probe that fails is worse than one that only lacks a row.
+            return not self.deviations
+        return any(own.covers(replace(d, size=1)) for own in self.deviations for d in it.deviations)
+
+    def __str__(self) -> str:
+        tables = join_truncated(dict.fromkeys(it.table for it in self.deviations))
+        return f"{self.request}: {self.outcome}" + f" ({tables})" * bool(tables)
+
+
+class KnownFailure(Options):
+    """A finding `code` of a check. Without a `request`, it occurs under the whole workload."""
+
+    request: str = ""
+    check: str
+    code: str
+    depth: Literal[1, 2] = 1
+    reason: Reason
+
+    def applies_to(self, it: SweepFinding) -> bool:
+        """Return whether a finding includes this failure."""
+        return (it.request, it.check) == (self.request, self.check) and self.code in it.codes
+
+    def __str__(self) -> str:
+        return f'{self.request or "under load"}: "{self.check}" fails with {self.code}'
+
+
+AcceptedEntry: TypeAlias = AcceptedDifference | KnownFailure
+
+
+class AcceptedFindings(Options):
+    """The contents of a file of accepted differences. `ignore` extends `observe.ignore`."""
+
+    ignore: tuple[str, ...] = ()
+    differences: tuple[AcceptedDifference, ...] = ()
+    failures: tuple[KnownFailure, ...] = ()
+
+    @property
+    def entries(self) -> list[AcceptedEntry]:
+        """The failures and the differences."""
+        return [*self.failures, *self.differences]
+
+    def with_entries(self, entries: Collection[AcceptedEntry]) -> AcceptedFindings:
+        """Return a copy that has these entries instead."""
+        return replace(
+            self,
+            differences=tuple(it for it in entries if isinstance(it, AcceptedDifference)),
+            failures=tuple(it for it in entries if isinstance(it, KnownFailure)),
+        )
+
+    def covers(self, difference: Difference) -> bool:
+        """Return whether the entries together accept all of a difference."""
+        is_listed = any(it.applies_to(difference) for it in self.differences)
+        return is_listed and not self._list_new_deviations(difference)
+
+    def _list_new_deviations(self, difference: Difference) -> list[Deviation]:
+        listed = [d for it in self.differences if it.applies_to(difference) for d in it.deviations]
+        return [d for d in difference.deviations if not any(it.covers(d) for it in listed)]
+
+    def _list_new_codes(self, finding: SweepFinding) -> list[str]:
+        return sorted(
+            {*finding.codes} - {it.code for it in self.failures if it.applies_to(finding)}
+        )
+
+    def _find_entries(self, finding: SweepFinding) -> list[AcceptedEntry]:
+        if finding.check:
+            return [it for it in self.failures if it.applies_to(finding)]
+        return [it for it in self.differences if any(map(it.applies_to, finding.differences))]
+
+    def mark(self, finding: SweepFinding) -> SweepFinding:
+        """Return a finding with the reason why it is accepted, or with what exceeds its entries."""
+        entries = self._find_entries(finding)
+        if finding.check:
+            excess = self._list_new_codes(finding)
+        else:
+            excess = [
+                text
+                for it in finding.differences
+                if not self.covers(it)
+                for text in [*map(str, self._list_new_deviations(it))] or [it.context]
+            ]
+        reason = "; ".join(dict.fromkeys(it.reason for it in entries))
+        return replace(
+            finding,
+            accepted_reason=reason if entries and not excess else None,
+            excess=(*dict.fromkeys(excess),) if entries else (),
+        )
+
+    def draft_entries(
+        self, findings: Sequence[SweepFinding], reason: str, depth: Literal[1, 2] = 1
+    ) -> list[AcceptedEntry]:
+        """Return the entries to add so that all `findings` are accepted."""
+        failures = dict.fromkeys(
+            KnownFailure(request=it.request, check=it.check, code=code, depth=depth, reason=reason)
+            for it in findings
+            for code in self._list_new_codes(it)
+        )
+        groups: dict[tuple[AcceptedDifference, bool], list[Deviation]] = {}
+        for it in (d for finding in findings if not finding.check for d in finding.differences):
+            if not self.covers(it):
+                entry = AcceptedDifference(
+                    request=it.request,
+                    outcome=it.outcome,
+                    in_probe=it.is_in_probe,
+                    depth=depth,
+                    reason=reason,
+                )
+                new = self._list_new_deviations(it)
+                groups.setdefault((entry, bool(new)), []).extend(new)
+        differences = (
+            replace(it, deviations=_keep_largest(new)) for (it, _), new in groups.items()
+        )
+        return [*failures, *differences]
+
+    def find_obsolete(
+        self, findings: Sequence[SweepFinding], requests: Sequence[RequestSummary], depth: int = 1
+    ) -> list[AcceptedEntry]:
+        """Return the entries that did not occur, although all their cases were tried."""
+        used = {entry for it in findings for entry in self._find_entries(it)}
+        incomplete = {it.label for it in requests if not it.is_complete}
+        complete = {it.label for it in requests} - incomplete
+        return [
+            it
+            for it in self.entries
+            if it not in used and it.request in complete and it.depth <= depth
+            # A fault in any request can affect a probe.
+            if not (incomplete and isinstance(it, AcceptedDifference) and it.in_probe)
+        ]
+
+
+def _keep_largest(deviations: Iterable[Deviation]) -> tuple[AcceptedDeviation, ...]:
+    ordered = sorted(deviations, key=lambda it: (it.key, it.kind, it.column, it.size))
+    largest = {(it.key, it.kind, it.column): it for it in ordered}
+    return (*map(AcceptedDeviation.from_deviation, largest.values()),)

@@ -1,0 +1,66 @@
+"""Read and write the file of accepted differences."""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+
+import yaml
+
+from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
+from weaklink.harness.base.options import OptionCode, OptionErrors, convert_options, dump_options
+from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
+from weaklink.harness.runner.plan_loader import ACCEPTED_SUFFIX
+from weaklink.harness.search.acceptance import AcceptedFindings
+from weaklink.harness.store.run_directory import write_atomic
+
+_HEADER = "# Findings that do not fail `weaklink sweep`. `weaklink accept` drops other comments.\n"
+
+
+def get_accepted_path(swept_file: Path) -> Path:
+    """Return the file of accepted differences that belongs to a plan or a Compose file."""
+    return swept_file.with_name(swept_file.stem + ACCEPTED_SUFFIX)
+
+
+def load_accepted(path: Path) -> AcceptedFindings:
+    """Read a file of accepted differences. A missing or empty file accepts nothing.
+
+    Raises:
+        PlanError: With every problem in the file, and its line.
+    """
+    if not path.exists():
+        return AcceptedFindings()
+    issues: list[ValidationIssue] = []
+    try:
+        tree = parse_yaml_file(path, {}, issues)
+    except PlanError as error:
+        if error.issues[0].code == OptionCode.MISSING_KEY:
+            return AcceptedFindings()
+        raise
+    # Deleting the last entry of a list leaves its key without a value.
+    data = {key: [] if it is None else it for key, it in tree.to_builtins().items()}
+    try:
+        accepted = convert_options(AcceptedFindings, data)
+    except OptionErrors as errors:
+        issues += [tree.locate_issue(it.path, it.message, it.code) for it in errors.errors]
+    if issues:
+        raise PlanError(sort_issues(issues))
+    return accepted
+
+
+def save_accepted(path: Path, accepted: AcceptedFindings) -> None:
+    """Write a file of accepted differences, with one line for each deviation.
+
+    Raises:
+        UserError: If the file cannot be written.
+    """
+    representer = yaml.representer.SafeRepresenter(default_flow_style=None, sort_keys=False)
+    root = representer.represent_data(dump_options(accepted))
+    for _, section in root.value:
+        for entry in section.value:
+            entry.flow_style = False
+    text = yaml.serialize(root, allow_unicode=True, width=math.inf)
+    try:
+        write_atomic(path, _HEADER + text.replace("${", "$${"))
+    except OSError as error:
+        raise UserError(f"{path}: cannot be written: {error.strerror}") from None
