@@ -21,7 +21,8 @@ from weaklink.harness.contracts.scenarios import (
     find_scenario_records,
 )
 from weaklink.harness.history.formatting import join_truncated, truncate_end
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.history import History
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.request_diagram import RequestDiagram, build_diagram
 
 MAX_ROWS, MAX_COLUMNS, MAX_VALUE_CHARS = 5, 10, 48
@@ -107,9 +108,10 @@ def format_watch(duration: Nanos) -> str:
     return f"watched for {round(duration / SECOND, 1):g} s"
 
 
-def find_only_case(ops: Sequence[Op]) -> CaseRecord | None:
+def find_only_case(plan: Plan, history: History) -> CaseRecord | None:
     """Return the case of a run that has exactly one, as a run that confirms a finding does."""
-    cases = [it for it in find_scenario_records(ops) if isinstance(it, CaseRecord)]
+    records = find_scenario_records(history.ops) if plan.tracks_steps else ()
+    cases = [it for it in records if isinstance(it, CaseRecord)]
     return cases[0] if len(cases) == 1 else None
 
 

@@ -289,7 +289,7 @@ def write_failure_report(
         replay=replay,
         sequence=sequence,
         remedies={name: outcome.remedy for name, outcome in failures.items() if outcome.remedy},
-        sweep_case=describe_case(case) if (case := find_only_case(history.ops)) else "",
+        sweep_case=describe_case(case) if (case := find_only_case(plan, history)) else "",
     )
     _save_report(run_dir, report)
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from difflib import SequenceMatcher
-from http import HTTPStatus
 from itertools import groupby
 from typing import NamedTuple
 
@@ -26,6 +26,8 @@ from weaklink.harness.history.formatting import join_truncated, pluralize
 MIN_REPEATS = 3  # A step that occurs twice may be the bug, so both occurrences are drawn.
 MAX_LOOP_LENGTH = 8
 CONTEXT_ROWS, MIN_FOLDED_ROWS = 3, 4
+_STATUS_PROTOCOLS = ("http", "http2", "smtp")  # The others have a status only for an error.
+_SUCCESS_STATUS = re.compile(r"[123]\d\d")
 
 
 class DiagramArrow(Struct, frozen=True):
@@ -147,8 +149,8 @@ def _pair_replies(
 
 def _make_arrow(event: StepEvent, *, is_kept: bool) -> DiagramArrow:
     step, status = event.step, event.status
-    is_http_success = len(status) == 3 and status.isdecimal() and event.protocol.startswith("http")
-    is_error = bool(status) and not (is_http_success and int(status) < HTTPStatus.BAD_REQUEST)
+    is_success = event.protocol in _STATUS_PROTOCOLS and _SUCCESS_STATUS.fullmatch(status)
+    is_error = bool(status) and not is_success and not step.request.endswith(EMPTY_REPLY_SUFFIX)
     is_major = (
         event.kind in (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE)
         or step.sender == CLIENTS

@@ -354,7 +354,7 @@ def write_run_page(
         seeded_bugs=[sanitize_line(line) for line in describe_seeded_bugs(plan, system, outcomes)],
         facts=[*facts, *_list_run_facts(plan, system, history)],
         command=command,
-        case_views=build_case_view(case) if (case := find_only_case(history.ops)) else (),
+        case_views=build_case_view(case) if (case := find_only_case(plan, history)) else (),
         has_failure_report=(run_dir / FAILURE_REPORT_FILE).is_file(),
         anomalies=[
             {

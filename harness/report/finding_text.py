@@ -1,0 +1,154 @@
+"""Group the findings of a sweep by request and by bug, and format them for a terminal."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from weaklink.harness.contracts.effects import Difference
+from weaklink.harness.contracts.scenarios import RequestSummary, SweepFinding
+from weaklink.harness.history.formatting import (
+    pluralize,
+    sanitize_line,
+    truncate_end,
+)
+from weaklink.harness.report.case_view import format_watch
+
+UNDER_LOAD = "Under the whole workload"
+LINE_WIDTH = 120
+MAX_DETAIL_LINES, MAX_HEADLINES = 18, 4  # For each request, so that it fits on one screen.
+
+
+class ReportedBug(NamedTuple):
+    """A difference and the failures that it explains, or either alone. Failures come first."""
+
+    findings: Sequence[SweepFinding]
+
+    @property
+    def main(self) -> SweepFinding:
+        """The finding whose example is shown."""
+        return self.findings[0]
+
+    @property
+    def outcome(self) -> str:
+        """Such as "doubled", or "failed, doubled"."""
+        return ", ".join(dict.fromkeys(it.outcome for it in self.findings))
+
+    @property
+    def cases(self) -> list[str]:
+        """The descriptions of all cases, starting with the example."""
+        return [*dict.fromkeys(case for it in self.findings for case in it.cases)]
+
+    @property
+    def differences(self) -> list[Difference]:
+        """The distinct differences, starting with the example's."""
+        return [*dict.fromkeys(d for it in self.findings for d in it.differences)]
+
+    @property
+    def context(self) -> str:
+        """What the client of the example saw, and for how long the effects were watched."""
+        parts = [it.context for it in self.main.differences[:1]]
+        if parts and (case := self.main.example) and case.faulted:
+            is_in_probe = self.main.differences[0].is_in_probe
+            watched = sum(it.watched for it in (case.faulted, case.retry) if it)
+            parts.append(format_watch(case.probe_time if is_in_probe else watched))
+        return "; ".join(parts)
+
+
+class RequestSection(NamedTuple):
+    """The bugs of one request. `label` is "" for those under the whole workload."""
+
+    label: str
+    summary: RequestSummary | None
+    new: Sequence[ReportedBug]
+    accepted: Sequence[ReportedBug]
+
+
+def group_by_request(
+    findings: Sequence[SweepFinding], requests: Sequence[RequestSummary], labels: Iterable[str] = ()
+) -> list[RequestSection]:
+    """Return a section for each request and further label, the worst new finding's first."""
+    new = [it for it in findings if it.accepted_reason is None]
+    accepted = [it for it in findings if it.accepted_reason is not None]
+    summaries = {it.label: it for it in reversed(requests) if it.label}
+    ordered = [*(it.request for it in (*new, *accepted)), *reversed(summaries), *labels]
+    return [
+        RequestSection(it, summaries.get(it), _group_bugs(new, it), _group_bugs(accepted, it))
+        for it in dict.fromkeys(ordered)
+    ]
+
+
+def _group_bugs(findings: Sequence[SweepFinding], request: str) -> list[ReportedBug]:
+    groups: list[list[SweepFinding]] = []
+    for finding in (it for it in findings if it.request == request):
+        if group := next((it for it in groups if _explains(finding, it[0])), None):
+            group.append(finding)
+        else:
+            groups.append([finding])
+    return [*map(ReportedBug, groups)]
+
+
+def _explains(finding: SweepFinding, failure: SweepFinding) -> bool:
+    """Return whether a finding has the failure's example, and that example's worst difference."""
+    own, other = (
+        [(d.outcome, d.is_in_probe) for d in it.differences[:1]] for it in (finding, failure)
+    )
+    return bool(failure.check) and own == other and failure.cases[0] in finding.cases
+
+
+def format_section(section: RequestSection) -> list[str]:
+    """Return what a request normally does, and as many of its findings as fit on a screen."""
+    lines, details, rest = _format_heading(section), list[str](), [*section.new]
+    while rest and len(details) + len(block := format_bug(rest[0])) < MAX_DETAIL_LINES:
+        details += ["", *block]
+        del rest[0]
+    lines += [*details, *[""] * bool(rest)]
+    lines += (truncate_end(_format_headline(it), LINE_WIDTH) for it in rest[:MAX_HEADLINES])
+    if omitted := rest[MAX_HEADLINES:]:
+        lines.append(f"and {pluralize(len(omitted), 'more finding')} on the page")
+    if section.accepted:
+        counts = Counter(it.outcome for bug in section.accepted for it in bug.findings)
+        lines += [""] * bool(section.new)
+        lines.append(_fit("  Accepted: ", [f"{count} {name}" for name, count in counts.items()]))
+    return lines
+
+
+def _format_heading(section: RequestSection) -> list[str]:
+    if not (summary := section.summary):
+        return [f"{section.label or UNDER_LOAD}:"]
+    lines = [_fit(f"{section.label} normally: ", summary.normal or ["no observed effects"])]
+    if masks := [*summary.masked_counts, *summary.masked_columns]:
+        lines.append(_fit("  Not compared: ", masks))
+    return lines
+
+
+def format_bug(bug: ReportedBug) -> list[str]:
+    """Return a few lines: the fault, its consequences, and the command that reproduces them."""
+    lines = [_format_headline(bug)]
+    failures = [sanitize_line(it.summary) for it in bug.findings if it.check]
+    lines += [truncate_end(f"  {it}", 2 * LINE_WIDTH) for it in failures[:2]]
+    for difference in bug.main.differences[:1]:
+        parts = [_fit("", [*map(str, difference.deviations)], "; "), bug.context]
+        joined = "; ".join(filter(None, parts))
+        lines += [f"  {it}" for it in ([joined] if len(joined) < LINE_WIDTH - 2 else parts) if it]
+    if excess := [text for it in bug.findings for text in it.excess]:
+        lines.append(_fit("  Beyond what is accepted: ", excess, "; "))
+    return [*lines, f"  Reproduce: {bug.main.reproduce}"]
+
+
+def _format_headline(bug: ReportedBug) -> str:
+    first, *others = bug.cases
+    more = f", and {pluralize(len(others), 'more case')}" * bool(others)
+    return f"{bug.outcome.upper()}  {sanitize_line(first)}{more}"
+
+
+def _fit(prefix: str, phrases: Sequence[str], separator: str = ", ") -> str:
+    """Join as many phrases as fit on a line, but at least one, and count the rest."""
+    line, phrases = prefix, [truncate_end(sanitize_line(it), LINE_WIDTH) for it in phrases]
+    for count in range(len(phrases), 0, -1):
+        rest = [f"and {len(phrases) - count} more"] * (count < len(phrases))
+        line = prefix + separator.join([*phrases[:count], *rest])
+        if len(line) <= LINE_WIDTH - 2:
+            break
+    return line
