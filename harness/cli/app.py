@@ -433,7 +433,7 @@ def fuzz(
 @click.option(
     "--skip-effect", multiple=True, metavar="NAME", help="Omit this effect or error. Repeatable."
 )
-@click.option("--fail-fast", is_flag=True, help="Start no further case once one has failed.")
+@click.option("--fail-fast", is_flag=True, help="Start no further case after a new finding.")
 @click.option("--isolated", is_flag=True, help="Start a new cluster for each case. This is slower.")
 @time_limit_option
 @driver_option
@@ -498,6 +498,43 @@ def sweep(
     selection = CaseSelection(service, step, effect, skip_effect, request)
     sweep_options = SweepOptions(depth, selection, resume, list_only, fail_fast, command, isolated)
     return run_sweep(plan, options, sweep_options)
+
+
+@register_command(
+    'weaklink accept compose.yaml --outcome leftovers --reason "A nightly job deletes them"',
+    'weaklink accept shop.yaml --request "POST /orders" --reason "Issue 481"',
+)
+@argument("plan", metavar="FILE", help="The Compose file or plan that was swept.")
+@click.option("--reason", metavar="TEXT", help="Why the findings are acceptable.")
+@click.option(
+    "--request",
+    multiple=True,
+    metavar="TEXT",
+    help="Accept only the request with this label, or else those that contain it. Repeatable.",
+)
+@click.option(
+    "--outcome",
+    multiple=True,
+    metavar="NAME",
+    help="Accept only this outcome, such as leftovers, or failed for a check. Repeatable.",
+)
+@results_dir_option
+def accept(
+    plan: str,
+    reason: str | None,
+    request: tuple[str, ...],
+    outcome: tuple[str, ...],
+    results_dir: Path,
+) -> int:
+    """Accept findings of the last sweep, so that only new ones fail.
+
+    For shop.yaml, they are saved in shop.accepted.yaml, which you should commit. Entries that no
+    longer occur are removed. Without --reason, nothing is added.
+    """
+    from weaklink.harness.cli.commands.accept import accept_findings
+    from weaklink.harness.search.accept import FindingSelection
+
+    return accept_findings(plan, results_dir, reason, FindingSelection(request, outcome))
 
 
 @register_command("weaklink mutate raft-bank --runs-per-mutation 3")

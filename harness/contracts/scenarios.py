@@ -236,7 +236,7 @@ class SweepFinding(Struct, frozen=True):
 
     Attributes:
         request: The request's label, or "" for cases under the whole workload.
-        differences: Those that were confirmed alone, the example's first. A failure has them if
+        differences: Those of all its cases, the example's first. A failure has them if
             its example does. They explain it, and are also reported as another finding.
         check: The check that failed, or "" if this is a difference.
         signatures: The failure signatures of the confirming runs.
@@ -247,6 +247,9 @@ class SweepFinding(Struct, frozen=True):
         example: What happened in the example, unless it ran under the whole workload.
         normal: The same request without a fault.
         accepted_reason: Why the user accepts it, or None if it is new.
+        code: The finding code of a failure, or "".
+        excess: For a new difference that is accepted in part, the other deviations.
+        is_race: Whether the example failed although a request was only late.
     """
 
     request: str
@@ -260,6 +263,14 @@ class SweepFinding(Struct, frozen=True):
     example: CaseRecord | None = None
     normal: RequestObservation | None = None
     accepted_reason: str | None = None
+    code: str = ""
+    excess: tuple[str, ...] = ()
+    is_race: bool = False
+
+    @property
+    def outcome(self) -> str:
+        """The outcome of a difference, or "failed"."""
+        return "failed" if self.check else self.differences[0].outcome.value
 
 
 def encode_scenario_record(record: ScenarioRecord) -> Op:

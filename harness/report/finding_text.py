@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from weaklink.harness.contracts.effects import Difference
+from weaklink.harness.contracts.effects import Deviation
 from weaklink.harness.contracts.scenarios import RequestSummary, SweepFinding
 from weaklink.harness.history.formatting import (
     pluralize,
@@ -16,6 +16,7 @@ from weaklink.harness.history.formatting import (
 from weaklink.harness.report.case_view import format_watch
 
 UNDER_LOAD = "Under the whole workload"
+RACE_NOTE = "This is a race: nothing crashed or was lost, and the request was only late."
 LINE_WIDTH = 120
 MAX_DETAIL_LINES, MAX_HEADLINES = 18, 4  # For each request, so that it fits on one screen.
 
@@ -38,12 +39,15 @@ class ReportedBug(NamedTuple):
     @property
     def cases(self) -> list[str]:
         """The descriptions of all cases, starting with the example."""
-        return [*dict.fromkeys(case for it in self.findings for case in it.cases)]
+        cases = dict.fromkeys(case for it in self.findings for case in it.cases)
+        return [it.removeprefix(f"{self.main.request}: ") for it in cases]
 
     @property
-    def differences(self) -> list[Difference]:
-        """The distinct differences, starting with the example's."""
-        return [*dict.fromkeys(d for it in self.findings for d in it.differences)]
+    def other_deviations(self) -> list[Deviation]:
+        """The deviations that the example's worst difference lacks."""
+        shown = {d for it in self.main.differences[:1] for d in it.deviations}
+        differences = (d for it in self.findings for d in it.differences)
+        return sorted({d for it in differences for d in it.deviations} - shown)
 
     @property
     def context(self) -> str:
@@ -97,6 +101,15 @@ def _explains(finding: SweepFinding, failure: SweepFinding) -> bool:
     return bool(failure.check) and own == other and failure.cases[0] in finding.cases
 
 
+def map_accepted_reasons(
+    findings: Sequence[SweepFinding], list_keys: Callable[[SweepFinding], Iterable[str]]
+) -> dict[str, str]:
+    """Return the reason for each key, such as a case, that belongs to no new finding."""
+    pairs = [(key, it.accepted_reason) for it in findings for key in list_keys(it)]
+    new = {key for key, reason in pairs if reason is None}
+    return {key: reason for key, reason in pairs if reason and key not in new}
+
+
 def format_section(section: RequestSection) -> list[str]:
     """Return what a request normally does, and as many of its findings as fit on a screen."""
     lines, details, rest = _format_heading(section), list[str](), [*section.new]
@@ -132,6 +145,7 @@ def format_bug(bug: ReportedBug) -> list[str]:
         parts = [_fit("", [*map(str, difference.deviations)], "; "), bug.context]
         joined = "; ".join(filter(None, parts))
         lines += [f"  {it}" for it in ([joined] if len(joined) < LINE_WIDTH - 2 else parts) if it]
+    lines += [f"  {RACE_NOTE}"] * bug.main.is_race
     if excess := [text for it in bug.findings for text in it.excess]:
         lines.append(_fit("  Beyond what is accepted: ", excess, "; "))
     return [*lines, f"  Reproduce: {bug.main.reproduce}"]

@@ -1,4 +1,4 @@
-"""Show which faults a sweep tried at which steps, as text and as a page."""
+"""Show the findings and the coverage of a sweep: as text, as a page, and as JUnit tests."""
 
 from __future__ import annotations
 
@@ -11,21 +11,24 @@ from markupsafe import Markup
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.contracts.scenarios import RequestSummary, SweepFinding
 from weaklink.harness.contracts.steps import Step, StepEffect, StepFault
 from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.report import finding_text
+from weaklink.harness.report.case_view import build_case_view
 from weaklink.harness.report.html.run_page import create_jinja_env, read_stylesheet
 from weaklink.harness.report.junit import JUnitTest, make_gap_test
 
 SYMBOLS = {
-    "passed": ".",
+    "passed": "✓",
     "failed": "F",
     "different": "D",
+    "accepted": "A",
     "unknown": "?",
     "error": "E",
     "not reached": "-",
     "not run": "o",
 }
-PROBLEM_STATUSES = ("failed", "different", "error", "unknown")
 _JUNIT_TAGS = {
     "passed": "",
     "failed": "failure",
@@ -33,8 +36,6 @@ _JUNIT_TAGS = {
     "unknown": "error",
     "error": "error",
 }
-RACE_NOTE = "This is a race: nothing crashed or was lost, and the request was only late."
-MAX_OTHER_CASES = 5  # For each failure in the terminal. The page lists all of them.
 
 
 class CaseReport(NamedTuple):
@@ -74,6 +75,27 @@ class CaseReport(NamedTuple):
         return is_hold and self.status == "failed"
 
 
+class SweepReport(NamedTuple):
+    """The fields of a `SweepResult` that its reports show."""
+
+    cases: Sequence[CaseReport]
+    findings: Sequence[SweepFinding] = ()
+    requests: Sequence[RequestSummary] = ()
+    gaps: Sequence[Gap] = ()
+    notes: Sequence[str] = ()
+    results_dir: Path = Path()
+
+    def mark_accepted(self) -> list[CaseReport]:
+        """Return the cases, with the status "accepted" for those that have no new finding."""
+        reasons = finding_text.map_accepted_reasons(self.findings, lambda it: it.cases)
+        return [
+            it._replace(status="accepted", summary=f"accepted: {reasons[it.description]}")
+            if it.description in reasons and it.status in ("failed", "different")
+            else it
+            for it in self.cases
+        ]
+
+
 class MatrixRow(NamedTuple):
     """A step at one line of code, and the case for each effect that applies to it."""
 
@@ -84,92 +106,69 @@ class MatrixRow(NamedTuple):
 
 def build_matrix(reports: Sequence[CaseReport]) -> tuple[list[str], list[MatrixRow]]:
     """Return the columns and rows of the single faults. The steps are in the order of time."""
-    rows: dict[tuple[Step, str], dict[str, CaseReport]] = {}
+    rows: dict[tuple[Step, str, int], dict[str, CaseReport]] = {}
     ranks: dict[str, int] = {}
+    repeats = Counter[tuple[Step, str, str]]()  # A request can perform a step several times.
     for report in sorted(reports, key=lambda it: it.time):
         if not report.is_second:
             fault = report.fault
             column = f"{fault.effect} {fault.error}".rstrip()
-            rows.setdefault((fault.step, report.site), {})[column] = report
+            cell = fault.step, report.site, column
+            repeats[cell] += 1
+            rows.setdefault((fault.step, report.site, repeats[cell]), {})[column] = report
             ranks[column] = [*StepEffect].index(fault.effect)
     effects = sorted(ranks, key=lambda column: (ranks[column], column))
-    return effects, [MatrixRow(step, site, cases) for (step, site), cases in rows.items()]
+    return effects, [MatrixRow(step, site, cases) for (step, site, _), cases in rows.items()]
 
 
-def group_problems(reports: Sequence[CaseReport]) -> list[list[CaseReport]]:
-    """Group the cases that did not pass by their failure, so that one bug is reported once.
-
-    Any fault can expose a race by changing the timing, so a held request comes first in its group.
-    """
+def _group_undecided(reports: Sequence[CaseReport]) -> list[list[CaseReport]]:
+    """Group the cases that reached no verdict by their reason."""
     groups: dict[tuple[str, str], list[CaseReport]] = {}
-    for status in PROBLEM_STATUSES:
-        for report in (it for it in reports if it.status == status):
-            groups.setdefault((status, report.signature), []).append(report)
-    return [
-        sorted(group, key=lambda it: (not it.shows_race, not it.directory))
-        for group in groups.values()
-    ]
+    for report in sorted(reports, key=lambda it: (it.status, not it.directory)):
+        if report.status in ("error", "unknown"):
+            groups.setdefault((report.status, report.signature), []).append(report)
+    return [*groups.values()]
 
 
-def format_totals(reports: Sequence[CaseReport], gaps: Sequence[Gap]) -> str:
-    """Return a line such as "12 cases: 11 passed, 1 failed"."""
+def _format_totals(report: SweepReport) -> str:
+    """Return a line such as "1 new finding; 12 cases: 11 passed, 1 failed"."""
+    sections = finding_text.group_by_request(report.findings, ())
+    parts = [pluralize(sum(len(it.new) for it in sections), "new finding")] if sections else []
+    parts.append(count_cases(report.mark_accepted()))
+    if open_gaps := sum(not gap.is_accepted for gap in report.gaps):
+        parts.append(f"incomplete, with {pluralize(open_gaps, 'gap')}")
+    return "; ".join(parts)
+
+
+def count_cases(reports: Sequence[CaseReport]) -> str:
+    """Return a phrase such as "12 cases: 11 passed, 1 failed"."""
     seconds = sum(report.is_second for report in reports)
     total = pluralize(len(reports), "case") + (f" ({seconds} with two faults)" if seconds else "")
-    text = f"{total}: {_count_statuses(reports)}" if reports else total
-    open_gaps = sum(not gap.is_accepted for gap in gaps)
-    return f"{text}; incomplete, with {pluralize(open_gaps, 'gap')}" if open_gaps else text
-
-
-def _count_statuses(reports: Sequence[CaseReport]) -> str:
     counts = Counter(report.status for report in reports)
-    return ", ".join(f"{counts[it]} {it}" for it in SYMBOLS if counts[it])
+    statuses = ", ".join(f"{counts[it]} {it}" for it in SYMBOLS if counts[it])
+    return f"{total}: {statuses}" if reports else total
 
 
-def _format_matrix(reports: Sequence[CaseReport]) -> list[str]:
-    effects, rows = build_matrix(reports)
-    lines = ["", *(f"{'| ' * i}{effect}" for i, effect in enumerate(effects))]
-    for step, site, cases in rows:
-        marks = " ".join(SYMBOLS[cases[it].status] if it in cases else " " for it in effects)
-        label = f"{step.sender} -> {step.receiver}: {step.request}" + (
-            f"  ({site})" if site else ""
-        )
-        lines.append(f"{marks}  {label}")
-    used = {report.status for report in reports if not report.is_second}
-    lines += ["", "   ".join(f"{symbol} {it}" for it, symbol in SYMBOLS.items() if it in used), ""]
-    if seconds := [report for report in reports if report.is_second]:
-        lines += [f"With a second fault: {_count_statuses(seconds)}"]
-        lines += [
-            f"  not reached: {it.description}" for it in seconds if it.status == "not reached"
-        ]
-        lines.append("")
-    return lines
-
-
-def format_text(
-    reports: Sequence[CaseReport], gaps: Sequence[Gap], notes: Sequence[str], results_dir: Path
-) -> str:
-    """Return the matrix, the failures, the gaps and the totals for a terminal."""
-    lines = _format_matrix(reports) if reports else []
-    for first, *others in group_problems(reports):
-        lines += [f"{first.status.upper()}  {first.description}", f"  {first.summary}"]
+def format_text(report: SweepReport) -> str:
+    """Return each request with its findings, and then the gaps and the totals, for a terminal."""
+    lines = []
+    for section in finding_text.group_by_request(report.findings, report.requests):
+        lines += [*finding_text.format_section(section), ""]
+    for first, *others in _group_undecided(report.cases):
+        more = f", and {pluralize(len(others), 'more case')}" * bool(others)
+        lines += [f"{first.status.upper()}  {first.description}{more}", f"  {first.summary}"]
         lines += [f"  {line}" for line in first.remedy.splitlines()]
-        lines += [f"  {RACE_NOTE}"] * first.shows_race
-        lines += [f"  Also:      {it.description}" for it in others[:MAX_OTHER_CASES]]
-        if len(others) > MAX_OTHER_CASES:
-            lines.append(f"             and {len(others) - MAX_OTHER_CASES} more")
-        if first.directory and first.status == "unknown":
-            lines.append(f"  Directory: {results_dir / first.directory}")
-        elif first.directory:
-            lines.append(f"  Failure:   {results_dir / first.directory / 'failure.md'}")
+        if first.directory:
+            lines.append(f"  Directory: {report.results_dir / first.directory}")
         lines += [f"  Reproduce: {first.reproduce}", ""]
-    for gap in gaps:
-        lines += [*gap.format_lines(has_failure=any(it.status == "failed" for it in reports)), ""]
-    lines += [*(f"Note: {note}." for note in notes), format_totals(reports, gaps)]
-    return "\n".join(lines)
+    has_failure = any(it.accepted_reason is None for it in report.findings)
+    for gap in report.gaps:
+        lines += [*gap.format_lines(has_failure=has_failure), ""]
+    return "\n".join([*lines, *(f"Note: {it}." for it in report.notes), _format_totals(report)])
 
 
-def list_junit_tests(reports: Sequence[CaseReport], gaps: Sequence[Gap]) -> list[JUnitTest]:
-    """Return a test for each case and for each gap. A gap is an error unless it is accepted."""
+def list_junit_tests(report: SweepReport) -> list[JUnitTest]:
+    """Return a test for each case and for each gap. Those that are accepted are skipped."""
     tests = [
         JUnitTest(
             it.description,
@@ -178,37 +177,40 @@ def list_junit_tests(reports: Sequence[CaseReport], gaps: Sequence[Gap]) -> list
             it.summary or it.status,
             it.reproduce,
         )
-        for it in reports
+        for it in report.mark_accepted()
     ]
-    return [*tests, *map(make_gap_test, gaps)]
+    return [*tests, *map(make_gap_test, report.gaps)]
 
 
-def render_page(
-    name: str,
-    reports: Sequence[CaseReport],
-    gaps: Sequence[Gap],
-    notes: Sequence[str],
-    results_dir: Path,
-) -> str:
-    """Return the HTML page, for a directory two levels below `results_dir`."""
-    effects, rows = build_matrix(reports)
-    problems = group_problems(reports)
-    saved = (group[0].directory for group in problems if group[0].directory)
-    return (
-        create_jinja_env()
-        .get_template("sweep.html.j2")
-        .render(
-            style=Markup(read_stylesheet()),
-            name=name,
-            totals=format_totals(reports, gaps),
-            gaps=gaps,
-            notes=notes,
-            race_note=RACE_NOTE,
-            effects=effects,
-            rows=rows,
-            problems=problems,
-            anchors={it.description: i for i, group in enumerate(problems) for it in group},
-            second_faults=[report for report in reports if report.is_second],
-            diagrams={it for it in saved if (results_dir / it / "sequence.svg").is_file()},
-        )
+def render_page(name: str, report: SweepReport) -> str:
+    """Return the HTML page, for a directory two levels below the results directory."""
+    cases, undecided = report.mark_accepted(), _group_undecided(report.cases)
+    labels = (it.request for it in cases)
+    sections = finding_text.group_by_request(report.findings, report.requests, labels)
+    bugs = [bug for it in sections for bug in it.new]
+    bugs.sort(key=lambda it: report.findings.index(it.main))
+    bugs += (bug for it in sections for bug in it.accepted)
+    anchors = {it.description: f"undecided-{i}" for i, its in enumerate(undecided) for it in its}
+    for index, bug in reversed([*enumerate(bugs)]):
+        anchors |= {case: f"finding-{index}" for it in bug.findings for case in it.cases}
+    saved = (it.directory for it in report.findings if it.directory)
+    template = create_jinja_env().get_template("sweep.html.j2")
+    return template.render(
+        style=Markup(read_stylesheet()),
+        name=name,
+        totals=_format_totals(report),
+        gaps=report.gaps,
+        notes=report.notes,
+        cases=cases,
+        sections=sections,
+        bugs=bugs,
+        undecided=undecided,
+        anchors=anchors,
+        plotted={it for it in saved if (report.results_dir / it / "sequence.svg").is_file()},
+        symbols=SYMBOLS,
+        race_note=finding_text.RACE_NOTE,
+        under_load=finding_text.UNDER_LOAD,
+        build_case_view=build_case_view,
+        build_matrix=build_matrix,
+        count_cases=count_cases,
     )

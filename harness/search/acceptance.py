@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from typing import Annotated, Literal, TypeAlias
+from typing import Annotated, TypeAlias
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.options import Options
+from weaklink.harness.base.options import OneOrMany, Options
 from weaklink.harness.contracts.effects import (
     ChangeKind,
     Deviation,
@@ -16,10 +16,11 @@ from weaklink.harness.contracts.effects import (
     Difference,
     EffectOutcome,
 )
-from weaklink.harness.contracts.scenarios import RequestSummary, SweepFinding
+from weaklink.harness.contracts.scenarios import SweepFinding
 from weaklink.harness.history.formatting import join_truncated
 
 Reason = Annotated[str, Meta(pattern=r"\s*\S", title="a reason that is not empty")]
+SweepDepth = Annotated[int, Meta(ge=1, le=2)]
 
 
 class AcceptedDeviation(Options):
@@ -54,20 +55,20 @@ class AcceptedDifference(Options):
     """An outcome of a request that does not fail a sweep.
 
     Attributes:
-        in_probe: Whether it concerns a request after the faulted one.
+        in_probe: Whether a probe showed it, so that a fault in any request may be its cause.
         depth: The depth of the sweep that found it. A shallower one cannot show that it is gone.
     """
 
     request: str
     outcome: EffectOutcome
     in_probe: bool = False
-    depth: Literal[1, 2] = 1
+    depth: SweepDepth = 1
     reason: Reason
     deviations: tuple[AcceptedDeviation, ...] = ()
 
     def applies_to(self, it: Difference) -> bool:
         """Return whether a difference has this outcome, and one of these deviations of any size."""
-        if (it.request, it.outcome, it.is_in_probe) != (self.request, self.outcome, self.in_probe):
+        if (it.request, it.outcome) != (self.request, self.outcome):
             return False
         if not it.deviations:  # A probe that fails is worse than one that only lacks a row.
             return not self.deviations
@@ -84,12 +85,12 @@ class KnownFailure(Options):
     request: str = ""
     check: str
     code: str
-    depth: Literal[1, 2] = 1
+    depth: SweepDepth = 1
     reason: Reason
 
     def applies_to(self, it: SweepFinding) -> bool:
-        """Return whether a finding includes this failure."""
-        return (it.request, it.check) == (self.request, self.check) and self.code in it.codes
+        """Return whether a finding is this failure."""
+        return (it.request, it.check, it.code) == (self.request, self.check, self.code)
 
     def __str__(self) -> str:
         return f'{self.request or "under load"}: "{self.check}" fails with {self.code}'
@@ -98,10 +99,33 @@ class KnownFailure(Options):
 AcceptedEntry: TypeAlias = AcceptedDifference | KnownFailure
 
 
+class SweepScope(Struct, frozen=True):
+    """What a sweep has tried.
+
+    Attributes:
+        complete: The requests whose cases all have a verdict. "" stands for the whole workload.
+        has_all_requests: Whether no other request has cases.
+        checks: The checks that were applied.
+    """
+
+    complete: Collection[str]
+    has_all_requests: bool = True
+    checks: Collection[str] = ()
+    depth: int = 1
+
+    def includes(self, entry: AcceptedEntry) -> bool:
+        """Return whether the sweep would have found an entry that still occurs."""
+        if entry.request not in self.complete or entry.depth > self.depth:
+            return False
+        if isinstance(entry, KnownFailure):
+            return entry.check in self.checks
+        return self.has_all_requests or not entry.in_probe
+
+
 class AcceptedFindings(Options):
     """The contents of a file of accepted differences. `ignore` extends `observe.ignore`."""
 
-    ignore: tuple[str, ...] = ()
+    ignore: OneOrMany[Annotated[str, Meta(min_length=1)]] = ()
     differences: tuple[AcceptedDifference, ...] = ()
     failures: tuple[KnownFailure, ...] = ()
 
@@ -127,11 +151,6 @@ class AcceptedFindings(Options):
         listed = [d for it in self.differences if it.applies_to(difference) for d in it.deviations]
         return [d for d in difference.deviations if not any(it.covers(d) for it in listed)]
 
-    def _list_new_codes(self, finding: SweepFinding) -> list[str]:
-        return sorted(
-            {*finding.codes} - {it.code for it in self.failures if it.applies_to(finding)}
-        )
-
     def _find_entries(self, finding: SweepFinding) -> list[AcceptedEntry]:
         if finding.check:
             return [it for it in self.failures if it.applies_to(finding)]
@@ -140,30 +159,25 @@ class AcceptedFindings(Options):
     def mark(self, finding: SweepFinding) -> SweepFinding:
         """Return a finding with the reason why it is accepted, or with what exceeds its entries."""
         entries = self._find_entries(finding)
-        if finding.check:
-            excess = self._list_new_codes(finding)
-        else:
-            excess = [
-                text
-                for it in finding.differences
-                if not self.covers(it)
-                for text in [*map(str, self._list_new_deviations(it))] or [it.context]
-            ]
+        new = [] if finding.check else [it for it in finding.differences if not self.covers(it)]
+        excess = (str(d) for it in new for d in self._list_new_deviations(it))
         reason = "; ".join(dict.fromkeys(it.reason for it in entries))
         return replace(
             finding,
-            accepted_reason=reason if entries and not excess else None,
+            accepted_reason=reason if entries and not new else None,
             excess=(*dict.fromkeys(excess),) if entries else (),
         )
 
     def draft_entries(
-        self, findings: Sequence[SweepFinding], reason: str, depth: Literal[1, 2] = 1
+        self, findings: Sequence[SweepFinding], reason: str, depth: SweepDepth = 1
     ) -> list[AcceptedEntry]:
         """Return the entries to add so that all `findings` are accepted."""
         failures = dict.fromkeys(
-            KnownFailure(request=it.request, check=it.check, code=code, depth=depth, reason=reason)
+            KnownFailure(
+                request=it.request, check=it.check, code=it.code, depth=depth, reason=reason
+            )
             for it in findings
-            for code in self._list_new_codes(it)
+            if it.check and not self._find_entries(it)
         )
         groups: dict[tuple[AcceptedDifference, bool], list[Deviation]] = {}
         for it in (d for finding in findings if not finding.check for d in finding.differences):
@@ -183,19 +197,12 @@ class AcceptedFindings(Options):
         return [*failures, *differences]
 
     def find_obsolete(
-        self, findings: Sequence[SweepFinding], requests: Sequence[RequestSummary], depth: int = 1
-    ) -> list[AcceptedEntry]:
-        """Return the entries that did not occur, although all their cases were tried."""
+        self, findings: Sequence[SweepFinding], scope: SweepScope
+    ) -> AcceptedFindings:
+        """Return the entries that did not occur, although the sweep would have found them."""
         used = {entry for it in findings for entry in self._find_entries(it)}
-        incomplete = {it.label for it in requests if not it.is_complete}
-        complete = {it.label for it in requests} - incomplete
-        return [
-            it
-            for it in self.entries
-            if it not in used and it.request in complete and it.depth <= depth
-            # A fault in any request can affect a probe.
-            if not (incomplete and isinstance(it, AcceptedDifference) and it.in_probe)
-        ]
+        unused = (it for it in self.entries if it not in used)
+        return AcceptedFindings().with_entries([*filter(scope.includes, unused)])
 
 
 def _keep_largest(deviations: Iterable[Deviation]) -> tuple[AcceptedDeviation, ...]:

@@ -57,7 +57,7 @@ def save_accepted(path: Path, accepted: AcceptedFindings) -> None:
     representer = yaml.representer.SafeRepresenter(default_flow_style=None, sort_keys=False)
     root = representer.represent_data(dump_options(accepted))
     for _, section in root.value:
-        for entry in section.value:
+        for entry in section.value if isinstance(section, yaml.SequenceNode) else ():
             entry.flow_style = False
     text = yaml.serialize(root, allow_unicode=True, width=math.inf)
     try:

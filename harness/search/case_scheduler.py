@@ -127,11 +127,6 @@ class CaseScheduler:
         self._patience = 0  # Grows if the system proves to need long to recover.
         self._has_started_control = self._has_control = False
 
-    @property
-    def has_finding(self) -> bool:
-        """Whether a failure or a difference has been confirmed."""
-        return bool(self._confirmed)
-
     def add(self, cases: Sequence[SweepCase]) -> None:
         """Schedule cases."""
         self._pending = sorted([*cases, *self._pending], key=lambda it: it.cost)
@@ -466,14 +461,21 @@ def _list_facts(
     return facts
 
 
-def _list_failures(run: RunResult) -> tuple[tuple[str, str], ...]:
-    failures: dict[str, str] = {}
+def _describe_failures(run: RunResult) -> dict[tuple[str, str], str]:
+    """Return a message for each check and code, so that an accepted failure hides no other."""
+    failures = {}
     for name, check in run.results.items():
+        codes: set[str] = {FindingCode.EFFECTS_DIFFER}
         for finding in check.findings if check.verdict is Verdict.INVALID else ():
-            if finding.code != FindingCode.EFFECTS_DIFFER:
+            if finding.code not in codes:
+                codes.add(finding.code)
                 signature = FailureSignature.from_finding(name, check.verdict, finding)
-                failures.setdefault(name, str(signature))
-    return (*failures.items(),)
+                failures[name, str(signature)] = f'"{name}" fails: {finding.message}'
+    return failures
+
+
+def _list_failures(run: RunResult) -> tuple[tuple[str, str], ...]:
+    return (*_describe_failures(run),)
 
 
 def _has_other_problem(run: RunResult) -> bool:
@@ -503,5 +505,6 @@ def _describe_run(
         failed_case=case if failures or differences else None,
         differences=differences,
         failures=failures,
+        messages={signature: text for (_, signature), text in _describe_failures(run).items()},
         record=record,
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -23,14 +23,16 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.scenarios import (
+    EFFECTS_CHECK,
     Repeatability,
-    RequestSummary,
     SessionSpec,
+    SweepFinding,
 )
 from weaklink.harness.contracts.steps import StepEffect
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import COMPOSE, Plan, dump_plan
 from weaklink.harness.report import junit
+from weaklink.harness.report.finding_text import map_accepted_reasons
 from weaklink.harness.report.sweep_report import CaseReport
 from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.plan_loader import PlanOverrides
@@ -38,6 +40,8 @@ from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.scenario.timing import choose_periods
 from weaklink.harness.search import request_cases, sweep_cases, sweep_gaps
+from weaklink.harness.search.acceptance import SweepScope
+from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.case_scheduler import CaseScheduler, ClusterTask
@@ -82,7 +86,7 @@ class SweepOptions(Struct, frozen=True):
         depth: With 2, it also holds requests and adds second faults.
         resume: Whether to keep the verdicts of the last sweep.
         list_only: Whether to run only the recording, and leave the last sweep's results alone.
-        fail_fast: Whether to start no further case once one has failed.
+        fail_fast: Whether to start no further case once one has a new finding.
         command: The command that replaces the plan's workload.
         is_isolated: Whether each case gets a new cluster.
     """
@@ -109,6 +113,12 @@ class CaseFinished(SearchEvent, frozen=True):
     case: CaseReport
     done: int
     total: int
+
+
+class FindingsConfirmed(SearchEvent, frozen=True):
+    """A case has shown `findings` that are not accepted, and that no earlier case has shown."""
+
+    findings: Sequence[SweepFinding]
 
 
 def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Search[SweepResult]:
@@ -145,6 +155,11 @@ class _SweepSource(CaseSource[SweepResult]):
 
     def __init__(self, plan: Plan, options: CampaignOptions, sweep: SweepOptions) -> None:
         overrides, executor = options.overrides, options.executor
+        assert plan.path is not None
+        source = str(plan_loader.relative_to_cwd(plan.path))
+        self._accepted = load_accepted(get_accepted_path(plan.path))
+        ignored = (*plan.observe.ignore, *self._accepted.ignore)
+        plan = replace(plan, observe=replace(plan.observe, ignore=ignored))
         system = ResolvedPlan(plan).system
         if not isinstance(system, ExternalSystem):
             raise UserError(f"{plan.name}: only programs can be swept: use `weaklink fuzz`")
@@ -175,7 +190,12 @@ class _SweepSource(CaseSource[SweepResult]):
         shard = f"-{executor.shard.replace('/', '-of-')}" if executor.shard else ""
         self._directory = self._results_dir / SWEEPS_DIRECTORY / f"{plan.name}{shard}"
         ensure_inside(self._results_dir, self._directory / STATE_FILE, self._directory / PAGE_FILE)
-        self._state = SweepState(dump_plan(replace(self._recording, accept_gaps=())))
+        self._state = SweepState(
+            dump_plan(replace(self._recording, accept_gaps=())),
+            source=source,
+            shard=executor.shard,
+            depth=sweep.depth,
+        )
         if sweep.resume:
             self._load_state()
         # These did not pass before. They are kept, because they now show that a fix works.
@@ -191,6 +211,7 @@ class _SweepSource(CaseSource[SweepResult]):
         self._scheduler: CaseScheduler | None = None
         self._running: dict[str, ClusterTask] = {}  # By the stem of the plan's file.
         self._started_count = 0
+        self._announced = set[tuple[str, str, str]]()
 
     def _load_state(self) -> None:
         path = self._directory / STATE_FILE
@@ -202,7 +223,7 @@ class _SweepSource(CaseSource[SweepResult]):
             raise UserError(f"{path}: {error}; omit --resume to start again") from None
         if saved.plan != self._state.plan:
             raise UserError(f"{path}: the plan has changed; omit --resume to start again")
-        self._state = SweepState(saved.plan, saved.results)
+        self._state = replace(self._state, results=saved.results)
 
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         yield CampaignStarted(f"sweep of {self._plan_name}", self._recording.seed)
@@ -331,7 +352,7 @@ class _SweepSource(CaseSource[SweepResult]):
 
     @property
     def _is_stopped(self) -> bool:
-        return self._options.fail_fast and bool(self._scheduler and self._scheduler.has_finding)
+        return self._options.fail_fast and bool(self._announced)
 
     def _get_result(self, case: SweepCase) -> CaseResult:
         return self._state.results.get(case.key, CaseResult("", SweepStatus.NOT_RUN))
@@ -400,7 +421,25 @@ class _SweepSource(CaseSource[SweepResult]):
         if run.exit_code == EXIT_OK and path not in self._earlier_plans:
             path.unlink(missing_ok=True)
         is_final = run.exit_code == EXIT_OK or (task.is_decisive and task.cases[0] in decided)
-        return RunAssessment(run if is_final else None, events)
+        return RunAssessment(run if is_final else None, [*events, *self._announce(decided)])
+
+    def _announce(self, decided: Mapping[SweepCase, CaseResult]) -> list[SearchEvent]:
+        new = {
+            key: it
+            for it in self._group_findings(decided)
+            if it.accepted_reason is None
+            and (key := (it.request, it.check, it.code or it.outcome)) not in self._announced
+        }
+        self._announced.update(new)
+        return [FindingsConfirmed([*new.values()])] if new else []
+
+    def _group_findings(self, cases: Iterable[SweepCase]) -> list[SweepFinding]:
+        normal = {name: it[-1] for name, it in self._model.samples.items()}
+        return group_findings({it: self._get_result(it) for it in cases}, normal, self._accepted)
+
+    def get_accepted_reasons(self) -> Mapping[str, str]:
+        findings = self._group_findings(self._cases.values())
+        return map_accepted_reasons(findings, lambda it: it.signatures)
 
     def _get_coverage(self) -> SweepCoverage:
         assert self._recorded is not None
@@ -447,21 +486,28 @@ class _SweepSource(CaseSource[SweepResult]):
         notes += self._scheduler.list_notes() if self._scheduler else []
         return notes + sweep_gaps.describe_housekeeping(coverage)
 
-    def _summarize_requests(self) -> list[RequestSummary]:
-        untried = [
-            it for it in self._cases.values() if self._get_result(it).status in _UNDECIDED_STATUSES
-        ]
-        incomplete = {it.request.label for it in (*untried, *self._deselected) if it.request}
-        return [
-            replace(it, is_complete=not (self._has_other_shards or it.label in incomplete))
-            for it in self._model.summarize_requests()
-        ]
+    def _get_scope(self) -> SweepScope:
+        assert self._recorded is not None
+        labels, incomplete = set[str](), set[str]()
+        for case in (*self._cases.values(), *self._deselected):
+            labels.add(label := case.request.label if case.request else "")
+            status = self._get_result(case).status
+            is_missed = status is SweepStatus.NOT_REACHED and case.is_required
+            if status in _UNDECIDED_STATUSES or is_missed or case in self._deselected:
+                incomplete.add(label)
+        return SweepScope(
+            complete=() if self._has_other_shards else labels - incomplete,
+            has_all_requests=incomplete <= {""},
+            checks={EFFECTS_CHECK, *self._recorded.results},
+            depth=self._options.depth,
+        )
 
     def finish(self, campaign: CampaignResult) -> SweepResult:
         """Write the coverage page, sweep.json and the JUnit file, and return the result."""
         if self._recorded is None:
             return SweepResult(None, [], [], [], self._results_dir, None)
         results = {case: self._get_result(case) for case in self._cases.values()}
+        scope = self._get_scope()
         result = SweepResult(
             self._recorded,
             [report_case(*it) for it in results.items()],
@@ -469,11 +515,22 @@ class _SweepSource(CaseSource[SweepResult]):
             self._list_notes() if results else [],
             self._results_dir,
             None,
-            group_findings(results, {name: it[-1] for name, it in self._model.samples.items()}),
-            self._summarize_requests(),
+            self._group_findings(results),
+            [
+                replace(it, is_complete=it.label in scope.complete)
+                for it in self._model.summarize_requests()
+            ],
         )
         if self._options.list_only:
             return replace(result, gaps=sweep_gaps.find_sweep_gaps(self._get_coverage(), ()))
+        obsolete = self._accepted.find_obsolete(result.findings, scope)
+        notes = [
+            f"no longer occurs, so `weaklink accept` removes it: {it}" for it in obsolete.entries
+        ]
         return write_sweep_reports(
-            self._plan_name, result, self._state, self._directory, self._junit_path
+            self._plan_name,
+            replace(result, notes=[*result.notes, *notes]),
+            replace(self._state, obsolete=obsolete),
+            self._directory,
+            self._junit_path,
         )

@@ -28,10 +28,12 @@ from weaklink.harness.contracts.scenarios import (
 from weaklink.harness.contracts.steps import Step
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.report import junit, sweep_report
-from weaklink.harness.report.sweep_report import CaseReport
+from weaklink.harness.report.sweep_report import CaseReport, SweepReport
+from weaklink.harness.search.acceptance import AcceptedFindings
 from weaklink.harness.search.sweep_cases import SweepCase, SweepStatus
-from weaklink.harness.store.run_directory import write_json
+from weaklink.harness.store.run_directory import write_atomic, write_json
 from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.store.signature import get_finding_code
 
 SWEEPS_DIRECTORY, STATE_FILE, PAGE_FILE = "sweeps", "sweep.json", "coverage.html"
 STATUS_BY_EXIT_CODE = {
@@ -53,7 +55,8 @@ class CaseResult(Struct, frozen=True, omit_defaults=True):
         gaps: The gaps of its run.
         missed_attempts: For each run that did not reach its step, the steps to the same receiver.
         failed_case: The case if it failed, because the recording of a resumed sweep may lack it.
-        failures: Each check that failed, with the signature of its first finding.
+        failures: Each check that failed, with a signature for each of its finding codes.
+        messages: The description of each of these signatures.
         is_confirmed: Whether the case ran alone. If not, a similar one has confirmed its findings.
         record: The observations of a confirmed finding.
         note: As in `CaseReport`.
@@ -72,6 +75,7 @@ class CaseResult(Struct, frozen=True, omit_defaults=True):
     failed_case: SweepCase | None = None
     differences: tuple[Difference, ...] = ()
     failures: tuple[tuple[str, str], ...] = ()
+    messages: dict[str, str] = {}
     is_confirmed: bool = True
     record: CaseRecord | None = None
     note: str = ""
@@ -84,6 +88,9 @@ class SweepState(Struct, frozen=True):
         plan: The plan of the recording.
         results: The results by case key.
         exit_code: As in `SweepResult`, like `gaps` and `notes`. It is None until the sweep ends.
+        source: The plan or Compose file that was swept.
+        shard: "K/N", or "" for a whole sweep.
+        obsolete: The accepted entries that no longer occur.
     """
 
     plan: str
@@ -93,6 +100,10 @@ class SweepState(Struct, frozen=True):
     notes: Sequence[str] = ()
     findings: Sequence[SweepFinding] = ()
     requests: Sequence[RequestSummary] = ()
+    source: str = ""
+    shard: str = ""
+    depth: int = 1
+    obsolete: AcceptedFindings = AcceptedFindings()
 
 
 class SweepResult(Struct, frozen=True):
@@ -120,15 +131,15 @@ class SweepResult(Struct, frozen=True):
 
     @property
     def exit_code(self) -> int:
-        """The exit code of `weaklink sweep`. It is 2, for unknown, if a gap is not accepted."""
+        """The exit code of `weaklink sweep`: 1 for a finding, or 2 for a gap, unless accepted."""
         if self.recording is None:
             return EXIT_UNKNOWN
         if self.recording.exit_code != EXIT_OK:
             return self.recording.exit_code
-        statuses = {case.status for case in self.cases}
+        statuses = {case.status for case in self.cases} - {SweepStatus.FAILED}
         codes = [code for code, status in STATUS_BY_EXIT_CODE.items() if status in statuses]
         codes += [EXIT_UNKNOWN for gap in self.gaps if not gap.is_accepted]
-        codes += [EXIT_FAILED] * bool(self.findings)
+        codes += [EXIT_FAILED for it in self.findings if it.accepted_reason is None]
         return combine_exit_codes(codes)
 
     @property
@@ -138,16 +149,20 @@ class SweepResult(Struct, frozen=True):
 
     @property
     def summary(self) -> str:
-        """The coverage, each failure with the command that reproduces it, and the gaps."""
+        """The findings of each request, the commands that reproduce them, and the gaps."""
         if (run := self.recording) and run.exit_code != EXIT_OK:
             return f"The run without faults did not pass: {run.summary}\nReproduce: {run.reproduce}"
-        return sweep_report.format_text(self.cases, self.gaps, self.notes, self.results_dir)
+        return sweep_report.format_text(_make_report(self))
 
     def __bool__(self) -> bool:
         return self.passed
 
     def __repr__(self) -> str:
         return f"<SweepResult: exit code {self.exit_code}, {pluralize(len(self.cases), 'case')}>"
+
+
+def _make_report(it: SweepResult) -> SweepReport:
+    return SweepReport(it.cases, it.findings, it.requests, it.gaps, it.notes, it.results_dir)
 
 
 def report_case(case: SweepCase, result: CaseResult) -> CaseReport:
@@ -171,16 +186,19 @@ def report_case(case: SweepCase, result: CaseResult) -> CaseReport:
 
 
 def group_findings(
-    results: Mapping[SweepCase, CaseResult], normal: Mapping[RequestId, RequestObservation]
+    results: Mapping[SweepCase, CaseResult],
+    normal: Mapping[RequestId, RequestObservation],
+    accepted: AcceptedFindings,
 ) -> list[SweepFinding]:
     """Return the failures, and then the differences by rank.
 
     Args:
         results: The cases, the most promising first.
         normal: An execution of each request without a fault.
+        accepted: The cases that it covers form separate findings, so a new one has a new example.
     """
     failures: dict[tuple[str, str, str], list[SweepCase]] = {}
-    differences: dict[tuple[str, str], list[tuple[SweepCase, Difference]]] = {}
+    differences: dict[tuple[str, str, bool], list[tuple[SweepCase, Difference]]] = {}
     # Any fault can expose a race by changing the timing, so a held request explains it best.
     for case in sorted(
         results,
@@ -194,7 +212,8 @@ def group_findings(
             label = case.request.label if case.request else ""
             failures.setdefault((label, check, signature), []).append(case)
         for found in results[case].differences:
-            differences.setdefault((found.request, found.outcome), []).append((case, found))
+            key = found.request, found.outcome, accepted.covers(found)
+            differences.setdefault(key, []).append((case, found))
 
     def make_finding(label: str, check: str, cases: Sequence[SweepCase]) -> SweepFinding:
         request, first = cases[0].request, results[cases[0]]
@@ -209,33 +228,41 @@ def group_findings(
             first.directory,
             first.record,
             normal.get(request) if request else None,
+            is_race=report_case(cases[0], first).shows_race,
         )
 
     ranked = []
-    for (label, _), members in differences.items():
+    for (label, *_), members in differences.items():
         members.sort(key=lambda it: (not results[it[0]].is_confirmed, it[1].rank))
-        confirmed = tuple(found for case, found in members if results[case].is_confirmed)
-        shown = confirmed or (members[0][1],)  # A resumed sweep may select only the others.
+        shown = (*dict.fromkeys(found for _, found in members),)
         finding = make_finding(label, "", [case for case, _ in members])
         ranked.append(replace(finding, differences=shown, summary=describe_difference(shown[0])))
     ranked.sort(key=lambda it: it.differences[0].rank)
-    return [*(make_finding(key[0], key[1], cases) for key, cases in failures.items()), *ranked]
+    failed = [
+        replace(
+            make_finding(label, check, cases),
+            code=get_finding_code(check, signature),
+            summary=results[cases[0]].messages.get(signature, signature),
+        )
+        for (label, check, signature), cases in failures.items()
+    ]
+    return [*map(accepted.mark, [*failed, *ranked])]
 
 
 def write_sweep_reports(
     name: str, result: SweepResult, state: SweepState, directory: Path, junit_path: Path | None
 ) -> SweepResult:
     """Write the page, sweep.json and the JUnit file, and return the result with its page."""
-    cases, gaps, notes = result.cases, result.gaps, result.notes
-    if cases:
+    report, gaps, notes = _make_report(result), result.gaps, result.notes
+    if result.cases:
         page = directory / PAGE_FILE
-        page.write_text(sweep_report.render_page(name, cases, gaps, notes, result.results_dir))
+        write_atomic(page, sweep_report.render_page(name, report))
         result = replace(result, page=page)
     state = replace(state, exit_code=result.exit_code, gaps=gaps, notes=notes)
     write_json(
         directory / STATE_FILE, replace(state, findings=result.findings, requests=result.requests)
     )
     if junit_path and result.recording:
-        tests = sweep_report.list_junit_tests(cases, gaps)
+        tests = sweep_report.list_junit_tests(report)
         junit.write_junit_xml(junit_path, [result.recording], extra_tests=tests)
     return result

@@ -46,6 +46,15 @@ class FailureSignature(Struct, frozen=True):
         return ": ".join([self.check, *verdict, f"{self.code}({fields})" if fields else self.code])
 
 
+def get_finding_code(check: str, signature: str) -> str:
+    """Return the code in the signature of a violation.
+
+    >>> get_finding_code("paid (once)", 'paid (once): property-wrong-value(found="x")')
+    'property-wrong-value'
+    """
+    return signature.removeprefix(f"{check}: ").partition("(")[0]
+
+
 _Substitutions = tuple[tuple[re.Pattern[str], str], ...]
 
 

@@ -162,6 +162,7 @@ if TYPE_CHECKING:
     from weaklink.harness.search.failures import FailedRuns as FailedRuns
     from weaklink.harness.search.sweep import (
         CaseFinished as CaseFinished,
+        FindingsConfirmed as FindingsConfirmed,
         StepsRecorded as StepsRecorded,
     )
     from weaklink.harness.search.sweep_result import SweepResult as SweepResult
@@ -225,7 +226,7 @@ _HOMES = {
     "harness.search.events": "CampaignProgress CampaignStarted FailureFound RunFinished"
     " SearchEvent SearchFinished SearchNotice ShrinkStarted",
     "harness.search.failures": "FailedRuns",
-    "harness.search.sweep": "CaseFinished StepsRecorded",
+    "harness.search.sweep": "CaseFinished FindingsConfirmed StepsRecorded",
     "harness.search.sweep_result": "SweepResult",
     "harness.store.history_loader": "load",
     "workloads.application.users.api": "Indeterminate Rejected User always eventually operation",

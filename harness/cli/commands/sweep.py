@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import shlex
 from functools import partial
+from pathlib import Path
 
 from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.base.log import LOGGER
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.report.finding_text import format_bug, group_by_request
+from weaklink.harness.runner.repro_command import executable_name
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.events import (
     CampaignStarted,
@@ -19,17 +24,25 @@ from weaklink.harness.search.events import (
 )
 from weaklink.harness.search.sweep import (
     CaseFinished,
+    FindingsConfirmed,
     StepsRecorded,
     SweepOptions,
     sweep_search,
 )
 from weaklink.harness.search.sweep_result import SweepResult
 
+PROGRESS_LINES, MIN_CASES_PER_LINE = 10, 10
+
 
 def run_sweep(name: str, options: CampaignOptions, sweep: SweepOptions) -> int:
-    """Sweep the plan `name`, print the coverage, and return the exit code."""
+    """Sweep the plan `name`, print its findings, and return the exit code."""
     search = sweep_search(name, options, sweep)
     result: SweepResult = run_search(search, partial(_print_event, list_only=sweep.list_only))
+    if not sweep.list_only and any(it.accepted_reason is None for it in result.findings):
+        command = [executable_name(), "accept", name]
+        if result.results_dir != Path("results"):
+            command += ["--results-dir", str(result.results_dir)]
+        echo(f"Accept: {shlex.join(command)} --reason TEXT [--request TEXT] [--outcome NAME]")
     return EXIT_OK if sweep.list_only and result.cases else result.exit_code
 
 
@@ -42,8 +55,15 @@ def _print_event(event: SearchEvent, *, list_only: bool) -> None:
         case StepsRecorded(steps, cases):
             echo_progress(f"found {pluralize(steps, 'step')}: {pluralize(cases, 'fault')} to try")
         case CaseFinished(case, done, total):
-            echo_progress(f"[{done}/{total}] {case.status}: {case.description}", err=True)
-        case FailureFound(plan, run):
+            LOGGER.info("%s: %s", case.status, case.description)
+            if done < total and done % max(MIN_CASES_PER_LINE, total // PROGRESS_LINES) == 0:
+                echo_progress(f"{done} of {total} cases done", err=True)
+        case FindingsConfirmed(findings):
+            for section in group_by_request(findings, ()):
+                for bug in section.new:
+                    place = f" in {section.label}" * bool(section.label)
+                    echo_progress(f"found{place}: " + "\n".join(format_bug(bug)), err=True)
+        case FailureFound(plan, run) if not (plan.nemesis or (plan.session and plan.session.cases)):
             summary.print_run_summary(run, plan, more_follows=True)
         case SearchFinished(result) if list_only and result.cases:
             for case in result.cases:
@@ -58,6 +78,6 @@ def _print_result(result: SweepResult) -> None:
     if result.recording and result.recording.exit_code != EXIT_OK:
         echo("No fault was tried, because the plan does not pass without faults.")
     elif result.recording:
-        echo(result.summary)
+        echo(f"\n{result.summary}")
     if result.page:
-        echo(f"Coverage: {result.page}")
+        echo(f"Report: {result.page}")
