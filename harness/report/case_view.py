@@ -105,7 +105,7 @@ def _describe_row(row: RowChange, first_columns: Sequence[str]) -> str:
 
 def format_watch(duration: Nanos) -> str:
     """Say for how long effects were watched."""
-    return f"watched for {round(duration / SECOND, 1):g} s"
+    return f"watched for {round(duration / SECOND, 1 if duration < 10 * SECOND else 0):g} s"
 
 
 def find_only_case(plan: Plan, history: History) -> CaseRecord | None:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.support.paths import ROOT
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_USAGE
 from weaklink.harness.cli.app import app
 
 pytestmark = [pytest.mark.quick, pytest.mark.live, pytest.mark.xdist_group("commands")]
@@ -49,6 +49,7 @@ class Case(NamedTuple):
 
 
 CASES = {
+    "accept": Case("site --reason harmless", "", EXIT_USAGE),  # It has not been swept.
     "chaos": Case("good --max-time 0s --seed 0", "1 passed"),
     "check": Case("latest", "Stale read", EXIT_FAILED),
     "demo": Case("", "redis-failover"),
@@ -65,7 +66,7 @@ CASES = {
     "schema": Case("", '"$schema"'),
     "shell": Case("zookeeper", "/a", stdin="create /a 1\n"),
     "shrink": Case("latest --max-time 1ms", "shrunk.yaml", EXIT_FAILED),
-    "sweep": Case("site", "clients -> web: GET /"),
+    "sweep": Case("site", "coverage.html"),
     "validate": Case("good", "ok"),
 }
 

@@ -1,22 +1,110 @@
-"""The choice of the case that stands for a failure in the report of a sweep."""
+"""The text, the page and the diagrams that show the findings of a sweep."""
 
 from __future__ import annotations
 
-from pathlib import Path
+from msgspec.structs import replace
 
-from weaklink.harness.contracts.steps import Step, StepEffect, StepFault
-from weaklink.harness.report.sweep_report import RACE_NOTE, CaseReport, format_text
+from tests.support.sweep_findings import (
+    REQUEST,
+    accept_results,
+    make_case,
+    make_report,
+    make_result,
+    missing,
+)
+from weaklink.harness.contracts.effects import EffectOutcome, RowChange, TableChange
+from weaklink.harness.contracts.scenarios import (
+    CaseRecord,
+    ClientReply,
+    RequestObservation,
+    RequestSummary,
+)
+from weaklink.harness.contracts.steps import Step, StepEffect, StepEvent, StepKind
+from weaklink.harness.report.finding_text import LINE_WIDTH, RACE_NOTE
+from weaklink.harness.report.request_diagram import build_diagram, list_arrows
+from weaklink.harness.report.sweep_report import (
+    SweepReport,
+    format_text,
+    list_junit_tests,
+    render_page,
+)
+from weaklink.harness.search.acceptance import AcceptedFindings
+from weaklink.harness.search.sweep_result import group_findings
 
 
-def make_failure(effect: StepEffect) -> CaseReport:
-    fault = StepFault(Step("api", "db", "UPDATE stock"), effect)
-    return CaseReport(fault.describe(), fault, "", 0, False, "failed", "a", "oversold", "", "run")
+def exchange(label: str, kind: StepKind = StepKind.WRITE, status: str = "") -> list[StepEvent]:
+    request = StepEvent(Step("api", "db", label), kind, 1)
+    return [request, replace(request, is_reply=True, status=status)]
+
+
+def observe(*exchanges: list[StepEvent]) -> RequestObservation:
+    steps = tuple(event for it in exchanges for event in it)
+    return RequestObservation(REQUEST, ClientReply(201), steps=steps)
 
 
 def test_race_is_reported_at_the_held_request_instead_of_an_earlier_crash() -> None:
-    crash, hold = make_failure(StepEffect.CRASH_BEFORE), make_failure(StepEffect.HOLD)
+    failure = replace(make_result(code="oversold"), differences=())
+    results = {make_case(0): failure, make_case(1, StepEffect.HOLD): failure}
 
-    text = format_text([crash, hold], [], [], Path())
-    assert f"FAILED  {hold.description}" in text and RACE_NOTE in text
-    assert f"Also:      {crash.description}" in text
-    assert RACE_NOTE not in format_text([crash], [], [], Path())
+    text = format_text(SweepReport([], group_findings(results, {}, AcceptedFindings())))
+    assert "FAILED  hold UPDATE t1" in text and RACE_NOTE in text
+    assert RACE_NOTE not in format_text(make_report(failure))
+
+
+def test_failure_and_its_difference_read_as_one_bug() -> None:
+    lost = missing("orders")
+    text = format_text(make_report(make_result(lost), make_result(lost, code="unpaid")))
+    assert "FAILED, LOST  crash api after it sends UPDATE t1 to db, and 1 more case" in text
+    assert text.count("Reproduce") == 1 and str(lost) in text and "1 new finding;" in text
+
+
+def test_findings_of_a_large_request_fit_on_one_screen() -> None:
+    tables = tuple(f"table_with_a_long_name_{i}" for i in range(20))
+    report = make_report(
+        *(make_result(*map(missing, tables), outcome=it) for it in [*EffectOutcome] * 5)
+    )
+    report = report._replace(requests=[RequestSummary(REQUEST.label, tables, tables, tables, True)])
+
+    lines = format_text(report).splitlines()
+    assert len(lines) <= 28 and max(map(len, lines)) <= LINE_WIDTH
+    assert lines[3].startswith("DOUBLED")
+    page = render_page("shop", report)
+    assert all(it.description in page for it in report.cases) and str(missing(tables[-1])) in page
+
+
+def test_junit_skips_only_the_cases_whose_findings_are_all_accepted() -> None:
+    known, worse = make_result(missing("audit")), make_result(missing("audit"), missing("orders"))
+    failed = make_result(missing("audit"), code="unpaid")
+    report = make_report(known, worse, failed, accepted=accept_results(known))
+    assert [it.tag for it in list_junit_tests(report)] == ["skipped", "failure", "failure"]
+    assert f"Beyond what is accepted: {missing('orders')}" in format_text(report)
+
+
+def test_diagram_omits_reads_and_repetitions_but_keeps_errors() -> None:
+    reads = [exchange(f"SELECT {i}", StepKind.READ) for i in range(50)]
+    poll = [exchange("POP")[0], exchange("POP returning nothing", StepKind.READ)[1]]
+    loop = (exchange("UPDATE a") + exchange("UPDATE b")) * 30
+    arrows = list_arrows(observe(*reads, poll, exchange("SELECT x", StepKind.READ, "40001"), loop))
+    labels = ["SELECT x", "error 40001 to SELECT x", "UPDATE a (30 times)", "UPDATE b (30 times)"]
+    assert [it.label for it in arrows] == labels and len(arrows[0].preceding) == 51
+
+
+def test_diagram_aligns_steps_and_folds_those_that_agree() -> None:
+    writes = [exchange(f"UPDATE {i}") for i in range(100)]
+    diagram = build_diagram(observe(*writes), observe(*writes[:50], *writes[49:-1]))
+    shown = [row for it in diagram.sections if not it.summary for row in it.rows]
+    different = [[it and it.label for it in row[:2]] for row in shown if row.is_different]
+    assert different == [[None, "UPDATE 49"], ["UPDATE 99", None]] and len(shown) < 20
+
+
+def test_page_escapes_everything_that_the_system_wrote() -> None:
+    text = '"><script>'
+    change = TableChange(missing(text).key, 1, (RowChange({text: text}, {text: text}, text),))
+    event = StepEvent(Step(text, text, text), StepKind.READ, 1, site=text)
+    steps = event, replace(event, status=text)
+    seen = RequestObservation(REQUEST, ClientReply(500, text), (change,), steps=steps)
+    record = CaseRecord("", text, seen, retry=seen, failed_probes=(seen,))
+    result = replace(make_result(missing(text), request=text), record=record, directory=text)
+
+    page = render_page(text, make_report(result, accepted=accept_results(result, reason=text)))
+    assert "<script>" not in page and page.count('class="diagram"') == 3
