@@ -50,6 +50,7 @@ from weaklink.harness.injection.quorum_guard import QuorumGuard
 
 _SIGNAL_POLL_INTERVAL_S = 0.2
 _STATUS_INTERVAL_S = 0.25
+_SESSION_STATUS_INTERVAL_S = 1.25  # A session mostly waits. This is below STALL_THRESHOLD.
 _SESSION_CLEANUP_TIMEOUT_S = 10.0
 BASE_OPEN_FILES, OPEN_FILES_PER_NODE = 30, 2  # The controller needs at least this many.
 
@@ -222,7 +223,7 @@ class _LiveRun:
             self._cluster.stalled_time = self._clock.stalled_time
             await asyncio.wait(
                 [self._finished, self._cluster.failed],
-                timeout=_STATUS_INTERVAL_S,
+                timeout=_SESSION_STATUS_INTERVAL_S if self._config.session else _STATUS_INTERVAL_S,
                 return_when=asyncio.FIRST_COMPLETED,
             )
             if self._cluster.failed.done():
