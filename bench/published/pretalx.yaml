@@ -4,7 +4,7 @@ system:
   services:
     db: postgres
     restore: {command: [psql, "{db}", -q1, -v, ON_ERROR_STOP=1, -f, "${PUBLISHED}/pretalx/dump.sql"], oneshot: true, startup_timeout: 3m}
-    redis: {redis: {settings: {appendonly: yes}}}
+    redis: {redis: {settings: {appendonly: yes, appendfsync: always}}}
     mail: {stub: smtp}
     api: &pretalx
       command: ["${PUBLISHED}/pretalx/venv/bin/gunicorn", pretalx.wsgi, --preload, --timeout=120, "--bind={address}:{client}"]
