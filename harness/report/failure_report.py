@@ -256,7 +256,8 @@ def write_failure_report(
         if error
         else blame.attribute_verdict(check, outcomes, anomaly, history, notes),
         reproduce=command or shlex.join(["weaklink", "replay", str(run_dir)]),
-        plan=dump_plan(plan, compact=True),
+        plan=dump_plan(replace(plan, sweep_session=""), compact=True)
+        + "# The case and its references are in plan.yaml.\n" * bool(plan.sweep_session),
         plot=plot_path.with_suffix(".png").relative_to(run_dir).as_posix() if plot_path else "",
         other_failures=() if error else _describe_other_failures(check, outcomes),
         operations=_describe_operations(anomaly, calls, history, faults) if anomaly else (),
