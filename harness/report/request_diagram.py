@@ -158,6 +158,8 @@ def _make_arrow(event: StepEvent, *, is_kept: bool) -> DiagramArrow:
     )
     is_minor = not (is_major or is_kept or is_error or event.effect)
     fault = str(event.effect or "")
+    if event.effect and event.effect.is_crash:
+        fault += f" ({step.sender if event.effect.hits_sender(step) else step.receiver})"
     return DiagramArrow(step, event.is_reply, status, is_error, fault, event.site, is_minor)
 
 

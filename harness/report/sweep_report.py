@@ -150,9 +150,10 @@ def count_cases(reports: Sequence[CaseReport]) -> str:
 
 
 def format_text(report: SweepReport) -> str:
-    """Return each request with its findings, and then the gaps and the totals, for a terminal."""
-    lines = []
-    for section in finding_text.group_by_request(report.findings, report.requests):
+    """Return the report for a terminal. New findings and gaps come last, to stay on the screen."""
+    lines = [f"Note: {it}." for it in report.notes] + [""] * bool(report.notes)
+    sections = finding_text.group_by_request(report.findings, report.requests)
+    for section in sorted(sections, key=lambda it: bool(it.new)):
         lines += [*finding_text.format_section(section), ""]
     for first, *others in _group_undecided(report.cases):
         more = f", and {pluralize(len(others), 'more case')}" * bool(others)
@@ -164,7 +165,7 @@ def format_text(report: SweepReport) -> str:
     has_failure = any(it.accepted_reason is None for it in report.findings)
     for gap in report.gaps:
         lines += [*gap.format_lines(has_failure=has_failure), ""]
-    return "\n".join([*lines, *(f"Note: {it}." for it in report.notes), _format_totals(report)])
+    return "\n".join([*lines, _format_totals(report)])
 
 
 def list_junit_tests(report: SweepReport) -> list[JUnitTest]:

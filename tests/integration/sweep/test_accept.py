@@ -26,6 +26,7 @@ workload: {operations: {order: {post: /orders, json: {id: "{unique}"}, service: 
 driver: sim
 time_limit: 2s
 rate: 4
+settle: 2s
 """.replace("PYTHON", sys.executable).replace("SHOP", str(Path(__file__).with_name("shop.py")))
 SWEEP = ["sweep", "shop.yaml", "--jobs=1", "--junit-xml=junit.xml"]
 
@@ -45,11 +46,11 @@ def test_finding_fails_until_accepted_and_its_entry_is_removed_once_fixed(
     assert main(SWEEP) == EXIT_USAGE and not results.exists()
     assert "shop.accepted.yaml:2" in capsys.readouterr().err
 
-    accepted.write_text("ignore: [POST /charges.json.id]")
+    accepted.write_text("ignore: [POST /charges.id]")
     assert main([*SWEEP, "--effect=lose-reply"]) == EXIT_FAILED
     output = capsys.readouterr()
     assert "DOUBLED" in output.err and "2 calls to pay POST /charges, normally 1" in output.out
-    assert "json.id" not in output.out and list_junit_problems() == [("failure", "different")]
+    assert "charges.id" not in output.out and list_junit_problems() == [("failure", "different")]
     (group,) = select_active_groups(load_triage(results))
     assert group.failure_report and "FAULT: lose-reply" in group.failure_report.read_text()
 
