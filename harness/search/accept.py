@@ -92,12 +92,13 @@ def _describe(findings: Sequence[SweepFinding]) -> list[str]:
 
 def _load_last_sweep(swept: Path, results_dir: Path) -> list[SweepState]:
     """Return the newest results for a file, followed by those of the other shards."""
-    paths, states = (results_dir / SWEEPS_DIRECTORY).glob(f"*/{STATE_FILE}"), {}
+    paths = (results_dir / SWEEPS_DIRECTORY).glob(f"*/{STATE_FILE}")
+    states: dict[str, SweepState] = {}
     for path in sorted(paths, key=lambda it: -it.lstat().st_mtime_ns):
         with suppress(UserError):  # It may belong to another plan, or to another version.
             state = safe_read_json(path, SweepState)
             if Path(state.source).resolve() == swept.resolve():
-                states[state.shard] = states.get(state.shard, state)
+                states.setdefault(state.shard, state)
     if not states:
         raise UserError(f"{results_dir} has no sweep of {swept}: run `weaklink sweep` first")
     count = next(iter(states)).partition("/")[2]

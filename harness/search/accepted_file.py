@@ -38,7 +38,7 @@ def load_accepted(path: Path) -> AcceptedFindings:
             return AcceptedFindings()
         raise
     # Deleting the last entry of a list leaves its key without a value.
-    data = {key: [] if it is None else it for key, it in tree.to_builtins().items()}
+    data: object = {key: [] if it is None else it for key, it in tree.to_builtins().items()}
     try:
         accepted = convert_options(AcceptedFindings, data)
     except OptionErrors as errors:
@@ -54,13 +54,16 @@ def save_accepted(path: Path, accepted: AcceptedFindings) -> None:
     Raises:
         UserError: If the file cannot be written.
     """
-    representer = yaml.representer.SafeRepresenter(default_flow_style=None, sort_keys=False)
-    root = representer.represent_data(dump_options(accepted))
-    for _, section in root.value:
-        for entry in section.value if isinstance(section, yaml.SequenceNode) else ():
-            entry.flow_style = False
+    root = yaml.representer.SafeRepresenter(sort_keys=False).represent_data(dump_options(accepted))
+    for entry in _list_items(root, "differences"):
+        for deviation in _list_items(entry, "deviations"):
+            deviation.flow_style = True
     text = yaml.serialize(root, allow_unicode=True, width=math.inf)
     try:
         write_atomic(path, _HEADER + text.replace("${", "$${"))
     except OSError as error:
         raise UserError(f"{path}: cannot be written: {error.strerror}") from None
+
+
+def _list_items(mapping: yaml.Node, key: str) -> list[yaml.MappingNode]:
+    return [item for name, items in mapping.value if name.value == key for item in items.value]
