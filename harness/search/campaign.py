@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from datetime import datetime
 from functools import partial
-from itertools import chain, islice, product
+from itertools import islice, product
 from pathlib import Path
 from typing import Generic, TypeVar
 
@@ -38,7 +38,7 @@ from weaklink.harness.search.campaign_result import (
     RandomizedSettings,
     group_unknown_runs,
 )
-from weaklink.harness.search.case_source import CaseSource, PlannedRun
+from weaklink.harness.search.case_source import CaseSource, PlannedRun, PollingIterator
 from weaklink.harness.search.events import (
     CampaignProgress,
     FailureFound,
@@ -217,8 +217,8 @@ class Campaign(Generic[R]):
                 yield item
                 continue
             runs = iter(item)
-            opening = self._schedule_opening_runs(runs) if is_first else ()
-            tasks = chain(opening, self._schedule_until_deadline(runs, max(1, jobs)))
+            opening = self._schedule_opening_runs(runs) if is_first else iter(())
+            tasks = PollingIterator(partial(self._schedule_next, opening, runs, max(1, jobs)))
             yield from self._execute_tasks(tasks, jobs)
             is_first = False
 
@@ -226,15 +226,9 @@ class Campaign(Generic[R]):
         self, tasks: Iterator[RunTask | ShrinkTask], jobs: int
     ) -> Iterator[SearchEvent]:
         scheduled: deque[RunTask | ShrinkTask] = deque()
-
-        def supply_tasks() -> Iterator[RunTask | ShrinkTask]:
-            while task := scheduled.popleft() if scheduled else next(tasks, None):
-                yield task
-
+        supply = PollingIterator(lambda: scheduled.popleft() if scheduled else next(tasks, None))
         execute = partial(_execute_task, self._results_dir, self._source.retention)
-        results = self._options.executor.imap_unordered(
-            execute, supply_tasks(), jobs, _task_timeout
-        )
+        results = self._options.executor.imap_unordered(execute, supply, jobs, _task_timeout)
         with closing(results):
             for _, task, result in results:
                 if isinstance(task, RunTask):
@@ -268,8 +262,10 @@ class Campaign(Generic[R]):
         if source.overrides.seed is None and self._options.max_time:
             yield from self._schedule_retries()
         halfway = (time.monotonic() + self._deadline) / 2
-        for i in range(len(source.plans)):
-            if (i and time.monotonic() >= halfway) or not (run := next(runs, None)):
+        for i in range(max(len(source.plans), source.min_runs)):
+            if (i >= source.min_runs and time.monotonic() >= halfway) or not (
+                run := next(runs, None)
+            ):
                 break
             yield self._make_run_task(run, source.overrides)
 
@@ -287,14 +283,16 @@ class Campaign(Generic[R]):
                 task = self._make_run_task(PlannedRun(plan, example.is_minimal), overrides)
                 yield replace(task, retried_signature=example.signature)
 
-    def _schedule_until_deadline(
-        self, runs: Iterator[PlannedRun], jobs: int
-    ) -> Iterator[RunTask | ShrinkTask]:
-        """Yield the next task whenever a worker is free.
+    def _schedule_next(
+        self, opening: Iterator[RunTask], runs: Iterator[PlannedRun], jobs: int
+    ) -> RunTask | ShrinkTask | None:
+        """Return the task for a free worker, or None if there is none or the time is up.
 
         Shrinking a new failure takes priority while shrinking has used at most SHRINK_TIME_FRACTION
         of the elapsed time of all workers.
         """
+        if task := next(opening, None):
+            return task
         while (remaining_s := self._deadline - time.monotonic()) > 0:
             used_s, now = sum(self._shrink_seconds.values()), time.monotonic()
             if self._shrink_queue and used_s <= SHRINK_TIME_FRACTION * jobs * (now - self._start):
@@ -310,11 +308,10 @@ class Campaign(Generic[R]):
                 self._failures[failed.signature].needs_shrinking = False
                 assert failed.directory is not None
                 self._unreported_shrinks.append(ShrinkStarted(failed.plan, time_limit))
-                yield ShrinkTask(failed.signature, failed.directory, time_limit, now)
-            elif run := next(runs, None):
-                yield self._make_run_task(run, self._source.overrides)
-            else:
-                return
+                return ShrinkTask(failed.signature, failed.directory, time_limit, now)
+            run = next(runs, None)
+            return self._make_run_task(run, self._source.overrides) if run else None
+        return None
 
     def _make_run_task(self, run: PlannedRun, overrides: PlanOverrides) -> RunTask:
         """Create the task for a run, and record it as in progress."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Protocol, TypeAlias, TypeVar
 
 from msgspec import Struct
@@ -37,6 +37,21 @@ class PlannedRun(Struct, frozen=True):
 RunBatch: TypeAlias = Iterable[PlannedRun]  # It is consumed lazily, and may be endless.
 
 
+class PollingIterator(Iterator[R_co]):
+    """Yields the results of `poll`. It stops at None, but may have more items when asked again.
+
+    A batch whose runs depend on earlier results can thus keep all local workers busy.
+    """
+
+    def __init__(self, poll: Callable[[], R_co | None]) -> None:
+        self._poll = poll
+
+    def __next__(self) -> R_co:
+        if (item := self._poll()) is None:
+            raise StopIteration
+        return item
+
+
 class RunAssessment(Struct, frozen=True):
     """What a source concludes from a run.
 
@@ -63,12 +78,14 @@ class CaseSource(Protocol[R_co]):
         overrides: The flags that reproduce a run from its plan. Unless they have a seed, the
             campaign first retries the saved failures of `plans`.
         retention: Which runs count as failures, and keep their files.
+        min_runs: So many runs of the first batch start even if the time is up.
     """
 
     name: str
     plans: Sequence[Plan]
     overrides: PlanOverrides
     retention: Retention
+    min_runs: int = 1
 
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         """Yield batches and events. Each is requested when all earlier runs have been assessed."""

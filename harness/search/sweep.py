@@ -45,7 +45,13 @@ from weaklink.harness.search.accepted_file import get_accepted_path, load_accept
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.case_scheduler import CaseScheduler, ClusterTask
-from weaklink.harness.search.case_source import CaseSource, PlannedRun, RunAssessment, RunBatch
+from weaklink.harness.search.case_source import (
+    CaseSource,
+    PlannedRun,
+    PollingIterator,
+    RunAssessment,
+    RunBatch,
+)
 from weaklink.harness.search.events import (
     CampaignStarted,
     FailureFound,
@@ -152,6 +158,7 @@ def _has_scenario(plan: Plan) -> bool:
 class _SweepSource(CaseSource[SweepResult]):
     name = "sweep"
     retention = Retention.FAILURES_AND_LIVE_LOGS
+    min_runs = 2  # The recording and the survey.
 
     def __init__(self, plan: Plan, options: CampaignOptions, sweep: SweepOptions) -> None:
         overrides, executor = options.overrides, options.executor
@@ -329,7 +336,7 @@ class _SweepSource(CaseSource[SweepResult]):
         started = -1
         while started < self._started_count:
             started = self._started_count
-            yield iter(self._prepare_next_run, None)
+            yield PollingIterator(self._prepare_next_run)
 
     def _prepare_next_run(self) -> PlannedRun | None:
         assert self._scheduler is not None

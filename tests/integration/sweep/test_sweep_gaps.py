@@ -50,6 +50,7 @@ def write_plan(transport: str, target: str = "{ledger}", **api: Any) -> None:
         "driver": "sim",
         "concurrency": 1,
         "time_limit": "2s",
+        "settle": "1s",
     }
     Path("plan.yaml").write_text(yaml.safe_dump(plan, sort_keys=False))
 
@@ -135,10 +136,13 @@ def test_write_whose_label_changes_is_attempted_twice_and_is_a_gap(
     monkeypatch.setattr("weaklink.harness.search.sweep_cases.list_cases", list_one_case)
     write_plan("random-path")
     events: list[weaklink.SearchEvent] = []
+    monkeypatch.setattr("weaklink.harness.search.request_cases.list_request_cases", lambda *_: [])
     result = weaklink.sweep("plan.yaml", "driver=live", jobs=1, on_event=events.append)
 
     attempts = [it.case.status for it in events if isinstance(it, weaklink.CaseFinished)]
-    assert attempts == ["not reached"] * 2
+    assert attempts == ["not reached"]
+    (saved,) = json.loads(Path("results/sweeps/plan/sweep.json").read_text())["results"].values()
+    assert len(saved["missed_attempts"]) == 2
     assert GapCode.WRITE_NOT_REACHED in {gap.code for gap in result.gaps}
 
 

@@ -1,0 +1,94 @@
+"""Sweeps without properties. The isolated mode is the oracle for shared clusters."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+import weaklink
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
+from weaklink.harness.cli.main import main
+from weaklink.harness.contracts.gaps import GapCode
+
+pytestmark = pytest.mark.usefixtures("skip_plots")
+
+SHOP = [sys.executable, str(Path(__file__).with_name("outbox_shop.py"))]
+EFFECTS = ("lose-reply", "reset", "fragment-reply")
+EVERYTHING = {"ignore": ["api.*", "pay.*"]}
+
+
+def sweep_shop(
+    directory: Path, bug: str, *, order: str = "o{unique}", isolated: bool = False, **keys: Any
+) -> weaklink.SweepResult:
+    services = {
+        "pay": {"stub": {"POST /charges": {"idempotency_key": "Idempotency-Key"}}},
+        "api": {"command": [*SHOP, "{client}", "{data}", "{pay}"], "environment": {"BUG": bug}},
+    }
+    operations = {"order": {"post": "/orders", "json": {"id": order}}}
+    plan = {"system": {"services": services}, "workload": {"operations": operations}, **keys}
+    (directory / "shop.yaml").write_text(yaml.safe_dump(plan))
+    return weaklink.sweep(
+        directory / "shop.yaml",
+        effects=EFFECTS,
+        isolated=isolated,
+        jobs=1,
+        results_dir=directory / "results",
+    )
+
+
+def list_outcomes(result: weaklink.SweepResult) -> set[tuple[str, str]]:
+    effects = {case.description: case.fault.effect for case in result.cases}
+    return {
+        (finding.check or finding.differences[0].outcome, effects[case])
+        for finding in result.findings
+        for case in finding.cases
+    }
+
+
+@pytest.mark.parametrize("isolated", [False, pytest.param(True, marks=pytest.mark.real)])
+@pytest.mark.parametrize(
+    ("bug", "expected"),
+    [
+        ("none", set()),
+        ("late-retry", {("doubled", "lose-reply")}),
+        ("stranded", {("lost", "reset"), ("extra", "lose-reply")}),
+    ],
+)
+def test_findings_name_the_case_that_caused_them(
+    tmp_path: Path, bug: str, expected: set[tuple[str, str]], isolated: bool
+) -> None:
+    result = sweep_shop(tmp_path, bug, isolated=isolated)
+
+    assert list_outcomes(result) == expected, result.summary
+    assert result.exit_code == EXIT_FAILED * bool(expected), result.summary
+    for finding in result.findings[:1]:
+        assert main(["check", str(result.results_dir / finding.directory)]) == EXIT_FAILED
+
+
+def test_no_recovery_within_the_declared_time_is_a_failure(tmp_path: Path) -> None:
+    result = sweep_shop(tmp_path, "dead-relay", recovery_time="20s")
+    assert {("effects", "reset"), ("not-recovered", "reset")} <= list_outcomes(result)
+
+
+def test_property_is_decided_before_a_request_can_resume_stranded_work(tmp_path: Path) -> None:
+    query = {"applied": "pay", "value_path": "[*].json.id", "within": "60s"}
+    charged = {"name": "charged", "eventually": query | {"expect": {"contains_each": "{order.id}"}}}
+    result = sweep_shop(tmp_path, "stranded", properties=[charged], observe=EVERYTHING)
+    assert list_outcomes(result) == {("charged", "reset")}
+
+
+@pytest.mark.real
+def test_scenario_that_works_only_once_gets_a_cluster_for_each_case(tmp_path: Path) -> None:
+    result = sweep_shop(tmp_path, "late-retry", order="fixed")
+    assert list_outcomes(result) == {("doubled", "lose-reply")}
+    assert "works only once" in result.summary
+
+
+def test_request_without_observed_effects_does_not_pass(tmp_path: Path) -> None:
+    result = sweep_shop(tmp_path, "stranded", observe=EVERYTHING)
+    assert result.exit_code == EXIT_UNKNOWN
+    assert [gap.code for gap in result.gaps] == [GapCode.NO_OBSERVED_EFFECTS]
