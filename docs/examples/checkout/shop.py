@@ -23,7 +23,7 @@ insert into stock values ('book', 100000) on conflict do nothing;
 
 
 async def with_database(function, *arguments):
-    db = await asyncpg.connect(DATABASE_URL)
+    db = await asyncpg.connect(DATABASE_URL, timeout=5, command_timeout=5)
     try:
         return await function(db, *arguments)
     finally:
@@ -33,12 +33,7 @@ async def with_database(function, *arguments):
 async def create_order(db, item):
     async with db.transaction():
         await db.execute("update stock set count = count - 1 where item = $1", item)
-        order = await db.fetchrow("insert into orders (item) values ($1) returning *", item)
-    try:
-        await db.execute("insert into analytics (event) values ('checkout')")
-    except Exception:
-        logging.exception("cannot record the event")
-    return order
+        return await db.fetchrow("insert into orders (item) values ($1) returning *", item)
 
 
 async def read_order(db, order_id):
@@ -70,7 +65,7 @@ class Api(BaseHTTPRequestHandler):
 def charge(order_id):
     body = json.dumps({"order": order_id, "amount": 20}).encode()
     headers = {"Content-Type": "application/json"}
-    urlopen(Request(f"{os.environ['PAYMENTS_URL']}/charges", body, headers), timeout=2).close()
+    urlopen(Request(f"{os.environ['PAYMENTS_URL']}/charges", body, headers), timeout=5).close()
 
 
 async def charge_orders(db):
@@ -78,6 +73,7 @@ async def charge_orders(db):
         for order in await db.fetch("select id from orders where not paid"):
             charge(order["id"])
             await db.execute("update orders set paid = true where id = $1", order["id"])
+            await db.execute("insert into analytics (event) values ('sale')")
         await asyncio.sleep(0.1)
 
 
