@@ -515,12 +515,13 @@ def format_evidence(evidence: Mapping[str, Any]) -> str:
 def _list_run_facts(plan: Plan, system: SystemInfo, history: History) -> list[tuple[str, str]]:
     """Return `(label, value)` pairs of the plan's settings, for the top of the page."""
     size = "in containers" if plan.system.name == COMPOSE else pluralize(plan.nodes, "node")
+    faults = ["step"] if plan.session and plan.session.cases else [it.name for it in plan.nemesis]
     return [
         ("plan", plan.name),
         ("system", f"{system.name}, {size}"),
         *([("hosts", format_hosts(plan.hosts))] if plan.hosts != "local" else []),
         ("workload", plan.workload.name),
-        ("faults", ", ".join(dict.fromkeys(n.name for n in plan.nemesis)) or "none"),
+        ("faults", ", ".join(dict.fromkeys(faults)) or "none"),
         ("operations", f"{len(history.calls):,}"),
         *count_observations(list_observations(history.ops)),
         ("run duration", format_duration(history.end_time)),
