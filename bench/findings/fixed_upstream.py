@@ -8,12 +8,12 @@ fixed_upstream.tsv, from which the tables in docs/findings/fixed-upstream.md are
 
 A bug's name is its library and buggy version, such as saq-0.16.3. A library's name selects all its
 bugs. `--buggy` fuzzes the buggy version from seed 0 until the bug appears. `--sweep` runs the
-equivalent of `weaklink sweep PLAN --driver sim` on the buggy version until the bug appears, for at
+simulated sweep's cases under load on the buggy version until the bug appears, for at
 most 100 runs. `--fixed` fuzzes the fixed version, continuing from the last recorded seed. Without
 any of these options, only the tables are written.
 
 A bug with a `case` runs live, where a whole sweep can take hours. It is not fuzzed. `--sweep`
-lists all its cases, and runs the first matching one with both versions.
+runs the cases that it selects with both versions.
 
 After changing a plan, delete its lines from the TSV file. Failed runs are saved in
 results/fixed-upstream/; inspect them to confirm that they show the intended bug.
@@ -24,8 +24,10 @@ from __future__ import annotations
 import argparse
 import ctypes
 import hashlib
+import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -41,7 +43,7 @@ from unittest import mock
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import astuple, replace
+from msgspec.structs import astuple
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -85,10 +87,6 @@ class UpstreamBug(Struct, frozen=True, forbid_unknown_fields=True):
     @property
     def name(self) -> str:
         return f"{self.library}-{parse_version(self.buggy)}"
-
-    @property
-    def driver(self) -> str:
-        return "live" if self.case else "sim"
 
 
 class FuzzBatch(Struct, frozen=True):
@@ -157,11 +155,7 @@ def search_bug(bug: UpstreamBug, args: argparse.Namespace) -> Iterator[FuzzBatch
     search = partial(search_version, bug, max_cpu_s=60 * args.minutes, results=args.results)
     if bug.case:
         if args.sweep:
-            run = find_case(bug)
-            yield search(SWEPT, [run], run.seed)
-            with use_release(bug, FIXED):  # A loaded plan contains the value of NODE_PATH.
-                plan = replace(run.plan, system=load_recording_plan(bug).system)
-            yield search(FIXED, [run._replace(plan=plan)], run.seed)
+            yield from (sweep_version(bug, it, args.results) for it in (SWEPT, FIXED))
         return
     if args.buggy:
         yield search(BUGGY, generate_fuzz_runs(bug, count()), 0)
@@ -248,7 +242,7 @@ def search_version(
                 RunOptions(
                     results_dir=results / f"{bug.name}-{release}",
                     command=f"{assignment} {repro_command}",
-                    retention=Retention.HISTORIES if bug.case else Retention.FAILURES,
+                    retention=Retention.FAILURES,
                     known_failures=failures,
                 ),
             )
@@ -257,7 +251,7 @@ def search_version(
                 failures.setdefault(result.signature, seed)
                 is_match = bool(bug.shows and re.search(bug.shows, result.signature))
                 # Another bug may violate the same property.
-                if is_match and release == SWEPT and not bug.case:
+                if is_match and release == SWEPT:
                     is_match = not fails_with_fixed_version(bug, plan)
                 reproductions += is_match
             cpu_s = read_cpu_seconds() - start_cpu_s
@@ -288,33 +282,47 @@ def generate_fuzz_runs(bug: UpstreamBug, seeds: Iterable[int]) -> Iterator[Searc
 
 
 def load_recording_plan(bug: UpstreamBug) -> Plan:
-    plan = load_built_plan(ROOT / bug.plan, [f"driver={bug.driver}"]).plan
+    plan = load_built_plan(ROOT / bug.plan, ["driver=sim"]).plan
     return sweep_cases.make_recording_plan(plan)
 
 
 def generate_sweep_runs(bug: UpstreamBug) -> Iterator[SearchRun]:
-    """Yield the runs of a default sweep, starting with its recording."""
+    """Yield a sweep's runs under load, starting with its recording."""
     recording = load_recording_plan(bug)
-    command = f"weaklink sweep {bug.plan} --driver {bug.driver}"
+    command = f"weaklink sweep {bug.plan} --driver sim --depth 2"
     yield SearchRun(0, recording, command)
     result = run_plan(recording, RunOptions(retention=Retention.NONE))
     system = ResolvedPlan(recording).system
     assert isinstance(system, ExternalSystem)
-    targets = sweep_cases.find_sweep_targets(system, is_simulated=bug.driver == "sim")
+    targets = sweep_cases.find_sweep_targets(system, is_simulated=True)
     cases = sweep_cases.list_cases(result.steps, targets, recording.time_limit, depth=1)
     for index, case in enumerate(cases if result.exit_code == EXIT_OK else (), 1):
         yield SearchRun(index, sweep_cases.make_case_plan(recording, case), command)
 
 
-def find_case(bug: UpstreamBug) -> SearchRun:
-    """Return the first run of the buggy version's sweep that matches the bug's `case`, or exit."""
-    with use_release(bug, SWEPT):
-        _, *runs = generate_sweep_runs(bug)
-    print(f"{bug.name}: the sweep has {pluralize(len(runs), 'case')}", flush=True)
-    for run in runs:
-        if re.search(bug.case, run.plan.title):
-            return run
-    sys.exit(f"{bug.name}: no case matches {bug.case!r}")
+def sweep_version(bug: UpstreamBug, release: str, results: Path) -> FuzzBatch:
+    """Run `weaklink sweep` with the options in the bug's `case`, and count its failed cases."""
+    directory, start_cpu_s = results / f"{bug.name}-{release}", read_cpu_seconds()
+    command = [sys.executable, "-m", "weaklink", "sweep", bug.plan, "--driver=live"]
+    with use_release(bug, release):
+        options = [f"--results-dir={directory}", *shlex.split(bug.case)]
+        subprocess.run([*command, *options], cwd=ROOT, check=False)
+    (state,) = directory.glob("sweeps/*/sweep.json")
+    cases = json.loads(state.read_text())["results"].values()
+    statuses = Counter(case["status"] for case in cases)
+    failures = [case["signature"] for case in cases if case["status"] in ("failed", "different")]
+    return FuzzBatch(
+        str(date.today()),
+        bug.name,
+        release,
+        0,
+        len(cases),
+        statuses["passed"],
+        statuses["unknown"],
+        round(read_cpu_seconds() - start_cpu_s),
+        sum(bool(re.search(bug.shows, it)) for it in failures),
+        "; ".join(dict.fromkeys(failures)),
+    )
 
 
 def fails_with_fixed_version(bug: UpstreamBug, plan: Plan) -> bool:
@@ -357,13 +365,13 @@ def write_tables() -> None:
     )
 
 
-def _format_search(batches: Sequence[FuzzBatch]) -> str:
+def _format_search(bug: UpstreamBug, batches: Sequence[FuzzBatch]) -> str:
     """Describe the latest of these searches for a bug."""
     if not batches:
         return "not run"
     latest = batches[-1]
-    if latest.first_seed:  # The earlier runs were skipped.
-        return f"{'' if latest.reproductions else '**no**, '}in case {latest.first_seed}"
+    if bug.case:
+        return f"in {latest.reproductions} of {pluralize(latest.runs, 'selected case')}"
     if latest.reproductions:
         return f"in run {latest.runs}, {latest.cpu_s} s"
     return f"**no**, in {pluralize(latest.runs, 'run')}, {latest.cpu_s} s"
@@ -371,7 +379,7 @@ def _format_search(batches: Sequence[FuzzBatch]) -> str:
 
 def _format_row(bug: UpstreamBug, batches: Sequence[FuzzBatch]) -> str:
     found_cells = " | ".join(
-        _format_search([batch for batch in batches if batch.release == release])
+        _format_search(bug, [batch for batch in batches if batch.release == release])
         for release in (BUGGY, SWEPT)
     )
     fixed_batches = [batch for batch in batches if batch.release == FIXED]

@@ -4,7 +4,7 @@
 #   what, source    a description of the bug, and a link to its report
 #   python          the version of Python. Without it, the library is installed with npm
 #   buggy, fixed    the requirements for the buggy and the fixed version; list the library first
-#   case            for a plan that runs live: a regular expression for the sweep case to run
+#   case            for a plan that runs live: the options that select the sweep's cases
 #   shows           a regular expression for the failure signature. Add it only after inspecting
 #                   a failed run and confirming that it shows this bug
 #   prepare         a shell command to run in the virtual environment's directory, after pip
@@ -145,7 +145,7 @@ faults of real incidents:
     buggy: [bullmq@6.1.2, ioredis@5.11.1]
     fixed: [bullmq@6.7.6, ioredis@5.11.1]
     plan: plans/libraries/fixed/bullmq.yaml
-    case: outage of redis
+    case: --effect outage --service worker --step BZPOPMIN
     shows: every accepted order is shipped
   - library: bullmq
     what: a job stays active forever after its sandboxed process dies
@@ -153,7 +153,7 @@ faults of real incidents:
     buggy: [bullmq@5.34.3, ioredis@5.4.2]
     fixed: [bullmq@5.34.4, ioredis@5.4.2]
     plan: plans/libraries/fixed/bullmq.yaml
-    case: process.*POST /ship
+    case: --effect crash-process --step /ship
     shows: every accepted order is shipped
   - library: ioredis
     what: a blocking read on a dead connection ignores its timeout
@@ -161,7 +161,7 @@ faults of real incidents:
     buggy: [ioredis@5.8.2]
     fixed: [ioredis@5.9.0]
     plan: plans/libraries/fixed/ioredis.yaml
-    case: silen.*BLPOP
+    case: --effect silence --step BLPOP
     shows: every accepted job is done
   - library: mysql2
     what: a pool keeps a connection that a failover has made read-only
@@ -169,16 +169,16 @@ faults of real incidents:
     buggy: [mysql2@3.17.1]
     fixed: [mysql2@3.17.2]
     plan: plans/libraries/fixed/mysql2.yaml
-    case: read-only
-    shows: service-stopped
+    case: --effect read-only
+    shows: not-recovered|service-stopped
   - library: rabbitmq-client
     what: after one timeout during a reconnection, declaring a queue always fails
     source: https://github.com/cody-greene/node-rabbitmq-client/issues/62
     buggy: [rabbitmq-client@5.0.0]
     fixed: [rabbitmq-client@5.0.1]
     plan: plans/libraries/fixed/rabbitmq-client.yaml
-    case: outage of broker
-    shows: service-stopped
+    case: --effect outage --service broker
+    shows: not-recovered|service-stopped
   - library: prefect
     what: a flow run stays pending forever after the reply to a state change is lost
     source: https://github.com/PrefectHQ/prefect/pull/11695
@@ -188,5 +188,5 @@ faults of real incidents:
     fixed: [prefect==2.14.17, pydantic<2, griffe<0.40, httpx<0.27, sqlalchemy==2.0.25, alembic<1.14,
             click<8.2, typer<0.10, aiosqlite<0.20, setuptools<70]
     plan: plans/libraries/fixed/prefect.yaml
-    case: lose the reply .*/set_state
+    case: --effect lose-reply --step /set_state
     shows: every flow run completes

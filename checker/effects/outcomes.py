@@ -35,6 +35,8 @@ _TOKEN_REFUSALS = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
 def is_success(reply: ClientReply, profile: RequestProfile) -> bool:
     """Return whether a client would take a reply for the one that it normally gets."""
+    if reply.has_error and not profile.has_error:
+        return False
     return reply.status == profile.status or reply.status // 100 == profile.status // 100 < 4
 
 

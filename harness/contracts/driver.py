@@ -179,6 +179,7 @@ class DriverConfig(Struct, frozen=True):
         has_disk_steps: Whether faults may be added at syncs and renames, without `records_steps`.
         step_faults: The faults that wait for their steps from the start of the workload.
         command_directory: The resolved working directory of the workload's command, or "".
+        monitors_bypasses: Whether a recording of steps also looks for unintercepted traffic.
         session: Sends the requests and injects the faults in place of the interpreter. It gets
             this configuration, the `LiveEnvironment`, and a function that records an event.
     """
@@ -209,6 +210,7 @@ class DriverConfig(Struct, frozen=True):
     has_disk_steps: bool = False
     step_faults: tuple[StepFault, ...] = ()
     command_directory: str = ""
+    monitors_bypasses: bool = True
     session: Callable[[DriverConfig, Any, Callable[[Op], None]], Awaitable[None]] | None = None
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:

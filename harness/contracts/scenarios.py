@@ -26,13 +26,15 @@ class ClientReply(Struct, frozen=True):
     Attributes:
         status: The HTTP status, or 0 if no complete response arrived.
         excerpt: The beginning of an error's body.
+        has_error: Whether a successful response has the error member of GraphQL or JSON-RPC.
     """
 
     status: int = 0
     excerpt: str = ""
+    has_error: bool = False
 
     def __str__(self) -> str:
-        return str(self.status or "no reply")
+        return str(self.status or "no reply") + " with an error" * self.has_error
 
 
 class RequestId(Struct, frozen=True, order=True):
@@ -66,12 +68,18 @@ class RequestObservation(Struct, frozen=True, omit_defaults=True):
 
 
 class RequestProfile(Struct, frozen=True):
-    """What a request does without a fault: its HTTP `status`, effects, and longest `latency`."""
+    """What a request does without a fault.
+
+    Attributes:
+        status: As in `ClientReply`, like `has_error`.
+        latency: The longest time from its reply to its last effect or write.
+    """
 
     request: RequestId
     status: int
     reference: EffectReference
     latency: Nanos = 0
+    has_error: bool = False
 
 
 class Repeatability(StrEnum):

@@ -270,12 +270,14 @@ class CaseRunner:
     ) -> RequestObservation:
         profile, reply = self._prober.profiles[case.request], ClientReply()
         before = find_deviations(profile.reference, watch.effects)
+        has_waited = has_expected_effects(profile.reference, watch.effects)  # For a recovery.
+        patience = min(self._patience, self._spec.patience) if has_waited else self._patience
 
         def rule(effects: Effects) -> tuple[Hashable, Nanos]:
             deviations = find_deviations(profile.reference, effects)
             is_pending = any(it.kind is not DeviationKind.SURPLUS for it in deviations)
             if is_pending and is_success(reply, profile):
-                return (attempt, deviations), self._patience
+                return (attempt, deviations), patience
             return (attempt, deviations), QUIET_TIME + profile.latency
 
         for attempt in range(_MAX_RETRIES):

@@ -220,10 +220,20 @@ def _summarize_response(head: h11.Response, body: bytes) -> ClientReply:
         return ClientReply(head.status_code)
     response.request = httpx.Request("GET", "/")
     register_http_secrets(response)
-    if head.status_code < HTTPStatus.BAD_REQUEST:
+    has_error = response.is_success and _has_error_member(response)
+    if head.status_code < HTTPStatus.BAD_REQUEST and not has_error:
         return ClientReply(head.status_code)
     text = " ".join(response.text.split())
     if len(text) > MAX_EXCERPT_LENGTH:  # A part of a secret would escape redaction.
         end = max(0, *(text.rfind(separator, 0, MAX_EXCERPT_LENGTH) for separator in ' "<'))
         text = text[:end] + "..."
-    return ClientReply(head.status_code, text)
+    return ClientReply(head.status_code, text, has_error)
+
+
+def _has_error_member(response: httpx.Response) -> bool:
+    """Return whether a body has an error as in GraphQL (section 7.1) or JSON-RPC (section 5)."""
+    try:
+        body = response.json()
+    except (ValueError, RecursionError):
+        return False
+    return isinstance(body, dict) and bool(body.get("errors") or body.get("error"))

@@ -37,7 +37,8 @@ class HeldExchange:
 
     @property
     def has_failed(self) -> bool:
-        return self.reply is not None and not 0 < self.reply.status < HTTPStatus.BAD_REQUEST
+        reply = self.reply
+        return bool(reply and (reply.has_error or not 0 < reply.status < HTTPStatus.BAD_REQUEST))
 
     def abort(self) -> None:
         assert self._task is not None
@@ -153,4 +154,6 @@ class RequestGroup:
 
 
 def _find_worst(replies: Iterable[ClientReply]) -> ClientReply:
-    return max(replies, key=lambda it: (not it.status, it.status), default=_LONG_POLL_REPLY)
+    return max(
+        replies, key=lambda it: (not it.status, it.status, it.has_error), default=_LONG_POLL_REPLY
+    )

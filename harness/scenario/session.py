@@ -38,6 +38,7 @@ def add_session(config: DriverConfig, plan: Plan, python: PythonDeclarations) ->
     return replace(
         config,
         nemesis=copy_with(config.nemesis, required_actions=actions),
+        monitors_bypasses=plan.has_command and not spec.profiles,  # A workload has a recording.
         session=partial(_run_session, plan, python),
     )
 

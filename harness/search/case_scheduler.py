@@ -18,7 +18,13 @@ from weaklink.checker.effects.outcomes import classify_case
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.effects import DeviationKind, Difference, EffectOutcome, Effects
+from weaklink.harness.contracts.effects import (
+    ChangeKind,
+    DeviationKind,
+    Difference,
+    EffectOutcome,
+    Effects,
+)
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.scenarios import (
     EFFECTS_CHECK,
@@ -256,6 +262,8 @@ class CaseScheduler:
             return
         if not record or record.problem or differences or _has_other_problem(run):
             self._confirm(case, _describe_run(case, run, differences, record))
+            for fact in _list_late_facts(case, suspect, differences) if suspect else ():
+                self._confirmed.setdefault(fact, self._results[case])
         elif suspect and suspect.run and _has_proven_failure(suspect):
             # The violation is real, although it needs the earlier cases or a rare timing.
             self._confirm(case, _describe_run(case, suspect.run))
@@ -382,11 +390,15 @@ class CaseScheduler:
 
     def _needs_control(self, record: CaseRecord) -> bool:
         """Return whether work that is too rare for the survey could explain a difference."""
-        kinds = {it.kind for found in self._classify(record) for it in found.deviations}
+        kinds = {
+            it.kind
+            for found in self._classify(record)
+            for it in found.deviations
+            if it.kind is not DeviationKind.MISSING or it.key.kind is not ChangeKind.CALL
+        }
         is_late = record.faulted is not None and record.faulted.latency > self._model.idle_time
-        return (
-            not self._has_control and bool(kinds) and (is_late or DeviationKind.UNEXPECTED in kinds)
-        )
+        is_doubtful = (is_late and bool(kinds)) or DeviationKind.UNEXPECTED in kinds
+        return is_doubtful and not self._has_control
 
     def _classify(self, record: CaseRecord) -> tuple[Difference, ...]:
         return classify_case(self._model.profiles, record)
@@ -394,6 +406,7 @@ class CaseScheduler:
     def _list_suspected(self, case: SweepCase) -> set[Hashable]:
         record, failures = self._suspects[case].record, self._suspects[case].failures
         facts = _list_facts(case, self._classify(record), failures)
+        facts |= _list_late_facts(case, self._suspects[case], self._classify(record))
         has_failed = record.has_failed_check or record.has_recovered is False
         return facts | {case} if record.problem or (has_failed and not facts) else facts
 
@@ -472,6 +485,22 @@ def _describe_failures(run: RunResult) -> dict[tuple[str, str], str]:
                 signature = FailureSignature.from_finding(name, check.verdict, finding)
                 failures[name, str(signature)] = f'"{name}" fails: {finding.message}'
     return failures
+
+
+def _list_late_facts(
+    case: SweepCase, suspect: _Suspect, differences: Sequence[Difference]
+) -> set[Hashable]:
+    """Return a further fact for each missing effect that may only have been late."""
+    if not suspect.shared:
+        return set()
+    position = [*suspect.shared.records].index(case)
+    late = {it.key for count, effects in suspect.shared.late if count > position for it in effects}
+    return {
+        (found.request, found.outcome, it.key, case.faults[0].fault.effect.is_lasting)
+        for found in differences
+        for it in found.deviations
+        if it.kind is DeviationKind.MISSING and it.key in late
+    }
 
 
 def _list_failures(run: RunResult) -> tuple[tuple[str, str], ...]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Sequence
+from http import HTTPStatus
 
 from msgspec.structs import replace
 
@@ -78,9 +79,8 @@ class ScenarioModel:
             self._background,
             has_repeated_ids=self.scripts[name.script] is Repeatability.NEVER,
         )
-        return RequestProfile(
-            name, seen[-1].reply.status, reference, max(it.latency for it in seen)
-        )
+        latency, has_error = max(it.latency for it in seen), any(it.reply.has_error for it in seen)
+        return RequestProfile(name, seen[-1].reply.status, reference, latency, has_error)
 
     def _select_targets(self) -> dict[RequestId, str]:
         """Return one of the requests that have the same label, tables and steps."""
@@ -110,7 +110,9 @@ class ScenarioModel:
         last = self.samples[name][-1]
         kinds = {it.kind for it in self._list_caused(last)}
         only_reads = StepKind.READ in kinds and StepKind.WRITE not in kinds
-        is_harmless = last.is_safe or only_reads or last.reply.status >= 400
+        is_harmless = (
+            last.is_safe or only_reads or last.reply.status >= HTTPStatus.TEMPORARY_REDIRECT
+        )
         return is_harmless and not self._list_compared_tables(name)
 
     def adopt_masks(self, profiles: Iterable[RequestProfile]) -> None:
@@ -195,6 +197,15 @@ class ScenarioModel:
                 f"{name.label} has a write with a new label each time: {unique[0][0].request}",
                 "If that label contains a random ID, put a digit in the IDs to have them masked.",
             )
+
+    def describe_unrepeated_writes(self) -> list[str]:
+        """Return a note if a command has writes that the sweep does not send twice."""
+        writes = (it for it in self.targets if not self.is_read(it))
+        labels = [it.label for it in writes if not self.samples[it][-1].is_repeatable]
+        advice = (
+            "if clients retry a request, as with a webhook, add it to the workload's `repeated`"
+        )
+        return [f"{join_truncated(sorted({*labels}), 1)} was not repeated: {advice}"] * bool(labels)
 
     def list_notes(self) -> list[str]:
         """Return what else was not compared."""

@@ -258,6 +258,7 @@ class _SweepSource(CaseSource[SweepResult]):
     def _run_without_faults(self) -> Iterator[RunBatch | SearchEvent]:
         """Record the steps under the whole workload, and survey the single requests."""
         plan = self._recording
+        yield SearchNotice("learning what the system does without faults")
         runs = [] if plan.has_command else [self._prepare_run(plan, "no-faults")]
         yield [*runs, self._prepare_survey(SessionSpec(), 0)] if _has_scenario(plan) else runs
         assert self._recorded is not None
@@ -487,7 +488,10 @@ class _SweepSource(CaseSource[SweepResult]):
         elif self._options.depth == 1:
             notes.append("races and second faults were not tried: add --depth 2")
         coverage = self._get_coverage()
-        notes += sweep_cases.describe_unrepeated_writes(coverage.recording.steps, self._targets)
+        if self._recording.has_command:
+            notes += self._model.describe_unrepeated_writes()
+        else:
+            notes += sweep_cases.describe_unrepeated_writes(coverage.recording.steps, self._targets)
         notes += sweep_cases.describe_sampling(coverage.recording.steps)
         notes += self._model.list_notes()
         notes += self._scheduler.list_notes() if self._scheduler else []

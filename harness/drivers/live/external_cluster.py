@@ -251,7 +251,7 @@ class ExternalCluster(LiveCluster):
         )
         if self.stubs.certificate:
             self.network.interception.terminate_tls(self.stubs.certificate)
-        if config.records_steps and not config.step_faults:
+        if config.records_steps and config.monitors_bypasses and not config.step_faults:
             self._bypass_monitor = self.network.create_bypass_monitor(services)
         if self._bypass_monitor and not await self._bypass_monitor.install_counters():
             self._bypass_monitor.close()
@@ -270,9 +270,6 @@ class ExternalCluster(LiveCluster):
         """Wait for a fault's step from now on, then call `on_reached` with the affected node."""
         self._step_faults[fault.trigger], self._step_callbacks[fault.trigger] = fault, on_reached
         self.network.interception.add_rule(fault.to_rule())
-        if self._bypass_monitor:  # Only a run without faults reports its traffic.
-            self._bypass_monitor.close()
-            self._bypass_monitor = None
 
     def _on_interception_report(self, report: InterceptionReport) -> None:
         if self._has_recorded_traffic:  # The shutdown of the nodes is not part of the test.

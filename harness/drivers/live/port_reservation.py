@@ -15,6 +15,7 @@ import errno
 import os
 import random
 import socket
+import time
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -185,6 +186,27 @@ def read_listening_ports(pid: int | str = "self") -> set[int]:
                     break
                 ports.add(int(row[1].rpartition(":")[2], 16))
     return ports
+
+
+class ListeningPortCache:
+    """Calls `read_listening_ports` sparingly, since the kernel scans a machine-wide table."""
+
+    MAX_AGE_S = 3.0  # One socket may have been closed while another was opened.
+
+    def __init__(self) -> None:
+        self._entries: dict[str, tuple[object, float, set[int]]] = {}
+
+    def read(self, name: str, pid: int | str) -> set[int]:
+        """Return the ports of the namespace `name`, read again if its socket count has changed."""
+        version: list[object] = [pid]
+        for file in ("sockstat", "sockstat6"):
+            with suppress(OSError), open(f"/proc/{pid}/net/{file}") as table:
+                version += (line.split()[2] for line in table if line.startswith("TCP"))
+        known, expiry, ports = self._entries.get(name, (None, 0, set()))
+        if version != known or time.monotonic() > expiry:
+            ports = read_listening_ports(pid)
+            self._entries[name] = version, time.monotonic() + self.MAX_AGE_S, ports
+        return ports
 
 
 def _can_share(address: str, port: int, *, reuse: bool) -> bool:

@@ -24,6 +24,7 @@ from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network.port_forward import HostServiceForwarder
 from weaklink.harness.drivers.live.port_reservation import (
+    ListeningPortCache,
     read_listening_ports,
 )
 from weaklink.harness.history.node_state import NodeId
@@ -46,6 +47,7 @@ class NamespaceNetwork(ExternalNetwork):
         self.shares_localhost = config.hosts == "local" and settings.share_localhost
         self._port_forwarder = HostServiceForwarder(settings.host_services)
         self._observed_ports: set[tuple[int, NodeId]] = set()  # Where nodes have listened so far.
+        self._port_cache = ListeningPortCache()
         self._nat_lock = asyncio.Lock()
 
     async def open(self, fabric: NetworkFabric) -> None:
@@ -100,7 +102,9 @@ class NamespaceNetwork(ExternalNetwork):
                 CLIENTS: "thread-self",
             }
             observed = {
-                (port, name) for name, pid in pids.items() for port in read_listening_ports(pid)
+                (port, name)
+                for name, pid in pids.items()
+                for port in self._port_cache.read(name, pid)
             }
             if observed <= self._observed_ports:
                 return
