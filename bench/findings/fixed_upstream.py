@@ -303,7 +303,7 @@ def generate_sweep_runs(bug: UpstreamBug) -> Iterator[SearchRun]:
 def sweep_version(bug: UpstreamBug, release: str, results: Path) -> FuzzBatch:
     """Run `weaklink sweep` with the options in the bug's `case`, and count its failed cases."""
     directory, start_cpu_s = results / f"{bug.name}-{release}", read_cpu_seconds()
-    command = [sys.executable, "-m", "weaklink", "sweep", bug.plan, "--driver=live"]
+    command = [str(Path(sys.executable).with_name("weaklink")), "sweep", bug.plan, "--driver=live"]
     with use_release(bug, release):
         options = [f"--results-dir={directory}", *shlex.split(bug.case)]
         subprocess.run([*command, *options], cwd=ROOT, check=False)

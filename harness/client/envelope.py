@@ -6,6 +6,8 @@ The rules are in docs/reference/services.md. Keys are compared without case and 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
+from typing import Any
 
 from weaklink.harness.client.request_rendering import format_text
 from weaklink.harness.client.requests import HttpRequest
@@ -32,13 +34,7 @@ def find_error_condition(
     )
     if is_classified or not isinstance(body, dict):
         return ""
-    signs = [
-        key
-        for key, value in body.items()
-        if (key in ("error", "errors") and value and type(value) not in (int, float))
-        or (key in ("ok", "success") and value is False)
-        or (key == "status" and value == "error")
-    ]
+    signs = list_error_signs(body)
     selected = set(re.findall(r"(?<![\w.?])\w+", " ".join((*paths, *request.capture.values()))))
     if not signs or selected & body.keys() & {"error", "errors", "ok", "success", "status"}:
         return ""
@@ -50,6 +46,17 @@ def find_error_condition(
     if (key := signs[0]) in ("error", "errors"):
         return f"{{path: {key}}}"
     return f"{{path: {key}, equals: {format_text(body[key])}}}"
+
+
+def list_error_signs(body: Mapping[str, Any]) -> list[str]:
+    """Return the members with which GraphQL, JSON-RPC and similar APIs report an error."""
+    return [
+        key
+        for key, value in body.items()
+        if (key in ("error", "errors") and value and type(value) not in (int, float))
+        or (key in ("ok", "success") and value is False)
+        or (key == "status" and value == "error")
+    ]
 
 
 def _normalize(key: str) -> str:

@@ -26,7 +26,7 @@ class ClientReply(Struct, frozen=True):
     Attributes:
         status: The HTTP status, or 0 if no complete response arrived.
         excerpt: The beginning of an error's body.
-        has_error: Whether a successful response has the error member of GraphQL or JSON-RPC.
+        has_error: Whether a successful response reports an error in its body, as in GraphQL.
     """
 
     status: int = 0
@@ -191,6 +191,7 @@ class CaseRecord(Struct, frozen=True, omit_defaults=True, tag="case"):
         has_recovered: Whether a probe worked in the end, or None if probes show nothing.
         probe_time: How long the probes took.
         has_failed_check: Whether a property did not hold afterwards, or a node has failed.
+        is_spoiled: Whether a property held until the retry, which it does not expect.
     """
 
     key: str
@@ -203,6 +204,7 @@ class CaseRecord(Struct, frozen=True, omit_defaults=True, tag="case"):
     has_recovered: bool | None = None
     probe_time: Nanos = 0
     has_failed_check: bool = False
+    is_spoiled: bool = False
 
 
 class LateEffectsRecord(Struct, frozen=True, tag="late-effects"):

@@ -185,7 +185,13 @@ class CaseRunner:
         if self._spec.is_isolated:  # No property expects a request that its client did not send.
             await self._conclude_properties()
         retry = await self._retry(case, request, watch)
-        return replace(result, retry=replace(retry, steps=retry.steps[len(faulted.steps) :]))
+        steps, had_held = retry.steps[len(faulted.steps) :], not self._has_broken_property
+        await self._check_properties()
+        return replace(
+            result,
+            retry=replace(retry, steps=steps, watched=retry.watched - faulted.watched),
+            is_spoiled=had_held and self._has_broken_property,
+        )
 
     async def _inject(self, case: CaseSpec, request: HeldRequest) -> tuple[CaseRecord, ClientReply]:
         """Send a request, and return when its faults have ended, or cannot be expected anymore."""

@@ -15,6 +15,7 @@ import httpx
 
 from weaklink.harness.base.captured_secrets import register_http_secrets
 from weaklink.harness.base.tls_contexts import get_client_context
+from weaklink.harness.client.envelope import list_error_signs
 from weaklink.harness.client.http_transport import READ_CHUNK_BYTES
 from weaklink.harness.client.keepalive import connect_with_keepalive
 from weaklink.harness.contracts.request_faults import REPEATABLE_REQUEST_HEADER
@@ -231,9 +232,8 @@ def _summarize_response(head: h11.Response, body: bytes) -> ClientReply:
 
 
 def _has_error_member(response: httpx.Response) -> bool:
-    """Return whether a body has an error as in GraphQL (section 7.1) or JSON-RPC (section 5)."""
     try:
         body = response.json()
     except (ValueError, RecursionError):
         return False
-    return isinstance(body, dict) and bool(body.get("errors") or body.get("error"))
+    return isinstance(body, dict) and bool(list_error_signs(body))

@@ -300,6 +300,10 @@ class CaseScheduler:
                 is_last = record.has_failed_check or record.has_recovered is False
                 if differences or is_last or record.problem:
                     failures = _list_failures(run) if is_last else ()
+                    if record.is_spoiled:
+                        failures = tuple(
+                            it for it in failures if not run.results[it[0]].is_property
+                        )
                     self._suspects[case] = _Suspect(record, failures, shared, run)
         if not shared.records:
             self._bisect(cases)

@@ -233,19 +233,19 @@ def test_sweep_names_the_step_of_a_double_charge_and_saves_its_plan(
         source.partition(it)[0].count("\n") + 1 for it in ("urlopen(", " take_order(order)")
     )
     failed = [f"{it} the reply of pay to POST /charges from api" for it in ("lose", "delay")]
-    failed = [f"{text} (shop.py:{line} < {caller})" for text in failed]
+    failed = [f"POST /orders: {text} (shop.py:{line} < {caller})" for text in failed]
     assert code == EXIT_FAILED
     assert [text for text, status in statuses.items() if status != "passed"] == failed
-    assert not any(text.startswith("crash pay") for text in statuses)  # It is a stub.
+    assert not any("crash pay" in text for text in statuses)  # It is a stub.
     output = capsys.readouterr().out
-    assert output.count("FAILED  ") == 1 and f"FAILED  {failed[0]}" in output
+    assert output.count("\nFAILED") == 1 and "\nFAILED, DOUBLED  lose the reply of pay" in output
     cases = ElementTree.parse(tmp_path / "junit.xml").iter("testcase")
     assert {case.get("name") for case in cases} == {"no faults", *statuses}
     assert html.escape(failed[0]) in (tmp_path / "results/sweeps/shop/coverage.html").read_text()
 
     (group,) = load_triage(tmp_path / "results").groups
     assert group.state == "new" and group.failure_report
-    assert f"s: {failed[0]} (evidence" in group.failure_report.read_text().replace("\\<", "<")
+    assert failed[0] in group.failure_report.read_text().replace("\\<", "<")
 
     monkeypatch.chdir(tmp_path)
     saved = Path(re.findall(r"Reproduce: .* run (\S+)", output)[-1])
@@ -304,7 +304,7 @@ def test_sweep_from_python_passes_only_if_every_case_ran(
     result = weaklink.sweep(plan, jobs=1, results_dir=tmp_path / "results", on_event=events.append)
 
     assert result.passed, result.summary
-    assert [it.case for it in events if isinstance(it, weaklink.CaseFinished)] == result.cases
+    assert {it.case for it in events if isinstance(it, weaklink.CaseFinished)} == {*result.cases}
     assert capfd.readouterr() == ("", "")
     incomplete = replace(result, gaps=[Gap(GapCode.CASES_NOT_RUN, "", "")])
     assert incomplete.exit_code == EXIT_UNKNOWN and not incomplete
@@ -406,7 +406,7 @@ def test_cases_can_be_listed_selected_and_stopped_at_a_failure(
     saved, command = state.read_text(), ["sweep", str(plan), "--results-dir", str(results)]
     assert main([*command, "--list", "--step", "/CHARGES", "--skip-effect", "503"]) == EXIT_OK
     listed = capsys.readouterr().out
-    assert "with 429" in listed and "with 503" not in listed and "/orders" not in listed
+    assert "with 429" in listed and "with 503" not in listed and "from clients" not in listed
     assert state.read_text() == saved
 
     assert main([*command, "--step", "/refunds"]) == EXIT_UNKNOWN
