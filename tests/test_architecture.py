@@ -63,7 +63,13 @@ IO_BOUNDARY = (
     "weaklink.harness.scenario.gate_queue",
     "weaklink.harness.scenario.operations",
     "weaklink.harness.scenario.stores.observer",
+    "weaklink.harness.scenario.cases",
+    "weaklink.harness.scenario.probes",
+    "weaklink.harness.scenario.session",
+    "weaklink.harness.scenario.step_faults",
+    "weaklink.harness.scenario.watcher",
     "weaklink.harness.search.shrink",
+    "weaklink.harness.search.sweep",
     "weaklink.systems.compose",
     "weaklink.systems.databases",
     "weaklink.systems.services",
@@ -237,8 +243,10 @@ def test_product_imports_are_declared() -> None:
 )
 def test_development_imports_are_declared(directory: str, extra: str) -> None:
     local_modules = {"bench", "docs", "scripts", "tests", "tiny"}  # See docs/examples/tiny.py.
-    applications = ROOT / "bench/applications"  # They have their own requirements.txt.
-    paths = (path for path in (ROOT / directory).rglob("*.py") if applications not in path.parents)
+    applications = {ROOT / "bench/applications", ROOT / "bench/published"}  # Installed apart.
+    paths = (
+        path for path in (ROOT / directory).rglob("*.py") if applications.isdisjoint(path.parents)
+    )
     undeclared = find_undeclared_imports(paths, [extra])
     assert {name: paths for name, paths in undeclared.items() if name not in local_modules} == {}
 

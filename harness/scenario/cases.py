@@ -46,6 +46,7 @@ from weaklink.harness.scenario.timing import QUIET_TIME, REPLY_TIMEOUT, WatchPer
 from weaklink.harness.scenario.traces import generalize_labels
 from weaklink.harness.scenario.watcher import ClusterWatcher, EffectWatch, await_reply
 
+_NEWS_DELAY = 120 * SECOND  # A new cluster is expensive, so only the first finding is urgent.
 _MAX_RETRIES = 12  # A pool may return one error for each dead connection.
 _POOL_PROBES = 12  # To make a pool hand out a broken connection that it has kept.
 
@@ -75,7 +76,7 @@ class CaseRunner:
         if not spec.is_isolated:
             limit = spec.patience
             self._patience, self._recovery = min(self._patience, limit), min(self._recovery, limit)
-        self._has_broken_property = False
+        self._has_broken_property = self._has_news = False
         watcher.idle_steps = {*spec.idle_steps}
 
     def _save(self, record: ScenarioRecord) -> None:
@@ -115,12 +116,12 @@ class CaseRunner:
             await self._prober.calibrate(script, CONTROL_COUNT * is_decisive)
 
     def _can_continue(self, result: CaseRecord) -> bool:
-        differences = classify_case(self._prober.profiles, result)
-        return (
-            bool(result.has_recovered)
-            and not result.has_failed_check
-            and all((it.request, it.outcome) in self._spec.known for it in differences)
-        )
+        """Return False if the cluster is broken, or the sweep should learn of a difference now."""
+        found = {(it.request, it.outcome) for it in classify_case(self._prober.profiles, result)}
+        self._has_news |= not found <= {*self._spec.known}
+        is_due = not self._spec.known or self._watcher.now() > self._periods.settle + _NEWS_DELAY
+        is_intact = bool(result.has_recovered) and not result.has_failed_check
+        return is_intact and not (self._has_news and is_due)
 
     async def _check_properties(self) -> None:
         if self._poller and not self._has_broken_property:

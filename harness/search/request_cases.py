@@ -53,7 +53,11 @@ def list_request_cases(
     sites += _list_housekeeping_sites(model, sites)
     traced = [event for seen in model.samples.values() for it in seen for event in it.steps]
     pools = sweep_cases.find_connection_pools([*traced, *model.idle_steps])
+    # A query that repeatedly finds nothing in the middle of a request is no poll.
+    last_events = {it.connection: it for it in traced}.values()
     waiting = sweep_cases.find_waiting_steps(model.recorded_steps)
+    waiting &= {it.step for it in (*model.idle_steps, *last_events)}
+    waiting |= sweep_cases.find_waiting_steps(traced)  # The deliveries.
     from_children = {it.step for it in model.recorded_steps if it.is_from_child}
     reads = {*filter(model.is_read, model.targets)}
     cases: list[tuple[SweepCase, Hashable]] = []
