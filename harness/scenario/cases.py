@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Hashable, Sequence
 from contextlib import ExitStack, suppress
+from http import HTTPStatus
 
 from msgspec.structs import replace
 
 from weaklink.checker.effects.outcomes import (
     classify_case,
     classify_request,
-    is_rejection,
     is_success,
     needs_retry,
 )
@@ -291,7 +291,8 @@ class CaseRunner:
             reply = await await_reply(request.retry(), self._patience)
             await watch.wait(rule, self._patience)
             has_changed = find_deviations(profile.reference, watch.effects) != before
-            if has_changed or is_success(reply, profile) or is_rejection(reply):
+            is_served = 0 < reply.status < HTTPStatus.INTERNAL_SERVER_ERROR and not reply.has_error
+            if has_changed or is_served or is_success(reply, profile):
                 break
             if attempt and self._watcher.now() - watch.started > 3 * self._patience:
                 break

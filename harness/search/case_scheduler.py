@@ -19,6 +19,7 @@ from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.effects import (
+    MAX_RECORDED_ROWS,
     ChangeKind,
     DeviationKind,
     Difference,
@@ -472,8 +473,9 @@ def _list_facts(
     for found in differences:
         facts.add((found.request, found.outcome))
         facts |= {
-            (found.request, found.outcome, it.key, it.kind, it.column, it.size)
+            (found.request, found.outcome, it.key, it.kind, it.column, size)
             for it in found.deviations
+            for size in (*range(1, min(it.size, MAX_RECORDED_ROWS)), it.size)  # It covers less.
         }
     return facts
 

@@ -15,7 +15,7 @@ import errno
 import os
 import random
 import socket
-import time
+import struct
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -26,6 +26,8 @@ from weaklink.harness.contracts.external_system import NodeAddress
 
 PORT_RANGE = range(20_000, 30_000)  # Below the kernel's ephemeral port range.
 IN_USE = "in use"
+_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST_DUMP = 4, 20, 0x301
+_DIAG_REQUEST = struct.Struct("=IHH8xBBxxI48x")  # nlmsghdr and inet_diag_req_v2.
 TCP_LISTEN = "0A"  # A socket state in /proc/net/tcp.
 
 
@@ -188,25 +190,32 @@ def read_listening_ports(pid: int | str = "self") -> set[int]:
     return ports
 
 
-class ListeningPortCache:
-    """Calls `read_listening_ports` sparingly, since the kernel scans a machine-wide table."""
+def query_listening_ports() -> set[int]:
+    """Return the listening ports in this thread's network namespace, with sock_diag(7).
 
-    MAX_AGE_S = 3.0  # One socket may have been closed while another was opened.
+    Reading them from /proc takes about 50 times as long, because the kernel then also scans the
+    connections of the whole machine.
+    """
+    try:
+        with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as sock:
+            return {*_dump_listeners(sock, socket.AF_INET), *_dump_listeners(sock, socket.AF_INET6)}
+    except OSError:  # The kernel lacks the module.
+        return read_listening_ports("thread-self")
 
-    def __init__(self) -> None:
-        self._entries: dict[str, tuple[object, float, set[int]]] = {}
 
-    def read(self, name: str, pid: int | str) -> set[int]:
-        """Return the ports of the namespace `name`, read again if its socket count has changed."""
-        version: list[object] = [pid]
-        for file in ("sockstat", "sockstat6"):
-            with suppress(OSError), open(f"/proc/{pid}/net/{file}") as table:
-                version += (line.split()[2] for line in table if line.startswith("TCP"))
-        known, expiry, ports = self._entries.get(name, (None, 0, set()))
-        if version != known or time.monotonic() > expiry:
-            ports = read_listening_ports(pid)
-            self._entries[name] = version, time.monotonic() + self.MAX_AGE_S, ports
-        return ports
+def _dump_listeners(sock: socket.socket, family: int) -> Iterator[int]:
+    header = _DIAG_REQUEST.size, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST_DUMP
+    sock.send(_DIAG_REQUEST.pack(*header, family, socket.IPPROTO_TCP, 1 << int(TCP_LISTEN, 16)))
+    while True:
+        data, offset = sock.recv(1 << 16), 0
+        while offset < len(data):
+            length, kind, error = struct.unpack_from("=IH10xi", data, offset)
+            if kind != _SOCK_DIAG_BY_FAMILY:
+                if error:
+                    raise OSError(-error, "sock_diag failed")
+                return
+            yield struct.unpack_from("!20xH", data, offset)[0]
+            offset += length + -length % 4
 
 
 def _can_share(address: str, port: int, *, reuse: bool) -> bool:

@@ -17,6 +17,7 @@ from weaklink.harness.drivers.live.faketime import add_reuseport_preload
 from weaklink.harness.drivers.live.port_reservation import (
     PortReservation,
     describe_port_conflict,
+    query_listening_ports,
     read_listening_ports,
 )
 
@@ -117,6 +118,7 @@ def test_listening_ports_are_listed_while_process_runs() -> None:
         bound_only.bind(("127.0.0.1", 0))
         with socket.create_connection(server.getsockname()) as client:
             open_ports = read_listening_ports()
+            assert port in query_listening_ports()
             assert server.getsockname()[1] in open_ports
             assert open_ports.isdisjoint((bound_only.getsockname()[1], client.getsockname()[1]))
     exited = subprocess.Popen(["true"])

@@ -24,7 +24,7 @@ from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network.port_forward import HostServiceForwarder
 from weaklink.harness.drivers.live.port_reservation import (
-    ListeningPortCache,
+    query_listening_ports,
     read_listening_ports,
 )
 from weaklink.harness.history.node_state import NodeId
@@ -47,7 +47,6 @@ class NamespaceNetwork(ExternalNetwork):
         self.shares_localhost = config.hosts == "local" and settings.share_localhost
         self._port_forwarder = HostServiceForwarder(settings.host_services)
         self._observed_ports: set[tuple[int, NodeId]] = set()  # Where nodes have listened so far.
-        self._port_cache = ListeningPortCache()
         self._nat_lock = asyncio.Lock()
 
     async def open(self, fabric: NetworkFabric) -> None:
@@ -97,15 +96,9 @@ class NamespaceNetwork(ExternalNetwork):
         async with self._nat_lock:
             if member.process is None:  # It may have been killed while this task waited.
                 return
-            pids: dict[NodeId, int | str] = {
-                member.name: member.process.pid,
-                CLIENTS: "thread-self",
-            }
-            observed = {
-                (port, name)
-                for name, pid in pids.items()
-                for port in self._port_cache.read(name, pid)
-            }
+            observed = {(port, CLIENTS) for port in query_listening_ports()}
+            with unshare.in_netns(self._hosts.netns_fd(member.name)):
+                observed |= {(port, member.name) for port in query_listening_ports()}
             if observed <= self._observed_ports:
                 return
             observed |= self._observed_ports
