@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
+
 from tests.support.container_engines import DOCKER, DOCKER_GROUP, PODMAN, EngineSession, on_engines
 from tests.support.paths import ROOT
-from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 
 
 @on_engines(DOCKER, PODMAN)
@@ -43,3 +45,28 @@ def test_how_to_guide_reaches_its_verdicts(engine: EngineSession) -> None:
     assert smoke_test.returncode == EXIT_OK
     assert engine.run_plan(plan).exit_code == EXIT_OK
     assert engine.run_plan(plan, BUG="lost").failed_checks == ["every accepted order is charged"]
+
+
+# One request uses the variable, and the other the port that the Compose file publishes.
+PLACE_ORDER = """
+import json, os, random, urllib.request
+order = {"id": random.randrange(10**9), "item": 1}
+urllib.request.urlopen(os.environ["BASE_URL"] + "/orders", json.dumps(order).encode())
+urllib.request.urlopen("http://localhost:8000/orders/{id}".format(**order))
+"""
+
+
+@on_engines(DOCKER, PODMAN)
+def test_sweep_of_compose_file_finds_lost_charge(engine: EngineSession) -> None:
+    directory = engine.copy_example("compose-shop").parent
+    result = engine.run(
+        *("weaklink", "sweep", "compose.yaml", "--set", "system.variables.BUG=lost"),
+        *("--set", "recovery_time=15s", "--set", "settle=2s"),
+        *("--step", "COMMIT of INSERT INTO charges", "--effect", "crash-before"),
+        *("--", "python", "-c", PLACE_ORDER),
+        cwd=directory,
+    )
+    assert result.returncode == EXIT_FAILED
+    assert re.search(r"LOST .*crash worker", result.stdout)
+    reproduce = re.findall(r"Reproduce: (.*)", result.stdout)[0]
+    assert engine.run("sh", "-c", reproduce, cwd=directory).returncode == EXIT_FAILED
