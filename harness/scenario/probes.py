@@ -26,7 +26,7 @@ from weaklink.harness.scenario.timing import REPLY_TIMEOUT
 from weaklink.harness.scenario.watcher import ClusterWatcher, EffectWatch, ScriptRun, await_reply
 
 CONTROL_COUNT = 2  # After the warm-up, for a case that runs alone.
-_CONTROL_WINDOWS = 3
+_MAX_CONTROLS, _CONTROL_WINDOWS = 5, 3
 _SUCCESSES_AFTER_FAILURE = 3  # A pool may hand out working and dead connections in turn.
 _MIN_PROBES, _MAX_RECORDED_PROBES = 2, 4
 _PROBE_INTERVAL, _BACKOFF_DIVISOR = 50 * MS, 5
@@ -74,22 +74,34 @@ class ScriptProber:
         """Warm up, and mask what differs between clusters, such as a port in a stored URL."""
         self._is_calibrating = True
         await self._watcher.take_snapshot()
-        is_matching = await self._run_control(script, widens=False)
-        for _ in range(max(controls, not is_matching)):
-            await self._run_control(script, widens=True)
+        deviated = set[Hashable]()
+        for index in range(1 + _MAX_CONTROLS):
+            if await self._run_control(script, deviated) and index >= controls:
+                break
         await self.start_watch()
         self._is_calibrating = False
 
-    async def _run_control(self, script: str, *, widens: bool) -> bool:
-        is_matching, patience = True, self._spec.window * (_CONTROL_WINDOWS if widens else 1)
+    async def _run_control(self, script: str, deviated: set[Hashable]) -> bool:
+        """Return whether an execution matches the profiles, after masking what has deviated twice.
+
+        One deviation proves nothing: a program may be cold, or the machine may have stalled.
+        """
+        is_matching = True
         async with self.run_script(script) as run:
             async for name, request in run:
-                seen, profile = await self.observe(name, request, patience), self.profiles.get(name)
-                if profile and is_success(seen.reply, profile):
-                    is_matching &= not find_deviations(profile.reference, seen.effects)
-                    if widens:
-                        reference = widen_reference(profile.reference, seen.effects)
-                        self.profiles[name] = replace(profile, reference=reference)
+                seen = await self.observe(name, request, _CONTROL_WINDOWS * self._spec.window)
+                if not (profile := self.profiles.get(name)):
+                    continue
+                deviations = find_deviations(profile.reference, seen.effects)
+                facts = {(name, it.key, it.kind, it.column) for it in deviations}
+                if not is_success(seen.reply, profile):
+                    is_matching = False
+                elif not facts <= deviated:
+                    is_matching = False
+                    deviated |= facts
+                elif facts:
+                    reference = widen_reference(profile.reference, seen.effects)
+                    self.profiles[name] = replace(profile, reference=reference)
         return is_matching
 
     async def observe(
