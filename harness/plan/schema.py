@@ -507,6 +507,11 @@ class Plan(PlanDocument):
         return self.workload.name == COMMAND
 
     @property
+    def has_scenario(self) -> bool:
+        """Whether a sweep can inject faults into single requests of the workload."""
+        return self.has_command or self.has_custom_operations
+
+    @property
     def python_properties(self) -> dict[int, str]:
         """The "module:function" of each entry of `properties` that has one, by its index."""
         references = (str(entry.get("python")) for entry in self.properties)

@@ -20,7 +20,7 @@ from weaklink.checker.effects.outcomes import (
     needs_retry,
 )
 from weaklink.checker.effects.reference import find_deviations, has_expected_effects, is_comparable
-from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.effects import ChangeKind, DeviationKind, EffectOutcome, Effects
 from weaklink.harness.contracts.nemesis import Action, ActionResult, StartNode
@@ -42,7 +42,7 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.scenario.ports import HeldRequest, StoreUnavailableError
 from weaklink.harness.scenario.probes import CONTROL_COUNT, ScriptProber
 from weaklink.harness.scenario.step_faults import ArmedStepFault
-from weaklink.harness.scenario.timing import QUIET_TIME, REPLY_TIMEOUT, WatchPeriods
+from weaklink.harness.scenario.timing import QUIET_TIME, REPLY_TIMEOUT, SHARED_WINDOWS, WatchPeriods
 from weaklink.harness.scenario.traces import generalize_labels
 from weaklink.harness.scenario.watcher import ClusterWatcher, EffectWatch, await_reply
 
@@ -77,6 +77,10 @@ class CaseRunner:
             limit = spec.patience
             self._patience, self._recovery = min(self._patience, limit), min(self._recovery, limit)
         self._has_broken_property = self._has_news = False
+        # If nothing runs in the background, a further difference is unlikely to be only a delay.
+        is_prompt = not spec.idle_steps and spec.patience <= SHARED_WINDOWS * spec.window
+        slow = {it.request.label for it in spec.profiles if it.latency > 10 * MS}
+        self._prompt_requests = {request for request, _ in spec.known if is_prompt} - slow
         watcher.idle_steps = {*spec.idle_steps}
 
     def _save(self, record: ScenarioRecord) -> None:
@@ -265,8 +269,11 @@ class CaseRunner:
                 (key.kind, kind) == (ChangeKind.CALL, DeviationKind.SURPLUS) for key, kind in state
             ):
                 return state, brief + 2 * profile.latency  # A call cannot be taken back.
-            is_known = (found.request, found.outcome) in self._spec.known
-            if found.outcome is EffectOutcome.EXTRA and is_known:
+            is_noise = (
+                found.outcome is EffectOutcome.EXTRA
+                and (found.request, found.outcome) in self._spec.known
+            )
+            if is_noise or found.request in self._prompt_requests:
                 return state, hold + 2 * profile.latency
             return state, max(self._patience, hold)
 

@@ -39,7 +39,7 @@ from weaklink.harness.contracts.scenarios import (
 from weaklink.harness.contracts.steps import StepEffect, StepEvent
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.scenario.late_effects import drop_masked
-from weaklink.harness.scenario.timing import WatchPeriods
+from weaklink.harness.scenario.timing import SHARED_WINDOWS, WatchPeriods
 from weaklink.harness.search import sweep_cases, sweep_gaps
 from weaklink.harness.search.request_cases import make_case_spec
 from weaklink.harness.search.scenario_model import ScenarioModel
@@ -203,7 +203,7 @@ class CaseScheduler:
             for name, mode in model.scripts.items()
             if name in used or not cases or self._needs_all_scripts
         }
-        patience = max(self._patience, 2 * model.window)
+        patience = max(self._patience, SHARED_WINDOWS * model.window)
         return SessionSpec(
             scripts=scripts,
             profiles=tuple(it for name, it in model.profiles.items() if name.script in scripts),

@@ -26,6 +26,7 @@ from weaklink.harness.search.sweep_cases import PlacedFault, SweepCase, SweepTar
 MAX_CALLS = 3  # Of a step that a request repeats, these and the last get faults.
 BRIEF_DURATION = 100 * MS
 _SENDER_CRASHES = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER)
+_BACKLOG_EFFECTS = (StepEffect.TERMINATE, StepEffect.OUTAGE)
 _STATEMENT_FAILURES = (StepEffect.LOSE_REPLY, StepEffect.ERROR)
 
 
@@ -173,7 +174,7 @@ def select_load_cases(
 ) -> list[SweepCase]:
     """Return the cases under the whole workload for which single requests are no substitute.
 
-    Those are at steps that only the workload reaches, and one deploy of each node with a backlog.
+    Those are at steps that only the workload reaches, and a deploy and an outage for each link.
     """
     known = {(it.step, it.site) for seen in model.samples.values() for it in seen[-1].steps}
     known |= {(it.step, it.site) for it in model.idle_steps}
@@ -189,8 +190,8 @@ def select_load_cases(
         fault = case.faults[0].fault
         if fault.step in unreached:
             selected[case] = case
-        elif fault.effect is StepEffect.TERMINATE and fault.hits_sender:
-            selected.setdefault((fault.step.sender, fault.step.receiver), case)
+        elif fault.effect in _BACKLOG_EFFECTS and fault.step.sender != CLIENTS:
+            selected.setdefault((fault.step.sender, fault.step.receiver, fault.effect), case)
     return [*selected.values()]
 
 

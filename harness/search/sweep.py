@@ -148,11 +148,7 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
 
 def _can_run_side_by_side(plan: Plan) -> bool:
     is_local = plan.hosts == "local" and "base_port" not in plan.driver_options
-    return is_local and _has_scenario(plan) and not plan.driver.deterministic
-
-
-def _has_scenario(plan: Plan) -> bool:
-    return plan.has_command or plan.has_custom_operations
+    return is_local and plan.has_scenario and not plan.driver.deterministic
 
 
 class _SweepSource(CaseSource[SweepResult]):
@@ -191,7 +187,7 @@ class _SweepSource(CaseSource[SweepResult]):
         self._targets = sweep_cases.find_sweep_targets(
             system,
             is_simulated=plan.driver.deterministic,
-            has_custom_operations=_has_scenario(plan),
+            has_custom_operations=plan.has_scenario,
         )
         self._results_dir = overrides.results_dir
         shard = f"-{executor.shard.replace('/', '-of-')}" if executor.shard else ""
@@ -260,7 +256,7 @@ class _SweepSource(CaseSource[SweepResult]):
         plan = self._recording
         yield SearchNotice("learning what the system does without faults")
         runs = [] if plan.has_command else [self._prepare_run(plan, "no-faults")]
-        yield [*runs, self._prepare_survey(SessionSpec(), 0)] if _has_scenario(plan) else runs
+        yield [*runs, self._prepare_survey(SessionSpec(), 0)] if plan.has_scenario else runs
         assert self._recorded is not None
         if self._recorded.exit_code == EXIT_UNKNOWN and runs and plan != self._long_recording:
             self._recording = self._long_recording
@@ -392,7 +388,7 @@ class _SweepSource(CaseSource[SweepResult]):
         is_unchecked = any(
             it.has_code(FindingCode.NOTHING_CHECKED) for it in result.results.values()
         )
-        self._has_load_checks = not (is_unchecked and _has_scenario(plan))
+        self._has_load_checks = not (is_unchecked and plan.has_scenario)
         if not self._has_load_checks and result.exit_code == EXIT_UNKNOWN:
             self._recorded = replace(
                 result, exit_code=EXIT_OK, results={}, summary="", signature=""

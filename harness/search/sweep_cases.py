@@ -200,7 +200,7 @@ def make_recording_plan(
         options.setdefault("restart", "always")
     elif "services" in options:
         options["services"] = {name: _with_restart(it) for name, it in options["services"].items()}
-    thresholds = Thresholds() if plan.has_custom_operations else Thresholds(1, 0, 0)
+    thresholds = Thresholds() if plan.has_scenario else Thresholds(1, 0, 0)
     if plan.thresholds.min_ok_ops == 0:
         thresholds = replace(thresholds, min_ok_ops=0)
     return replace(
