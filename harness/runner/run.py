@@ -252,6 +252,8 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         save_provisional_results(run_dir.path, outcome)  # Plotting is slow, and may be interrupted.
         trace_notes = _save_causal_trace(run_dir.path, run, check_results, outcome)
         plot = options.plot or outcome.has_anomaly or not plan.driver.deterministic
+        if plan.sweep_session and not options.plot:  # Its latencies and rates mean nothing.
+            plot = any(result.anomalies for result in check_results.values())
         report_notes = _render_report(run_dir.path, run, check_results, outcome, plot=plot)
         outcome = _with_notes(outcome, *trace_notes, *report_notes)
     return _save_results(run_dir, outcome)

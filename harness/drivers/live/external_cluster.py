@@ -100,6 +100,7 @@ from weaklink.harness.history.node_state import NodeId, NodeState
 FINAL_DUMP_TIMEOUT_S = 20.0
 FINAL_DUMP_RETRY_DELAY_S = 0.5
 CRASH_LOOP_TIMEOUT_S = 60.0  # How long to watch nodes that keep exiting at the end of a run.
+SESSION_ROLE_INTERVAL_S = 30.0  # A simulated sweep waits for minutes, and aims at no role.
 CRASH_LOOP_POLL_INTERVAL_S = 0.25
 
 RESTART_HINT = "If a service manager restarts it in production, set `restart: always`"
@@ -203,6 +204,9 @@ class ExternalCluster(LiveCluster):
         if self._bypass_monitor:
             await self._bypass_monitor.start()
         self.origin = time.monotonic_ns()
+        role_interval_s = self.hosts.capabilities.role_poll_interval_s
+        if config.session and config.hosts == SIMULATED_BACKEND:
+            role_interval_s = SESSION_ROLE_INTERVAL_S
         for member in self._nodes.values():
             self._crash_loops.record_start(member.name, time.monotonic())
             self._supervisor.run_in_background(
@@ -211,7 +215,7 @@ class ExternalCluster(LiveCluster):
                     system,
                     network,
                     self.roles,
-                    self.hosts.capabilities.role_poll_interval_s,
+                    role_interval_s,
                     self._adapter_failures,
                 )
             )
