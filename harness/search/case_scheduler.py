@@ -145,6 +145,18 @@ class CaseScheduler:
         settle = f"late effects were awaited for at least {format_duration(self._periods.settle)}"
         return notes + [settle] * any(it.request for it in self._results)
 
+    def list_unconfirmed(self) -> dict[SweepCase, CaseResult]:
+        """Return an unknown result for each case that is still under suspicion."""
+        summary = "it may have caused a problem in a shared cluster, but has not run alone"
+        late = (it for it in self._open_runs if it.doubted or self._list_unexplained(it))
+        doubted = [case for it in (*self._halves, *(run.records for run in late)) for case in it]
+        remedy = "Continue the sweep with `--resume`."
+        return {
+            case: CaseResult(str(case), SweepStatus.UNKNOWN, summary=summary, remedy=remedy)
+            for case in (*self._suspects, *doubted)
+            if case not in self._results
+        }
+
     # Tasks
 
     def take_task(self) -> ClusterTask | None:

@@ -29,6 +29,7 @@ from weaklink.harness.contracts.scenarios import (
     SweepFinding,
 )
 from weaklink.harness.contracts.steps import StepEffect
+from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import COMPOSE, Plan, dump_plan
 from weaklink.harness.report import junit
@@ -147,8 +148,14 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
 
 
 def _can_run_side_by_side(plan: Plan) -> bool:
+    """Return whether a live scenario's clusters share no port and no server."""
     is_local = plan.hosts == "local" and "base_port" not in plan.driver_options
-    return is_local and plan.has_scenario and not plan.driver.deterministic
+    if not (is_local and plan.has_scenario) or plan.driver.deterministic:
+        return False
+    system = ResolvedPlan(plan).system
+    if not isinstance(system, ExternalSystem) or system.node_settings.host_services:
+        return False
+    return plan.system.name == COMPOSE or not loopback_nat_unavailable_reason()
 
 
 class _SweepSource(CaseSource[SweepResult]):
@@ -246,6 +253,9 @@ class _SweepSource(CaseSource[SweepResult]):
         if self._options.list_only:
             return
         yield from self._generate_case_batches(cases)
+        if self._scheduler and not self._is_stopped:  # These are worse than cases not run.
+            for case, result in self._scheduler.list_unconfirmed().items():
+                self._state.results[case.key] = result
         if sweep_gaps.needs_idle_run(self._get_coverage()):
             yield SearchNotice("running without clients, to recognize housekeeping")
             duration = self._recorded.traffic.duration
