@@ -12,6 +12,7 @@ from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.scenarios import CaseSpec, RequestId, RequestObservation
 from weaklink.harness.contracts.steps import (
     CLIENTS,
+    DISK,
     REPEATABLE_EFFECTS,
     StepAnchor,
     StepEffect,
@@ -47,7 +48,10 @@ class _FaultSite(Struct, frozen=True):
 
 
 def list_request_cases(
-    model: ScenarioModel, targets: SweepTargets, is_selected: Callable[[SweepCase], bool]
+    model: ScenarioModel,
+    targets: SweepTargets,
+    depth: int,
+    is_selected: Callable[[SweepCase], bool],
 ) -> list[SweepCase]:
     """Return a case for each selected fault at each step of each target, in the order of cost."""
     sites = [site for name in model.targets for site in _list_sites(model, name)]
@@ -64,7 +68,10 @@ def list_request_cases(
     cases: list[tuple[SweepCase, Hashable]] = []
     for site in sites:
         event = replace(site.event, is_from_child=site.event.step in from_children)
-        effects = sweep_cases.list_effects(event, targets, depth=1)
+        effects = sweep_cases.list_effects(event, targets, depth)
+        if depth == 1 and event.kind is StepKind.WRITE and event.step.sender != CLIENTS:
+            # One request can race with its own job, as when that is enqueued before the commit.
+            effects += [StepEffect.HOLD] * (event.step.receiver != DISK)
         for placed in sweep_cases.place_faults(event, effects, targets):
             case, effect, step = _make_case(model, site, placed), placed.fault.effect, event.step
             key = _get_equivalence_key(site, placed, is_read=site.request in reads)

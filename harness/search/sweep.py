@@ -303,7 +303,9 @@ class _SweepSource(CaseSource[SweepResult]):
     def _list_cases(self, selection: CaseSelection) -> list[SweepCase]:
         assert self._recorded is not None
         depth, steps = self._options.depth, self._recorded.steps
-        cases = request_cases.list_request_cases(self._model, self._targets, selection.includes)
+        cases = request_cases.list_request_cases(
+            self._model, self._targets, depth, selection.includes
+        )
         if self._has_load_checks:
             limit = self._recording.time_limit
             loaded = sweep_cases.list_cases(steps, self._targets, limit, depth, selection.includes)
@@ -490,7 +492,9 @@ class _SweepSource(CaseSource[SweepResult]):
         if self._deselected:
             notes.insert(0, f"the selection leaves out {pluralize(len(self._deselected), 'case')}")
         if not self._has_load_checks:
-            notes.append("races were not tried: they need a workload, properties and --depth 2")
+            notes.append(
+                "races between clients were not tried: they need a workload, properties and --depth 2"
+            )
         elif self._options.depth == 1:
             notes.append("races and second faults were not tried: add --depth 2")
         coverage = self._get_coverage()

@@ -168,7 +168,9 @@ def _find_case_gaps(coverage: SweepCoverage) -> Iterator[Gap]:
             f"no selected case matches {', '.join(coverage.unmatched_options)}",
             "Correct or remove that option. `--list --depth 2` shows all cases.",
         )
-    has_races = any(it.case.faults[0].fault.effect.is_hold for it in coverage.cases)
+    has_races = any(
+        it.case.faults[0].fault.effect.is_hold for it in coverage.cases if not it.case.request
+    )
     if has_races and coverage.client_count == 1:
         yield _SINGLE_CLIENT
 
