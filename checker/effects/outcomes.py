@@ -15,6 +15,7 @@ from weaklink.harness.contracts.effects import (
     DeviationKind,
     Difference,
     EffectOutcome,
+    describe_count,
 )
 from weaklink.harness.contracts.scenarios import (
     CaseRecord,
@@ -91,10 +92,10 @@ def classify_retry(
         return _make_difference(profile, EffectOutcome.LEFTOVERS, remaining, context)
     if DeviationKind.CHANGED in kinds:
         return _make_difference(profile, EffectOutcome.CHANGED, remaining, context)
-    calls = tuple(it for it in faulted.effects if it.key.kind is ChangeKind.CALL)
-    if has_expected_effects(profile.reference, calls) and not faulted.is_repeatable:
-        context = f"the client got {faulted.reply} after a call to {calls[0].key.store}"
-        context += ", and only a retry completes the request"
+    lasting = tuple(it for it in faulted.effects if it.key.kind is not ChangeKind.INSERT)
+    if has_expected_effects(profile.reference, lasting) and not faulted.is_repeatable:
+        done = describe_count(lasting[0].key, lasting[0].count)
+        context = f"the client got {faulted.reply} after {done}, and only a retry completes it"
         return _make_difference(profile, EffectOutcome.PARTIAL, before, context)
     return _make_difference(profile, EffectOutcome.EXTRA, remaining, context) if kinds else None
 

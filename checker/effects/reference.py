@@ -31,6 +31,7 @@ from weaklink.harness.contracts.effects import (
 FeatureCounts: TypeAlias = Mapping[EffectFeature, int]
 _DELTA_DIGITS = 6  # Floating-point columns add rounding errors below this.
 _MAX_SHOWN_VALUES = 3
+_TYPE_NAMES = {str: "text", int: "number", float: "number"}
 
 
 def count_features(effects: Effects) -> Counter[EffectFeature]:
@@ -75,6 +76,8 @@ def _list_column_features(change: TableChange) -> Iterator[EffectFeature]:
                 if is_update or value is not None:
                     yield EffectFeature(key, Measure.SET, column, row=scope)
                 yield EffectFeature(key, Measure.VALUE, column, json.dumps(value), scope)
+                if value != "" and (name := _TYPE_NAMES.get(type(value))):
+                    yield EffectFeature(key, Measure.TYPE, column, name, scope)
                 if delta is not None:
                     yield EffectFeature(key, Measure.DELTA, column, _format_delta(delta), scope)
     for column, total in sums.items():
@@ -290,7 +293,13 @@ def _total_change(counts: FeatureCounts) -> float:
 
 
 def _describe_column(counts: FeatureCounts, *, is_update: bool) -> str:
-    for measure, prefix in ((Measure.DELTA, ""), (Measure.VALUE, ""), (Measure.SUM, "in total ")):
+    prefixes = {
+        Measure.DELTA: "",
+        Measure.VALUE: "",
+        Measure.SUM: "in total ",
+        Measure.TYPE: "some ",
+    }
+    for measure, prefix in prefixes.items():
         values = [
             it.value + f" ({count} rows)" * (count > 1)
             for it, count in sorted(counts.items())

@@ -70,6 +70,7 @@ class Measure(StrEnum):
     VALUE = "value"  # Those whose column has the value.
     DELTA = "delta"  # Those whose column has changed by the value.
     SUM = "sum"  # 1 if the column's changes add up to the value.
+    TYPE = "type"  # Those whose column has "text" that is not empty, or a "number".
     NEW_KEY = "new-key"  # Those updated to the key of a new row. The value names that row's table.
 
 

@@ -118,6 +118,7 @@ class SessionSpec(Struct, frozen=True, omit_defaults=True):
         window: How long a request's effects may take without a fault. 0 selects the default.
         idle_steps: The steps without requests, each with `is_reply` and its line of code.
         is_isolated: Whether this is the only case, whose result is final.
+        prelude: Cases to run before an isolated one, whose difference needs their damage.
         known: The requests and outcomes of earlier differences. Any other ends the session soon.
         patience: How long a shared cluster waits, before it leaves a case to its confirmation.
         final_watch: The least time for which to watch the idle system at the end.
@@ -129,6 +130,7 @@ class SessionSpec(Struct, frozen=True, omit_defaults=True):
     idle_steps: tuple[tuple[Step, bool, str], ...] = ()
     cases: tuple[CaseSpec, ...] = ()
     is_isolated: bool = False
+    prelude: tuple[CaseSpec, ...] = ()
     known: tuple[tuple[str, EffectOutcome], ...] = ()
     patience: Nanos = 0
     final_watch: Nanos = 0

@@ -50,6 +50,7 @@ from weaklink.harness.contracts.driver import (
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.scenarios import find_scenario_records
 from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.contracts.steps import find_step_events
@@ -430,7 +431,9 @@ def _start_checks(run: _FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]
     suite = CheckSuite(checkers, run.history, time_limit=run.check_time_limit)
     gaps = [*run_gaps.find_unchecked_reads(run.plan, run.history)]
     if run.is_complete:
-        gaps += run.driver_result.gaps
+        is_partial = (session := run.plan.session) and session.profiles  # Unlike its survey.
+        excused = GapCode.STUB_NOT_CALLED if is_partial else None
+        gaps += (gap for gap in run.driver_result.gaps if gap.code is not excused)
         gaps += run_gaps.find_skipped_checks(run.plan, {*checkers, *check_results})
     elif run.driver_result.stop_reason:
         gaps.append(run_gaps.make_abandoned_gap(run.driver_result.stop_reason))

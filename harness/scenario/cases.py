@@ -47,6 +47,7 @@ from weaklink.harness.scenario.traces import generalize_labels
 from weaklink.harness.scenario.watcher import ClusterWatcher, EffectWatch, await_reply
 
 _NEWS_DELAY = 120 * SECOND  # A new cluster is expensive, so only the first finding is urgent.
+_EXECUTIONS_PER_CASE = 4  # More than a case needs on average, with its retry and probes.
 _MAX_RETRIES = 12  # A pool may return one error for each dead connection.
 _POOL_PROBES = 12  # To make a pool hand out a broken connection that it has kept.
 
@@ -72,16 +73,24 @@ class CaseRunner:
         self._is_command, self._poller = is_command, watcher.environment.property_poller
         self._prober = ScriptProber(watcher, spec, lambda it: self._save(LateEffectsRecord(it)))
         self._settle = max(periods.settle, spec.final_watch)
-        self._patience, self._recovery = max(periods.patience, spec.window), periods.recovery
-        if not spec.is_isolated:
-            limit = spec.patience
-            self._patience, self._recovery = min(self._patience, limit), min(self._recovery, limit)
+        self._is_final = spec.is_isolated  # Whether the current case gets the full waits.
         self._has_broken_property = self._has_news = False
         # If nothing runs in the background, a further difference is unlikely to be only a delay.
         is_prompt = not spec.idle_steps and spec.patience <= SHARED_WINDOWS * spec.window
         slow = {it.request.label for it in spec.profiles if it.latency > 10 * MS}
         self._prompt_requests = {request for request, _ in spec.known if is_prompt} - slow
         watcher.idle_steps = {*spec.idle_steps}
+
+    @property
+    def _patience(self) -> Nanos:
+        return self._shorten(max(self._periods.patience, self._spec.window))
+
+    @property
+    def _recovery(self) -> Nanos:
+        return self._shorten(self._periods.recovery)
+
+    def _shorten(self, period: Nanos) -> Nanos:
+        return period if self._is_final else min(period, self._spec.patience)
 
     def _save(self, record: ScenarioRecord) -> None:
         self._record(encode_scenario_record(record))
@@ -91,7 +100,7 @@ class CaseRunner:
         spec, prober = self._spec, self._prober
         await self._warm_up()
         self._save(ProfileRecord((*prober.profiles.values(),)))
-        for case in spec.cases:
+        for case in spec.cases if await self._run_prelude() else ():
             try:
                 result = await self._run_case(case)
             except StoreUnavailableError as error:
@@ -118,6 +127,22 @@ class CaseRunner:
         for script in spec.scripts:
             is_decisive = spec.is_isolated and script in targeted
             await self._prober.calibrate(script, CONTROL_COUNT * is_decisive)
+
+    async def _run_prelude(self) -> bool:
+        """Repeat earlier cases, or return False if the scenario also wears out without faults."""
+        spec = self._spec
+        for case in (*spec.prelude, *spec.cases) if spec.prelude else ():
+            blank, script = CaseRecord(case.key, case.description), case.request.script
+            control = await self._prober.probe(
+                blank, script, spec.patience, 0, _EXECUTIONS_PER_CASE
+            )
+            if control.failed_probes:
+                return False
+        self._is_final = False
+        for case in spec.prelude:
+            await self._run_case(case)
+        self._is_final = spec.is_isolated
+        return True
 
     def _can_continue(self, result: CaseRecord) -> bool:
         """Return False if the cluster is broken, or the sweep should learn of a difference now."""
@@ -162,7 +187,7 @@ class CaseRunner:
             async for name, request in run:
                 if name == case.request and is_normal:
                     result = await self._run_faulted_request(case, request)
-                    if self._is_command and not (needs_teardown or self._spec.is_isolated):
+                    if self._is_command and not (needs_teardown or self._is_final):
                         return result, False
                 elif result.faulted:
                     await prober.observe(name, request, self._spec.window)
@@ -187,7 +212,7 @@ class CaseRunner:
         self._prober.report_late(() if is_success(reply, profile) else earlier)
         if not (result.is_reached and needs_retry(profile, faulted)):
             return result
-        if self._spec.is_isolated:  # No property expects a request that its client did not send.
+        if self._is_final:  # No property expects a request that its client did not send.
             await self._conclude_properties()
         retry = await self._retry(case, request, watch)
         steps, had_held = retry.steps[len(faulted.steps) :], not self._has_broken_property
@@ -257,7 +282,7 @@ class CaseRunner:
         """Wait until the effects are an allowed outcome and stay so, or the time is up."""
         profile = self._prober.profiles[case.request]
         brief = self._periods.backoff if case.awaits_retries else QUIET_TIME
-        hold = max(brief, self._settle * self._spec.is_isolated)
+        hold = max(brief, self._settle * self._is_final)
 
         def rule(effects: Effects) -> tuple[Hashable, Nanos]:
             found = classify_request(profile, RequestObservation(case.request, reply, effects))

@@ -74,13 +74,21 @@ class RequestGate:
         for node in self.list_gated_nodes():
             route, ports = network.routes[CLIENTS][node], {}
             for name in route.ports:
-                sock = socket.create_server((LOOPBACK, 0))
+                sock = self._bind_unrouted_port()
                 ports[name] = await self.listen(sock, self.find_upstream(node, name))
                 for table in (network.addresses, *network.routes.values()):
                     for host in (table[node].address, LOOPBACK, "localhost"):
                         self._redirected_ports[host, table[node].ports[name]] = ports[name]
             addresses[node] = replace(route, address=LOOPBACK, ports=ports)
         return addresses
+
+    def _bind_unrouted_port(self) -> socket.socket:
+        """Bind a loopback port that NAT does not send to a relay with the same port number."""
+        routes = self._cluster.network.routes[CLIENTS].values()
+        routed = {port for route in routes for port in route.ports.values()}
+        while (sock := socket.create_server((LOOPBACK, 0))).getsockname()[1] in routed:
+            sock.close()
+        return sock
 
     async def listen(self, sock: socket.socket, upstream: GateUpstream) -> int:
         """Take over a bound socket, and return its port."""

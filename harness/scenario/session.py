@@ -33,7 +33,9 @@ def add_session(config: DriverConfig, plan: Plan, python: PythonDeclarations) ->
     """Return a configuration that runs the plan's `sweep_session` in place of its workload."""
     spec = plan.session
     assert spec is not None
-    nemeses = [StepNemesis(fault) for case in spec.cases for fault, _ in case.faults]
+    nemeses = [
+        StepNemesis(fault) for case in (*spec.prelude, *spec.cases) for fault, _ in case.faults
+    ]
     actions = frozenset[type]().union(*(it.required_actions for it in nemeses))
     return replace(
         config,

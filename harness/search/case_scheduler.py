@@ -51,8 +51,10 @@ from weaklink.harness.store.signature import FailureSignature
 MAX_CASES_PER_CLUSTER = 40  # Tables and properties grow with each case.
 _LIVE_CASE_TIME, _MIN_CLUSTER_TIME, _MAX_CLUSTER_TIME = 2 * SECOND, 40 * SECOND, 160 * SECOND
 _LONGEST_FAULT = max(sweep_cases.DURATIONS.values())
+_STALLS = (EffectOutcome.LOST, EffectOutcome.NOT_RECOVERED)
 _ADDITIONS = (DeviationKind.SURPLUS, DeviationKind.UNEXPECTED)
-REPAIRED_NOTE = "a retry completed a request that had failed halfway"
+REPAIRED_NOTE = "{} failed after some of its inserts, and a retry completed it"
+WORN_OUT_NOTE = "the scenario stopped working in a shared cluster, as it does without faults"
 UNCONFIRMED_NOTE = "a difference in a shared cluster did not recur alone, or was only late"
 
 
@@ -94,6 +96,7 @@ class _Suspect(Struct, frozen=True):
     failures: tuple[tuple[str, str], ...] = ()
     shared: _SharedRun | None = None
     run: RunResult | None = None
+    prelude: tuple[SweepCase, ...] | None = None  # Set once it has passed alone.
 
 
 class CaseScheduler:
@@ -132,7 +135,7 @@ class CaseScheduler:
         self._confirmed: dict[Hashable, CaseResult] = {}  # By each fact that a case has shown.
         self._known = set[tuple[str, EffectOutcome]]()
         self._patience = 0  # Grows if the system proves to need long to recover.
-        self._has_started_control = self._has_control = False
+        self._has_started_control = self._has_control = self._wears_out = False
 
     def add(self, cases: Sequence[SweepCase]) -> None:
         """Schedule cases."""
@@ -173,7 +176,8 @@ class CaseScheduler:
         for case in sorted(ready, key=lambda it: -len(self._list_suspected(it))):
             if not self._list_suspected(case) <= expected | self._confirmed.keys():
                 self._confirming.add(case)
-                return self._make_task([case])
+                session = self._make_session([case], self._suspects[case].prelude or ())
+                return ClusterTask((case,), session)
         if self._halves:
             return self._make_task(self._halves.popleft())
         return self._make_task(self._take_similar_cases()) if self._pending else None
@@ -208,8 +212,10 @@ class CaseScheduler:
         session = self._make_session(cases) if cases[0].request else None
         return ClusterTask((*cases,), session, cases[0] in self._misses)
 
-    def _make_session(self, cases: Sequence[SweepCase]) -> SessionSpec:
-        model, used = self._model, {it.request.script for it in cases if it.request}
+    def _make_session(
+        self, cases: Sequence[SweepCase], prelude: Sequence[SweepCase] = ()
+    ) -> SessionSpec:
+        model, used = self._model, {it.request.script for it in (*prelude, *cases) if it.request}
         scripts = {
             name: mode
             for name, mode in model.scripts.items()
@@ -222,6 +228,7 @@ class CaseScheduler:
             window=model.window,
             idle_steps=(*sorted(model.idle_keys),),
             cases=tuple(make_case_spec(it, patience) for it in cases),
+            prelude=tuple(make_case_spec(it, patience) for it in prelude),
             is_isolated=len(cases) == 1,
             known=(*sorted(self._known),) if cases[1:] else (),
             patience=patience,
@@ -270,6 +277,13 @@ class CaseScheduler:
         suspect = self._suspects.pop(case, None)
         record = next((it for it in run.scenario_records if isinstance(it, CaseRecord)), None)
         differences = self._classify(record) if record else ()
+        if suspect and suspect.prelude:
+            if not (record or run.error):
+                self._wears_out = True
+                self._results[case] = CaseResult(str(case), SweepStatus.PASSED, note=WORN_OUT_NOTE)
+                return
+            earlier = f", but only after {pluralize(len(suspect.prelude), 'other fault')}"
+            differences = tuple(replace(it, context=it.context + earlier) for it in differences)
         if record and self._needs_control(record) and not _list_failures(run):
             self._suspects[case] = replace(suspect, record=record) if suspect else _Suspect(record)
             return
@@ -282,23 +296,28 @@ class CaseScheduler:
             self._confirm(case, _describe_run(case, suspect.run))
         elif not record.is_reached:
             self._record_miss(case, (), may_retry=case.is_required)
+        elif suspect and suspect.shared and self._may_need_prelude(case, suspect, record):
+            cases = [*suspect.shared.records]
+            self._suspects[case] = replace(suspect, prelude=(*cases[: cases.index(case)],))
+            return
         else:
             result = replace(self._make_request_pass(case, record), gaps=run.gaps)
             self._results[case] = replace(result, note=UNCONFIRMED_NOTE) if suspect else result
-            if suspect and record.faulted:
-                delay = max(record.faulted.latency - case.faults[0].duration, record.probe_time)
-                self._patience = max(self._patience, 3 * delay // 2)
+            if suspect:
+                self._patience = max(self._patience, 3 * _measure_recovery(case, record) // 2)
         if suspect and suspect.shared and self._blames_earlier_cases(case, suspect):
             position = [*suspect.shared.records].index(case)
             suspect.shared.doubted = max(suspect.shared.doubted, position)
 
+    def _may_need_prelude(self, case: SweepCase, suspect: _Suspect, alone: CaseRecord) -> bool:
+        """Return whether damage may have accumulated, as when each error leaks a connection."""
+        has_stalled = any(it.outcome in _STALLS for it in self._classify(suspect.record))
+        is_slow = _measure_recovery(case, alone) > self._model.window
+        return has_stalled and suspect.prelude is None and not (is_slow or self._wears_out)
+
     def _blames_earlier_cases(self, case: SweepCase, suspect: _Suspect) -> bool:
         """Return whether a suspect had something that did not recur, and that no delay explains."""
-        differences = [
-            it
-            for it in self._classify(suspect.record)
-            if it.outcome not in (EffectOutcome.LOST, EffectOutcome.NOT_RECOVERED)
-        ]
+        differences = [it for it in self._classify(suspect.record) if it.outcome not in _STALLS]
         return not _list_facts(case, differences, suspect.failures) <= self._confirmed.keys()
 
     def _finish_shared_run(self, cases: Sequence[SweepCase], run: RunResult) -> None:
@@ -452,7 +471,7 @@ class CaseScheduler:
         steps = [replace(it, time=position) for position, it in enumerate(record.faulted.steps)]
         result = self._make_pass(case, steps, [*normal, *self._model.idle_steps])
         is_repaired = bool(record.retry and self._classify(replace(record, retry=None)))
-        return replace(result, note=REPAIRED_NOTE * is_repaired)
+        return replace(result, note=REPAIRED_NOTE.format(case.title) * is_repaired)
 
     def _make_pass(
         self, case: SweepCase, steps: Sequence[StepEvent], normal: Sequence[StepEvent]
@@ -467,6 +486,11 @@ class CaseScheduler:
 
 def _estimate_time(case: SweepCase) -> Nanos:
     return _LIVE_CASE_TIME + sum(it.duration for it in case.faults)
+
+
+def _measure_recovery(case: SweepCase, record: CaseRecord) -> Nanos:
+    latency = record.faulted.latency if record.faulted else 0
+    return max(latency - case.faults[0].duration, record.probe_time)
 
 
 def _has_proven_failure(suspect: _Suspect) -> bool:

@@ -436,7 +436,8 @@ class _SweepSource(CaseSource[SweepResult]):
         write_json(self._directory / STATE_FILE, self._state)
         if run.exit_code == EXIT_OK and path not in self._earlier_plans:
             path.unlink(missing_ok=True)
-        is_final = run.exit_code == EXIT_OK or (task.is_decisive and task.cases[0] in decided)
+        own = decided.get(task.cases[0]) if task.is_decisive else None
+        is_final = run.exit_code == EXIT_OK or (own and own.status is not SweepStatus.PASSED)
         return RunAssessment(run if is_final else None, [*events, *self._announce(decided)])
 
     def _announce(self, decided: Mapping[SweepCase, CaseResult]) -> list[SearchEvent]:
@@ -492,9 +493,7 @@ class _SweepSource(CaseSource[SweepResult]):
         if self._deselected:
             notes.insert(0, f"the selection leaves out {pluralize(len(self._deselected), 'case')}")
         if not self._has_load_checks:
-            notes.append(
-                "races between clients were not tried: they need a workload, properties and --depth 2"
-            )
+            notes.append("races between clients need a workload, properties and --depth 2")
         elif self._options.depth == 1:
             notes.append("races and second faults were not tried: add --depth 2")
         coverage = self._get_coverage()

@@ -14,6 +14,8 @@ from weaklink.harness.scenario.stores.tables import (
     TableId,
 )
 
+_SAFE = ("GET", "HEAD", "OPTIONS")  # RFC 9110, section 9.2.1.
+
 
 class StubReader:
     """Reads a growing list of the calls to all stubs. A row is encoded as its index."""
@@ -27,7 +29,7 @@ class StubReader:
     async def read(self) -> StoreTables:
         for index, call in enumerate(self._calls[self._position :], self._position):
             table = TableId(call.route or call.method)
-            if call.service == self._service and call.is_applied:
+            if call.service == self._service and call.is_applied and call.method not in _SAFE:
                 if not self._is_ignored(table.name):
                     rows = {**(self._tables.get(table, EMPTY_TABLE).rows or {}), index: 1}
                     contents = TableContents(len(rows), rows, self._decode)

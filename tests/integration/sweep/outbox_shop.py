@@ -29,14 +29,16 @@ def charge(order: str) -> None:
 
 
 def relay() -> None:
+    errors = 0
     while True:
-        has_work.wait(None if BUG == "stranded" else 45)
+        has_work.wait(None if BUG == "stranded" else 5 if BUG == "leak" else 45)
         has_work.clear()
         for (order,) in execute("select id from outbox"):
             try:
                 charge(order)
             except OSError:
-                if BUG == "dead-relay":
+                errors += 1
+                if errors == {"dead-relay": 1, "leak": 2}.get(BUG):
                     return
                 if BUG != "late-retry":
                     break
@@ -53,6 +55,9 @@ def log_periodically(table: str, interval: int) -> None:
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         order = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["id"]
+        if BUG == "sold-out" and len(execute("select id from orders")) >= 7:
+            self.send_error(409)
+            return
         try:
             execute(*(f"insert into {it} values ('{order}')" for it in ("orders", "outbox")))
         except sqlite3.IntegrityError:

@@ -69,6 +69,16 @@ def test_findings_name_the_case_that_caused_them(
         assert main(["check", str(result.results_dir / finding.directory)]) == EXIT_FAILED
 
 
+def test_damage_that_accumulates_is_confirmed_after_the_same_cases(tmp_path: Path) -> None:
+    result = sweep_shop(tmp_path, "leak", recovery_time="40s")
+    assert ("lost", "reset") in list_outcomes(result) and "only after" in result.summary
+
+
+def test_scenario_that_runs_out_without_faults_has_no_finding(tmp_path: Path) -> None:
+    result = sweep_shop(tmp_path, "sold-out")
+    assert result.passed, result.summary
+
+
 def test_no_recovery_within_the_declared_time_is_a_failure(tmp_path: Path) -> None:
     result = sweep_shop(tmp_path, "dead-relay", recovery_time="20s")
     assert {("effects", "reset"), ("not-recovered", "reset")} <= list_outcomes(result)

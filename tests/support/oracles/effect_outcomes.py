@@ -24,7 +24,7 @@ class Truth(Flag):
     """What became of a request's writes."""
 
     STARTED = auto()
-    CALLED = auto()
+    LASTING = auto()  # More than an insert.
     SKIPPED = auto()
     REPEATED = auto()
     ALTERED = auto()
@@ -67,7 +67,7 @@ def _summarize_write(write: Write, log: list[AppliedWrite]) -> Truth:
         return Truth.SKIPPED
     if write.verb in (Verb.ASSIGN, Verb.TOUCH):  # The last write to each row wins.
         log = list({0 if write.has_fixed_row else entry.request: entry for entry in log}.values())
-    truth = Truth.STARTED | Truth.CALLED if write.verb is Verb.CALL else Truth.STARTED
+    truth = Truth.STARTED if write.verb is Verb.INSERT else Truth.STARTED | Truth.LASTING
     if len(log) > 1:
         truth |= Truth.REPEATED
     if all(entry.is_altered for entry in log):
@@ -107,7 +107,7 @@ def predict_retry(
         (Truth.ALTERED in both and reply is not Reply.SUCCESS, EffectOutcome.STUCK),
         (Truth.REPEATED in both, EffectOutcome.LEFTOVERS),
         (Truth.ALTERED in both, EffectOutcome.CHANGED),
-        (Truth.CALLED in first and not is_repeatable, EffectOutcome.PARTIAL),
+        (Truth.LASTING in first and not is_repeatable, EffectOutcome.PARTIAL),
         (Truth.FOREIGN in both, EffectOutcome.EXTRA),
     )
 
