@@ -172,7 +172,7 @@ class CommandExecution(RequestQueue):
         self._watcher: asyncio.Task[None] | None = None
         self._group: RequestGroup | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._is_running = self._is_paused = False
+        self._is_running = self._is_paused = self._has_sent = False
         self._held_since = self._longest_hold_s = 0.0
 
     def watch(self, process: ProcessHandle) -> None:
@@ -193,8 +193,9 @@ class CommandExecution(RequestQueue):
             await asyncio.sleep(GATHER_WINDOW_S)
         self._group, self._held_since = self.take_group(), self._loop.time()
         if self._group:
+            self._has_sent = True
             self._set_paused(True, PAUSE_DELAY_S)
-        elif status := await self._reap():
+        elif (status := await self._reap()) or not (self._has_sent or self.failure):
             self.failure = self._describe_failure(status)
         return self._group
 
@@ -232,6 +233,8 @@ class CommandExecution(RequestQueue):
 
     def _describe_failure(self, status: int) -> str:
         event = f"exited with status {status}" if status > 0 else f"was killed by signal {-status}"
+        if not status:
+            event = "sent no HTTP request to the system: have it use $BASE_URL"
         if self._longest_hold_s > SHORTEST_CLIENT_TIMEOUT_S:
             event += (
                 f". Weaklink held a request for {self._longest_hold_s:.0f} s to observe its "

@@ -131,7 +131,7 @@ class ScenarioModel:
         """Raise UserError if the command failed without a fault, or sent no request."""
         for survey in _list_surveys(self._runs[0]):
             for failure in survey.failures.values():
-                raise UserError(f"the command does not work without faults: {failure}")
+                raise UserError(f"without any fault, {failure}")
 
     def summarize_requests(self) -> list[RequestSummary]:
         """Describe the references of the targets."""

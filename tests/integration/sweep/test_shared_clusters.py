@@ -10,9 +10,11 @@ import pytest
 import yaml
 
 import weaklink
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.gaps import GapCode
+from weaklink.harness.search.case_scheduler import CaseScheduler
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
 
@@ -102,3 +104,27 @@ def test_request_without_observed_effects_does_not_pass(tmp_path: Path) -> None:
     result = sweep_shop(tmp_path, "stranded", observe=EVERYTHING)
     assert result.exit_code == EXIT_UNKNOWN
     assert [gap.code for gap in result.gaps] == [GapCode.NO_OBSERVED_EFFECTS]
+
+
+def test_suspect_that_is_never_confirmed_is_unknown_even_if_cases_may_be_left_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    take_task, budget = CaseScheduler.take_task, iter([True])
+    monkeypatch.setattr(
+        CaseScheduler, "take_task", lambda self: take_task(self) if next(budget, False) else None
+    )
+    result = sweep_shop(tmp_path, "stranded", accept_gaps=["cases-not-run", "no-fault-injected"])
+    assert result.exit_code == EXIT_UNKNOWN and "has not run alone" in result.summary
+
+
+@pytest.mark.parametrize(("status", "message"), [(0, "sent no HTTP request"), (3, "status 3")])
+def test_useless_command_is_one_error_with_its_output(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int, message: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    system = {"command": [*SHOP, "{client}", "{data}", "none"], "environment": {"BUG": "none"}}
+    Path("shop.yaml").write_text(yaml.safe_dump({"system": {"services": {"api": system}}}))
+    with pytest.raises(UserError, match=f"(?s){message}.*some output"):
+        weaklink.sweep(
+            "shop.yaml", command=["sh", "-c", f"echo some output; exit {status}"], jobs=1
+        )

@@ -68,3 +68,13 @@ def test_merging_masks_a_table_that_only_one_reference_has() -> None:
     first, second = learn_reference([()]), learn_reference([(insert(1),)])
     assert merge_references(first, second) == merge_references(second, first)
     assert not find_kinds(merge_references(first, second), insert(2))
+
+
+@pytest.mark.parametrize("kind", [ChangeKind.INSERT, ChangeKind.UPDATE])
+def test_text_that_varies_must_not_become_empty(kind: ChangeKind) -> None:
+    def write(code: str) -> TableChange:
+        return TableChange(TableKey("db", "labels", kind), 1, (RowChange({"code": code}),))
+
+    reference = learn_reference([(write(code),) for code in "abc"])
+    assert not find_kinds(reference, write("d"))
+    assert find_kinds(reference, write("")) == {DeviationKind.CHANGED}
