@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Sequence
+from http import HTTPStatus
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -231,7 +232,8 @@ class Survey:
                 has_rows = rows == self._count_rows(model.effects)
                 is_done = has_rows and writes >= self._list_writes(model.steps)
             else:
-                is_done = request.is_safe and not (rows or writes)
+                is_declined = reply.status >= HTTPStatus.TEMPORARY_REDIRECT
+                is_done = (request.is_safe or is_declined) and not (rows or writes)
             state = repr([it for it in effects if it.key in rows]), frozenset(writes)
             return state, QUIET_TIME if is_done else self._window
 

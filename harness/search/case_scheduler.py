@@ -508,11 +508,12 @@ def _list_facts(
     facts: set[Hashable] = {(case.request and case.request.label, *it) for it in failures}
     for found in differences:
         facts.add((found.request, found.outcome))
-        facts |= {
-            (found.request, found.outcome, it.key, it.kind, it.column, size)
-            for it in found.deviations
-            for size in (*range(1, min(it.size, MAX_RECORDED_ROWS)), it.size)  # It covers less.
-        }
+        for it in found.deviations:
+            fact = found.request, found.outcome, it.key, it.kind, it.column
+            # Unusual work, such as indexing after a restart, grows with the cluster's earlier data.
+            size = 1 if it.kind is DeviationKind.UNEXPECTED else it.size
+            sizes = *range(1, min(size, MAX_RECORDED_ROWS)), size  # It covers less.
+            facts |= {(*fact, covered) for covered in sizes}
     return facts
 
 
