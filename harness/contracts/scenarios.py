@@ -88,6 +88,7 @@ class Repeatability(StrEnum):
     SAME_INPUTS = "same-inputs"
     NEW_INPUTS = "new-inputs"  # Its random values must change, as when it books a seat.
     AFTER_TEARDOWN = "after-teardown"  # Only if the last execution got as far as its teardown.
+    SAME_AFTER_TEARDOWN = "same-after-teardown"  # Otherwise it works, but has other effects.
     NEVER = "never"
 
 

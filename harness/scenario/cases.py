@@ -147,7 +147,9 @@ class CaseRunner:
     def _can_continue(self, result: CaseRecord) -> bool:
         """Return False if the cluster is broken, or the sweep should learn of a difference now."""
         found = {(it.request, it.outcome) for it in classify_case(self._prober.profiles, result)}
-        self._has_news |= any(it is not EffectOutcome.EXTRA for _, it in found - {*self._spec.known})
+        self._has_news |= any(
+            it is not EffectOutcome.EXTRA for _, it in found - {*self._spec.known}
+        )
         is_due = not self._spec.known or self._watcher.now() > self._periods.settle + _NEWS_DELAY
         is_intact = bool(result.has_recovered) and not result.has_failed_check
         return is_intact and not (self._has_news and is_due)
@@ -165,6 +167,8 @@ class CaseRunner:
         script, cluster = case.request.script, self._watcher.cluster
         result, has_finished = await self._run_faulted_script(case)
         mode = self._spec.scripts[script]
+        if mode is Repeatability.SAME_AFTER_TEARDOWN:  # The teardown may not have run or worked.
+            await self._prober.clean_up(script)
         if mode is Repeatability.AFTER_TEARDOWN and not has_finished:
             probed = await self._prober.probe(result, script, self._patience, 0)
             result = probed if not probed.failed_probes else result

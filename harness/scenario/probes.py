@@ -126,6 +126,12 @@ class ScriptProber:
             self.report_late(watch.effects)
         return watch.summarize(name, request, reply)
 
+    async def clean_up(self, script: str) -> None:
+        """Execute a script only for its teardown."""
+        async with self.run_script(script) as run:
+            async for name, request in run:
+                await self.observe(name, request, self._spec.window)
+
     def is_normal(self, seen: RequestObservation) -> bool:
         """Return whether a request did what it should, and report any surplus as late."""
         if not (profile := self.profiles.get(seen.request)):

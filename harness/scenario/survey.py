@@ -179,10 +179,16 @@ class Survey:
             for index in writes[1:]
             if any(it.key.kind is ChangeKind.DELETE for it in last.requests[index].effects)
         )
-        await self._execute(script, last, stop_after=next(deletes, len(last.requests)))
+        cut = next(deletes, len(last.requests))
+        await self._execute(script, last, stop_after=cut)
         again = await self._execute(script, last)
         if again.failure or not self._is_repetition(again, last):
             self._scripts[script] = Repeatability.AFTER_TEARDOWN
+        elif cut < len(last.requests) and self._list_counts(again) != self._list_counts(last):
+            self._scripts[script] = Repeatability.SAME_AFTER_TEARDOWN
+
+    def _list_counts(self, execution: _Execution) -> list[dict[TableKey, int]]:
+        return [self._count_rows(it.effects) for it in execution.requests if not it.is_safe]
 
     async def _execute(
         self, script: str, previous: _Execution | None, stop_after: int = 0

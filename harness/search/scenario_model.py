@@ -183,7 +183,7 @@ class ScenarioModel:
                 "Have the scenario do the same each time. If the effects take long, set the plan's "
                 f"`settle`. If they do not matter, add `observe: {{ignore: [{masked[0]}]}}`.",
             )
-        elif not compared and not self.is_read(name):
+        elif not (compared or self.is_read(name) or self._has_observed_twin(name)):
             yield _make_unobserved_gap(name.label)
         writes = [
             {it.step for it in self._list_caused(sample) if it.kind is StepKind.WRITE}
@@ -197,6 +197,15 @@ class ScenarioModel:
                 f"{name.label} has a write with a new label each time: {unique[0][0].request}",
                 "If that label contains a random ID, put a digit in the IDs to have them masked.",
             )
+
+    def _has_observed_twin(self, name: RequestId) -> bool:
+        """Return whether the same request and steps have effects elsewhere, as with new values."""
+        steps = {
+            other: {it.step for it in self._list_caused(seen[-1]) if it.kind is StepKind.WRITE}
+            for other, seen in self.samples.items()
+            if other.label == name.label
+        }
+        return any(steps[it] == steps[name] and self._list_compared_tables(it) for it in steps)
 
     def describe_unrepeated_writes(self) -> list[str]:
         """Return a note if a command has writes that the sweep does not send twice."""

@@ -53,6 +53,11 @@ def log_periodically(table: str, interval: int) -> None:
 
 
 class Handler(BaseHTTPRequestHandler):
+    def do_DELETE(self) -> None:
+        execute("delete from orders")
+        self.send_response(204)
+        self.end_headers()
+
     def do_POST(self) -> None:
         order = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["id"]
         if BUG == "sold-out" and len(execute("select id from orders")) >= 7:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +25,13 @@ EVERYTHING = {"ignore": ["api.*", "pay.*"]}
 
 
 def sweep_shop(
-    directory: Path, bug: str, *, order: str = "o{unique}", isolated: bool = False, **keys: Any
+    directory: Path,
+    bug: str,
+    *,
+    order: str = "o{unique}",
+    isolated: bool = False,
+    steps: Sequence[str] = (),
+    **keys: Any,
 ) -> weaklink.SweepResult:
     services = {
         "pay": {"stub": {"POST /charges": {"idempotency_key": "Idempotency-Key"}}},
@@ -36,6 +43,7 @@ def sweep_shop(
     return weaklink.sweep(
         directory / "shop.yaml",
         effects=EFFECTS,
+        steps=steps,
         isolated=isolated,
         jobs=1,
         results_dir=directory / "results",
@@ -128,3 +136,30 @@ def test_useless_command_is_one_error_with_its_output(
         weaklink.sweep(
             "shop.yaml", command=["sh", "-c", f"echo some output; exit {status}"], jobs=1
         )
+
+
+ORDER_AND_TEARDOWN = """
+import json, os, uuid
+from urllib.request import Request, urlopen
+url = os.environ["BASE_URL"] + "/orders"
+urlopen(url, json.dumps({"id": uuid.uuid4().hex}).encode())
+urlopen(Request(url, method="DELETE"))
+urlopen(Request(url, method="DELETE"))  # It has no effect, which is no gap.
+"""
+
+
+@pytest.mark.real
+def test_rows_that_a_missed_teardown_leaves_are_no_finding(tmp_path: Path) -> None:
+    workload = {"command": [sys.executable, str(tmp_path / "scenario.py")]}
+    (tmp_path / "scenario.py").write_text(ORDER_AND_TEARDOWN)
+    result = sweep_shop(
+        tmp_path,
+        "none",
+        workload=workload,
+        driver="live",
+        steps=["/orders"],
+        settle="1s",
+        observe={"ignore": ["heartbeats"]},
+        accept_gaps=["no-fault-injected"],
+    )
+    assert result.passed and "did not recur" not in result.summary, result.summary
