@@ -360,7 +360,8 @@ class CaseScheduler:
                 self._results[case] = self._make_request_pass(case, suspect.record)
                 continue
             differences = self._classify(suspect.record)
-            main = _list_facts(case, (), suspect.failures[:1]) or facts
+            outcomes = {(it.request, it.outcome) for it in differences}
+            main = _list_facts(case, (), suspect.failures[:1]) or outcomes or facts
             example = next(result for fact, result in self._confirmed.items() if fact in main)
             self._results[case] = replace(
                 example,
@@ -509,11 +510,12 @@ def _list_facts(
     for found in differences:
         facts.add((found.request, found.outcome))
         for it in found.deviations:
-            fact = found.request, found.outcome, it.key, it.kind, it.column
-            # Unusual work, such as indexing after a restart, grows with the cluster's earlier data.
-            size = 1 if it.kind is DeviationKind.UNEXPECTED else it.size
-            sizes = *range(1, min(size, MAX_RECORDED_ROWS)), size  # It covers less.
-            facts |= {(*fact, covered) for covered in sizes}
+            if it.kind is DeviationKind.UNEXPECTED:
+                # Work such as indexing after a restart depends on earlier data, not on the request.
+                facts.add((it.key, it.kind, it.column))
+                continue
+            for size in (*range(1, min(it.size, MAX_RECORDED_ROWS)), it.size):  # It covers less.
+                facts.add((found.request, found.outcome, it.key, it.kind, it.column, size))
     return facts
 
 
