@@ -165,7 +165,11 @@ class CaseRunner:
 
     async def _run_case(self, case: CaseSpec) -> CaseRecord:
         script, cluster = case.request.script, self._watcher.cluster
+        crashes = cluster.count_crashes()
         result, has_finished = await self._run_faulted_script(case)
+        for node in () if self._is_final else cluster.count_crashes() - crashes:
+            with suppress(InfrastructureError):  # A restart can outlast a shared cluster's probes.
+                await cluster.wait_until_ready(node, self._periods.recovery / SECOND)
         mode = self._spec.scripts[script]
         if mode is Repeatability.SAME_AFTER_TEARDOWN:  # The teardown may not have run or worked.
             await self._prober.clean_up(script)

@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import cached_property, partial
 from pathlib import Path
@@ -420,6 +421,10 @@ class ExternalCluster(LiveCluster):
                     await asyncio.sleep(CRASH_LOOP_POLL_INTERVAL_S)
         event = f"was not ready within {timeout_s:g} s of its restart"
         raise await member.make_error(ErrorCode.NODE_START_TIMEOUT, event)
+
+    def count_crashes(self) -> Counter[NodeId]:
+        """Return how often each node has exited with an error, to be restarted automatically."""
+        return self._restarter.count_crashes()
 
     def restarts_on_exit(self, node: NodeId) -> bool:
         """Return whether the plan has a node restarted automatically when it exits."""

@@ -195,6 +195,10 @@ class AutoRestarter:
         self._restarts[member.name, is_clean] += 1
         self._supervisor.run_in_background(self._restart(member, member.incarnation))
 
+    def count_crashes(self) -> Counter[NodeId]:
+        """Return how often each node has needed a restart, except after clean exits."""
+        return Counter({node: n for (node, is_clean), n in self._restarts.items() if not is_clean})
+
     def notes(self) -> list[RunNote]:
         """Return notes with the numbers of restarts of each node, after crashes and clean exits."""
         return [
