@@ -122,6 +122,7 @@ class SessionSpec(Struct, frozen=True, omit_defaults=True):
         prelude: Cases to run before an isolated one, whose difference needs their damage.
         known: The requests and outcomes of earlier differences. Any other ends the session soon.
         patience: How long a shared cluster waits, before it leaves a case to its confirmation.
+        extra_controls: How many further executions without a fault precede an isolated case.
         final_watch: The least time for which to watch the idle system at the end.
     """
 
@@ -134,6 +135,7 @@ class SessionSpec(Struct, frozen=True, omit_defaults=True):
     prelude: tuple[CaseSpec, ...] = ()
     known: tuple[tuple[str, EffectOutcome], ...] = ()
     patience: Nanos = 0
+    extra_controls: int = 0
     final_watch: Nanos = 0
 
 

@@ -126,7 +126,9 @@ class CaseRunner:
             return
         for script in spec.scripts:
             is_decisive = spec.is_isolated and script in targeted
-            await self._prober.calibrate(script, CONTROL_COUNT * is_decisive)
+            await self._prober.calibrate(
+                script, (CONTROL_COUNT + spec.extra_controls) * is_decisive
+            )
 
     async def _run_prelude(self) -> bool:
         """Repeat earlier cases, or return False if the scenario also wears out without faults."""

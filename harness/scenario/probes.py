@@ -75,7 +75,7 @@ class ScriptProber:
         self._is_calibrating = True
         await self._watcher.take_snapshot()
         deviated = set[Hashable]()
-        for index in range(1 + _MAX_CONTROLS):
+        for index in range(1 + max(controls, _MAX_CONTROLS)):
             if await self._run_control(script, deviated) and index >= controls:
                 break
         await self.start_watch()

@@ -51,6 +51,7 @@ from weaklink.harness.store.signature import FailureSignature
 MAX_CASES_PER_CLUSTER = 40  # Tables and properties grow with each case.
 _LIVE_CASE_TIME, _MIN_CLUSTER_TIME, _MAX_CLUSTER_TIME = 2 * SECOND, 40 * SECOND, 160 * SECOND
 _LONGEST_FAULT = max(sweep_cases.DURATIONS.values())
+_CHANCE_CONTROLS = 10  # A coin then passes for a constant in 1 of 500 clusters.
 _STALLS = (EffectOutcome.LOST, EffectOutcome.NOT_RECOVERED)
 _ADDITIONS = (DeviationKind.SURPLUS, DeviationKind.UNEXPECTED)
 REPAIRED_NOTE = "{} failed after some of its inserts, and a retry completed it"
@@ -177,7 +178,8 @@ class CaseScheduler:
             if not self._list_suspected(case) <= expected | self._confirmed.keys():
                 self._confirming.add(case)
                 session = self._make_session([case], self._suspects[case].prelude or ())
-                return ClusterTask((case,), session)
+                controls = _CHANCE_CONTROLS * self._may_be_chance(self._suspects[case].record)
+                return ClusterTask((case,), replace(session, extra_controls=controls))
         if self._halves:
             return self._make_task(self._halves.popleft())
         return self._make_task(self._take_similar_cases()) if self._pending else None
@@ -436,6 +438,12 @@ class CaseScheduler:
         is_late = record.faulted is not None and record.faulted.latency > self._model.idle_time
         is_doubtful = (is_late and bool(kinds)) or DeviationKind.UNEXPECTED in kinds
         return is_doubtful and not self._has_control
+
+    def _may_be_chance(self, record: CaseRecord) -> bool:
+        """Return whether only values differ, which a scenario may choose at random from a few."""
+        differences = *self._classify(record), *self._classify(replace(record, retry=None))
+        kinds = [{it.kind for it in found.deviations} for found in differences]
+        return {DeviationKind.CHANGED} in kinds
 
     def _classify(self, record: CaseRecord) -> tuple[Difference, ...]:
         return classify_case(self._model.profiles, record)

@@ -24,7 +24,8 @@ def execute(*statements: str) -> list[tuple[str]]:
 def charge(order: str) -> None:
     headers = {"Content-Type": "application/json"}
     headers |= {} if BUG == "late-retry" else {"Idempotency-Key": order}
-    body = json.dumps({"id": order}).encode()
+    is_gift = BUG == "rare-value" and len(execute("select id from orders")) > 4
+    body = json.dumps({"id": order, "gift": is_gift}).encode()
     urllib.request.urlopen(urllib.request.Request(f"{provider}/charges", body, headers)).close()
 
 

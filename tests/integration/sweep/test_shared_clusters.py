@@ -89,6 +89,11 @@ def test_scenario_that_runs_out_without_faults_has_no_finding(tmp_path: Path) ->
     assert result.passed, result.summary
 
 
+def test_value_that_was_constant_only_in_the_survey_is_no_finding(tmp_path: Path) -> None:
+    result = sweep_shop(tmp_path, "rare-value")
+    assert result.passed, result.summary
+
+
 def test_no_recovery_within_the_declared_time_is_a_failure(tmp_path: Path) -> None:
     result = sweep_shop(tmp_path, "dead-relay", recovery_time="20s")
     assert {("effects", "reset"), ("not-recovered", "reset")} <= list_outcomes(result)
