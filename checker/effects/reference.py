@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import math
+import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
@@ -31,6 +32,7 @@ from weaklink.harness.contracts.effects import (
 FeatureCounts: TypeAlias = Mapping[EffectFeature, int]
 _DELTA_DIGITS = 6  # Floating-point columns add rounding errors below this.
 _MAX_SHOWN_VALUES = 3
+_WORD_WITH_DIGIT = re.compile(r"[\w.-]*\d[\w.-]*")
 _TYPE_NAMES = {str: "text", int: "number", float: "number"}
 
 
@@ -213,11 +215,36 @@ def find_deviations(reference: EffectReference, effects: Effects) -> tuple[Devia
         if rows not in masked and change.count != normal:
             kind = _compare_amounts(change.count, normal)
             size = abs(change.count - normal)
-            deviations.append(Deviation(key, kind, "", str(normal), str(change.count), size))
+            values = _identify_rows(expected[key], actual[key], normal)
+            deviations.append(
+                Deviation(key, kind, "", str(normal), str(change.count), size, values)
+            )
         elif len(change.rows) == change.count:
             for column in sorted({*expected[key], *actual[key]} - {""}):
                 deviations += _compare_column(expected[key][column], actual[key][column], masked)
     return tuple(deviations)
+
+
+def _identify_rows(
+    expected: Mapping[str, FeatureCounts], actual: Mapping[str, FeatureCounts], normal: int
+) -> tuple[str, ...]:
+    """Return the values that tell the missing or surplus rows from the request's other rows."""
+    return tuple(
+        f"{column}={it.value}"
+        for column, counts in sorted(expected.items())
+        for it, count in sorted(counts.items())
+        if it.measure is Measure.VALUE and normal > count != actual[column].get(it, 0)
+    )
+
+
+def _list_new_values(expected: FeatureCounts, actual: FeatureCounts) -> tuple[str, ...]:
+    """Return the values that replace a column's constants. Words with digits may vary."""
+    normal = {it: count for it, count in expected.items() if it.measure is Measure.VALUE}
+    found = {it: count for it, count in actual.items() if it.measure is Measure.VALUE}
+    if sum(normal.values()) < sum(found.values()):
+        return ()
+    new = (it.value for it, count in found.items() if count > normal.get(it, 0))
+    return (*sorted({_WORD_WITH_DIGIT.sub("*", it) for it in new}),)
 
 
 def _group_by_column(counts: FeatureCounts) -> dict[TableKey, dict[str, dict[EffectFeature, int]]]:
@@ -276,9 +303,11 @@ def _explain_features(
     elif _identifies_rows(feature, masked):
         kind = _compare_amounts(count, normal)
         value = feature.value or "set"
-        return Deviation(key, kind, feature.column, str(normal), f"{value} in {count} rows", size)
+        text = f"{value} in {count} rows"
+        return Deviation(key, kind, feature.column, str(normal), text, size, (value,))
+    values = _list_new_values(expected, actual) if kind is DeviationKind.CHANGED else ()
     texts = (_describe_column(it, is_update=is_update) for it in (expected, actual))
-    return Deviation(key, kind, feature.column, next(texts), next(texts), size)
+    return Deviation(key, kind, feature.column, next(texts), next(texts), size, values)
 
 
 def _is_pointer(expected: FeatureCounts, actual: FeatureCounts) -> bool:
@@ -330,6 +359,24 @@ def describe_reference(reference: EffectReference) -> list[str]:
         else:
             phrases.append(describe_count(key, count))
     return phrases
+
+
+def find_varying_amounts(reference: EffectReference, samples: Sequence[Effects]) -> list[str]:
+    """Return the columns that a request always raises or lowers, by an amount that is masked."""
+    signs = [
+        {
+            (_get_column(it), it.value[0])
+            for it in count_features(sample)
+            if it.measure is Measure.DELTA
+        }
+        for sample in samples
+    ]
+    features = dict(reference.expected)
+    updated = {_get_column(it) for it in features if it.measure is Measure.SET}
+    pinned = (Measure.VALUE, Measure.DELTA, Measure.NEW_KEY)
+    updated -= {_get_column(it) for it in features if it.measure in pinned}
+    columns = updated & {column for column, _ in set.intersection(*signs)}
+    return sorted(f"{key.table}.{column}" for key, column in columns)
 
 
 def describe_masks(reference: EffectReference) -> tuple[list[str], list[str]]:

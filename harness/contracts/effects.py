@@ -117,6 +117,7 @@ class Deviation(Struct, frozen=True, order=True):
         column: The column, or "" if the number of rows differs.
         expected: The normal count or values as text, like `actual`.
         size: By how many rows the count differs. For a column, it is at least 1.
+        values: The new values of a column, or those that identify the missing or surplus rows.
     """
 
     key: TableKey
@@ -125,13 +126,15 @@ class Deviation(Struct, frozen=True, order=True):
     expected: str
     actual: str
     size: int = 1
+    values: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         store, table, kind = self.key.store, self.key.table, self.key.kind
         if self.column:
             subject = f"{table} to {store}: " if kind is ChangeKind.CALL else f"{table}."
             return f"{subject}{self.column} {self.actual}, normally {self.expected}"
-        return f"{describe_count(self.key, int(self.actual))}, normally {self.expected}"
+        rows = f" ({self.values[0]})" if self.values and self.size == 1 else ""
+        return f"{describe_count(self.key, int(self.actual))}, normally {self.expected}{rows}"
 
 
 def describe_count(key: TableKey, count: int) -> str:

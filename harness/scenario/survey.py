@@ -27,7 +27,7 @@ from weaklink.harness.scenario.traces import (
     generalize_labels,
     get_step_key,
 )
-from weaklink.harness.scenario.watcher import ClusterWatcher, await_reply
+from weaklink.harness.scenario.watcher import ClusterWatcher, EffectWatch, await_reply
 
 SAMPLE_COUNT = 3
 _IDLE_WINDOWS, _LONG_IDLE_WINDOWS, _WINDOW_GROWTH = 2, 5, 3
@@ -36,6 +36,7 @@ _IDLE_WINDOWS, _LONG_IDLE_WINDOWS, _WINDOW_GROWTH = 2, 5, 3
 class _Execution(Struct):
     requests: list[RequestObservation]
     failure: str = ""
+    stray_delay: Nanos = 0  # How long after a write the script's pause or poll saw more work.
 
 
 class Survey:
@@ -71,15 +72,20 @@ class Survey:
         idle, steps = await self._watch_idle(idle_time)
         self._busy &= {it.key for it in idle}  # The rest belongs to the start-up.
         periods = [initial, idle]
-        if self._count_rows(idle) or self._has_varying_counts():
+        if self._count_rows(idle) or self._has_varying_counts() or self._list_stray_delays():
             # Late effects come to an end, but periodic work does not.
             idle_time = max(idle_time, _LONG_IDLE_WINDOWS * self._window)
             later, _ = await self._watch_idle(idle_time)
             last, steps = await self._watch_idle(idle_time)
+            if self._count_rows(last):  # This may still be a backlog of the executions.
+                periods.append(last)
+                last, steps = await self._watch_idle(2 * idle_time)
             self._busy |= {it.key for it in last}
             self._watcher.idle_steps = {*map(get_step_key, steps)}
             periods += [later, last]
-            delays = [self._changed_at[key] - idle_since for key in self._count_rows(idle + later)]
+            late = [key for period in periods[1:] for key in self._count_rows(period)]
+            delays = [self._changed_at[key] - idle_since for key in late]
+            delays += self._list_stray_delays()
             if delays or self._has_varying_counts():
                 await self._sample_again(max(delays, default=0))
         for script in self._samples if self._is_command else ():
@@ -165,6 +171,11 @@ class Survey:
             for it in self._rename(sample)
         )
 
+    def _list_stray_delays(self) -> list[Nanos]:
+        """Return the delay of each script that always waits longer for its work than the survey."""
+        delays = ([it.stray_delay for it in samples] for samples in self._samples.values())
+        return [max(it) for it in delays if all(it)]
+
     def _count_rows(self, effects: Effects) -> dict[TableKey, int]:
         return {it.key: it.count for it in effects if it.key not in self._busy}
 
@@ -193,18 +204,38 @@ class Survey:
     async def _execute(
         self, script: str, previous: _Execution | None, stop_after: int = 0
     ) -> _Execution:
-        requests = list[RequestObservation]()
+        execution, earlier = _Execution([]), previous.requests if previous else ()
+        requests, now, written_at = execution.requests, self._watcher.now, 0
         has_new_inputs = self._scripts[script] is Repeatability.NEW_INPUTS
         async with self._watcher.run_script(script, (), has_new_inputs=has_new_inputs) as run:
             async for name, request in run:
-                model = (
-                    _find_counterpart(request, requests, previous.requests) if previous else None
-                )
+                has_stray_work = bool(written_at) and await self._has_worked_in_pause()
+                model, started = _find_counterpart(request, requests, earlier), now()
                 self._learn_label(name, model)
                 requests.append(await self._observe(name, request, model))
+                if has_stray_work or (written_at and self._is_poll_with_effects(requests)):
+                    execution.stray_delay = max(execution.stray_delay, started - written_at)
+                written_at = written_at if request.is_safe else started
                 if len(requests) == stop_after:
-                    return _Execution(requests)
-            return _Execution(requests, run.failure)
+                    return execution
+            if written_at and await self._has_worked_in_pause(may_clean_up=True):
+                execution.stray_delay = max(execution.stray_delay, now() - written_at)
+            return replace(execution, failure=run.failure)
+
+    async def _has_worked_in_pause(self, *, may_clean_up: bool = False) -> bool:
+        """Return whether anything was written since the last watch, except by a teardown."""
+        watch = EffectWatch(self._watcher)
+        await watch.wait(lambda _: (None, 0), 0)
+        kinds = {key.kind for key in self._count_rows(watch.effects)}
+        kinds -= {ChangeKind.DELETE} if may_clean_up else set()
+        return bool(kinds or self._list_writes(watch.trace.events))
+
+    def _is_poll_with_effects(self, requests: Sequence[RequestObservation]) -> bool:
+        """Return whether the last request is a read that had no effects at an earlier attempt."""
+        last = requests[-1]
+        attempts = (it for it in requests if it.request.label == last.request.label)
+        tables = [self._count_rows(it.effects).keys() for it in attempts]
+        return last.is_safe and any(tables[-1] - it for it in tables)
 
     def _learn_label(self, name: RequestId, model: RequestObservation | None) -> None:
         """Mask a name in a path if it is different in each execution."""

@@ -32,6 +32,7 @@ class AcceptedDeviation(Options):
     table: str
     column: str = ""
     size: Annotated[int, Meta(ge=1)] = 1
+    values: tuple[str, ...] = ()  # If there are none, any are covered.
 
     @classmethod
     def from_deviation(cls, it: Deviation) -> AcceptedDeviation:
@@ -43,12 +44,16 @@ class AcceptedDeviation(Options):
             table=it.key.table,
             column=it.column,
             size=max(1, it.size),
+            values=it.values,
         )
 
     def covers(self, deviation: Deviation) -> bool:
         """Return whether a deviation is this one, or a smaller one."""
         other = self.from_deviation(deviation)
-        return other.size <= self.size and replace(other, size=self.size) == self
+        is_within = other.size <= self.size and (
+            not self.values or {*other.values} <= {*self.values}
+        )
+        return is_within and replace(other, size=self.size, values=self.values) == self
 
 
 class AcceptedDifference(Options):
@@ -72,7 +77,11 @@ class AcceptedDifference(Options):
             return False
         if not it.deviations:  # A probe that fails is worse than one that only lacks a row.
             return not self.deviations
-        return any(own.covers(replace(d, size=1)) for own in self.deviations for d in it.deviations)
+        return any(
+            own.covers(replace(d, size=1, values=()))
+            for own in self.deviations
+            for d in it.deviations
+        )
 
     def __str__(self) -> str:
         tables = join_truncated(dict.fromkeys(it.table for it in self.deviations))
@@ -207,5 +216,9 @@ class AcceptedFindings(Options):
 
 def _keep_largest(deviations: Iterable[Deviation]) -> tuple[AcceptedDeviation, ...]:
     ordered = sorted(deviations, key=lambda it: (it.key, it.kind, it.column, it.size))
-    largest = {(it.key, it.kind, it.column): it for it in ordered}
+    largest: dict[object, Deviation] = {}
+    for it in ordered:
+        place = it.key, it.kind, it.column
+        values = {*it.values, *largest.get(place, it).values}
+        largest[place] = replace(it, values=(*sorted(values),))
     return (*map(AcceptedDeviation.from_deviation, largest.values()),)

@@ -522,8 +522,9 @@ def _list_facts(
                 # Work such as indexing after a restart depends on earlier data, not on the request.
                 facts.add((it.key, it.kind, it.column))
                 continue
-            for size in (*range(1, min(it.size, MAX_RECORDED_ROWS)), it.size):  # It covers less.
-                facts.add((found.request, found.outcome, it.key, it.kind, it.column, size))
+            smaller = range(1, min(it.size, MAX_RECORDED_ROWS))
+            for detail in (*smaller, it.size, *it.values):
+                facts.add((found.request, found.outcome, it.key, it.kind, it.column, detail))
     return facts
 
 

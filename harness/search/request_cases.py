@@ -64,7 +64,7 @@ def list_request_cases(
     waiting &= {it.step for it in (*model.idle_steps, *last_events)}
     waiting |= sweep_cases.find_waiting_steps(traced)  # The deliveries.
     from_children = {it.step for it in model.recorded_steps if it.is_from_child}
-    reads = {*filter(model.is_read, model.targets)}
+    reads = {*filter(model.cannot_write, model.targets)}
     cases: list[tuple[SweepCase, Hashable]] = []
     for site in sites:
         event = replace(site.event, is_from_child=site.event.step in from_children)

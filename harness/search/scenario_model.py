@@ -12,6 +12,7 @@ from weaklink.checker.effects.checker import find_store_gaps
 from weaklink.checker.effects.reference import (
     describe_masks,
     describe_reference,
+    find_varying_amounts,
     learn_reference,
     mask_late_changes,
     merge_references,
@@ -115,6 +116,11 @@ class ScenarioModel:
         )
         return is_harmless and not self._list_compared_tables(name)
 
+    def cannot_write(self, name: RequestId) -> bool:
+        """Return whether no fault should make a read write. A refused write might get through."""
+        last = self.samples[name][-1]
+        return self.is_read(name) and (last.is_safe or last.reply.status // 100 == 3)
+
     def adopt_masks(self, profiles: Iterable[RequestProfile]) -> None:
         """Mask what the control executions of another cluster have shown to vary."""
         for profile in profiles:
@@ -185,6 +191,15 @@ class ScenarioModel:
             )
         elif not (compared or self.is_read(name) or self._has_observed_twin(name)):
             yield _make_unobserved_gap(name.label)
+        amounts = find_varying_amounts(self.profiles[name].reference, [it.effects for it in seen])
+        if amounts:
+            yield Gap(
+                GapCode.EFFECTS_MASKED,
+                f"{name.label} changes {join_truncated(amounts, _MAX_LISTED)} by another amount "
+                "each time, so a doubled change would pass",
+                "Use the same amounts in every execution. If it is no counter or balance, add "
+                f"`observe: {{ignore: [{amounts[0]}]}}`.",
+            )
         writes = [
             {it.step for it in self._list_caused(sample) if it.kind is StepKind.WRITE}
             for sample in seen
@@ -238,6 +253,9 @@ class ScenarioModel:
                 "execution was not reported: use random names"
             )
         if self.targets:
+            notes.append(
+                "the bodies of responses were not compared: that needs a workload's checks"
+            )
             notes.append(
                 f"effects that normally take over {format_duration(self.idle_time)} were not "
                 "learned: the plan's `settle` extends this, and the watch for late duplicates"

@@ -34,12 +34,13 @@ def relay() -> None:
     while True:
         has_work.wait(None if BUG == "stranded" else 5 if BUG == "leak" else 45)
         has_work.clear()
+        time.sleep(20 * (BUG == "slow"))
         for (order,) in execute("select id from outbox"):
             try:
                 charge(order)
             except OSError:
                 errors += 1
-                if errors == {"dead-relay": 1, "leak": 2}.get(BUG):
+                if errors == {"dead-relay": 1, "slow": 1, "leak": 2}.get(BUG):
                     return
                 if BUG != "late-retry":
                     break
@@ -57,6 +58,10 @@ class Handler(BaseHTTPRequestHandler):
     def do_DELETE(self) -> None:
         execute("delete from orders")
         self.send_response(204)
+        self.end_headers()
+
+    def do_GET(self) -> None:
+        self.send_response(202 if execute("select id from outbox") else 204)
         self.end_headers()
 
     def do_POST(self) -> None:

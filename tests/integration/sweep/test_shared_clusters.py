@@ -94,6 +94,26 @@ def test_value_that_was_constant_only_in_the_survey_is_no_finding(tmp_path: Path
     assert result.passed, result.summary
 
 
+POLLING_USER = """
+import time, uuid, weaklink
+
+class Buyer(weaklink.User):
+    @weaklink.operation
+    def order(self):
+        self.http.post("/orders", json={"id": str(uuid.uuid4())})
+        for _ in range(15):
+            if self.http.get("/").status_code == 204:
+                break
+            time.sleep(2)
+"""
+
+
+def test_work_for_which_the_client_polls_belongs_to_its_request(tmp_path: Path) -> None:
+    (tmp_path / "polling_user.py").write_text(POLLING_USER)
+    result = sweep_shop(tmp_path, "slow", workload="polling_user:Buyer", recovery_time="60s")
+    assert ("lost", "reset") in list_outcomes(result), result.summary
+
+
 def test_no_recovery_within_the_declared_time_is_a_failure(tmp_path: Path) -> None:
     result = sweep_shop(tmp_path, "dead-relay", recovery_time="20s")
     assert {("effects", "reset"), ("not-recovered", "reset")} <= list_outcomes(result)

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from weaklink.checker.effects.reference import find_deviations, learn_reference, merge_references
+from weaklink.checker.effects.reference import (
+    find_deviations,
+    find_varying_amounts,
+    learn_reference,
+    merge_references,
+)
 from weaklink.harness.contracts.effects import (
     MAX_RECORDED_ROWS,
     ChangeKind,
@@ -15,6 +20,7 @@ from weaklink.harness.contracts.effects import (
     TableChange,
     TableKey,
 )
+from weaklink.harness.search.acceptance import AcceptedDeviation
 
 
 def update(*numbers: tuple[int, int]) -> TableChange:
@@ -78,3 +84,30 @@ def test_text_that_varies_must_not_become_empty(kind: ChangeKind) -> None:
     reference = learn_reference([(write(code),) for code in "abc"])
     assert not find_kinds(reference, write("d"))
     assert find_kinds(reference, write("")) == {DeviationKind.CHANGED}
+
+
+@pytest.mark.parametrize(("amounts", "masked"), [((5, 5, 5), []), ((5, 7, 2), ["totals.n"])])
+def test_debit_of_a_random_amount_is_named(amounts: tuple[int, ...], masked: list[str]) -> None:
+    samples = [(update((100 * i, 100 * i - amount)),) for i, amount in enumerate(amounts)]
+    assert find_varying_amounts(learn_reference(samples), samples) == masked
+
+
+@pytest.mark.parametrize(
+    ("normal", "accepted", "new", "is_covered"),
+    [
+        (["blocked"], ["review"], ["approved"], False),
+        (["sent"], ["timeout 31"], ["timeout 35"], True),
+        (["license", "news"], ["license"], ["news"], False),
+        (["license", "news"], [], ["news"], True),
+    ],
+)
+def test_accepted_deviation_covers_no_other_value_or_row(
+    normal: list[str], accepted: list[str], new: list[str], is_covered: bool
+) -> None:
+    def send(kinds: list[str]) -> Effects:
+        rows = tuple(RowChange({"kind": it}) for it in kinds)
+        return (TableChange(TableKey("mail", "POST /", ChangeKind.CALL), len(rows), rows),)
+
+    reference = learn_reference([send(normal)])
+    (first,), (second,) = (find_deviations(reference, send(it)) for it in (accepted, new))
+    assert AcceptedDeviation.from_deviation(first).covers(second) == is_covered
