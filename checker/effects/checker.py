@@ -60,12 +60,8 @@ class EffectChecker:
         profiles = {it.request: it for record in recorded for it in record.profiles}
         cases = [it for it in records if isinstance(it, CaseRecord)]
         differences = [it for case in cases for it in classify_case(profiles, case)]
-        findings = [*map(self._make_finding, sorted(differences, key=lambda it: it.rank))]
-        if findings:
-            message = "\n".join(it.message for it in findings)
-            return CheckResult(
-                Verdict.INVALID, message, summary=findings[0].message, findings=(*findings,)
-            )
+        if differences:
+            return self._report(differences)
         if question := self._find_question(cases):
             return CheckResult.unknown(question)
         ends = (it for it in records if isinstance(it, SessionEndRecord))
@@ -73,12 +69,18 @@ class EffectChecker:
         evidence = f"{pluralize(len(cases), 'faulted request')} compared"
         return CheckResult(Verdict.VALID, data={"evidence": evidence}, gaps=gaps)
 
-    def _make_finding(self, difference: Difference) -> Finding:
-        request, outcome = difference.request, difference.outcome
-        message = f"{request} {outcome}: {describe_difference(difference)}"
-        if outcome is EffectOutcome.NOT_RECOVERED and self._recovery_time is not None:
-            return FindingCode.SCENARIO_NOT_RECOVERED.finding(message, request=request)
-        return FindingCode.EFFECTS_DIFFER.finding(message, request=request, outcome=outcome.value)
+    def _report(self, differences: Sequence[Difference]) -> CheckResult:
+        findings = []
+        for found in sorted(differences, key=lambda it: it.rank):
+            request, outcome = found.request, found.outcome.value
+            text = f"{request} {outcome}: {describe_difference(found)}"
+            if found.outcome is EffectOutcome.NOT_RECOVERED and self._recovery_time is not None:
+                finding = FindingCode.SCENARIO_NOT_RECOVERED.finding(text, request=request)
+            else:
+                finding = FindingCode.EFFECTS_DIFFER.finding(text, request=request, outcome=outcome)
+            findings.append(finding)
+        message, summary = "\n".join(map(str, findings)), findings[0].message
+        return CheckResult(Verdict.INVALID, message, summary=summary, findings=(*findings,))
 
     def _find_question(self, cases: Sequence[CaseRecord]) -> Finding | None:
         if problem := next((it.problem for it in cases if it.problem), ""):

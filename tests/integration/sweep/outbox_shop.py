@@ -11,8 +11,7 @@ import uuid
 from contextlib import closing
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
-port, directory, provider = sys.argv[1:]
-BUG = os.environ["BUG"]
+BUG = os.environ.get("BUG", "")
 has_work = threading.Event()
 
 
@@ -79,9 +78,11 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
 
 
-for name in ("orders", "outbox", "heartbeats", "reports"):
-    execute(f"create table if not exists {name} (id text primary key)")
-threading.Thread(target=relay).start()
-for arguments in (("heartbeats", 10), ("reports", 400)):
-    threading.Thread(target=log_periodically, args=arguments).start()
-HTTPServer(("", int(port)), Handler).serve_forever()
+if __name__ == "__main__":
+    port, directory, provider = sys.argv[1:]
+    for name in ("orders", "outbox", "heartbeats", "reports"):
+        execute(f"create table if not exists {name} (id text primary key)")
+    threading.Thread(target=relay).start()
+    for arguments in (("heartbeats", 10), ("reports", 400)):
+        threading.Thread(target=log_periodically, args=arguments).start()
+    HTTPServer(("", int(port)), Handler).serve_forever()

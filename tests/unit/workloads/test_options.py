@@ -16,7 +16,8 @@ FACTORIES = {
     f"{system}/{name}": factory
     for system, workloads in {"any": REGISTRY, **WORKLOADS_BY_SYSTEM}.items()
     for name, factory in workloads.items()
-    if name != "operations" and (system == "any" or factory is not REGISTRY.get(name))
+    if name not in ("operations", "command")
+    and (system == "any" or factory is not REGISTRY.get(name))
 }
 
 
