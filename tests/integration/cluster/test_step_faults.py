@@ -76,12 +76,13 @@ def test_node_is_killed_after_its_grace_period_and_can_lose_power() -> None:
 
 
 @pytest.mark.parametrize("driver", DRIVERS)
-@pytest.mark.parametrize(("path", "statuses"), [("/child", ["passed"]), ("/inline", [])])
+@pytest.mark.parametrize(("path", "statuses"), [("/child", ["different"]), ("/inline", [])])
 def test_sweep_kills_only_senders_that_are_children(
     tmp_path: Path, driver: str, path: str, statuses: list[str]
 ) -> None:
     workload = {"operations": {"order": {"post": path, "service": "api"}}}
     plan = PLAN | {"workload": workload, "checkers": ["availability"], "concurrency": 1}
+    plan |= {"recovery_time": "10s", "settle": "1s"}  # The API hides the lost charge with a 200.
     (file := tmp_path / "plan.yaml").write_text(yaml.safe_dump(plan))
     result = weaklink.sweep(
         file, f"driver={driver}", effects=["crash-process"], results_dir=tmp_path
