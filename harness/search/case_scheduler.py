@@ -479,6 +479,15 @@ class CaseScheduler:
         normal = [event for it in self._model.samples[case.request] for event in it.steps]
         steps = [replace(it, time=position) for position, it in enumerate(record.faulted.steps)]
         result = self._make_pass(case, steps, [*normal, *self._model.idle_steps])
+        # Unlike a workload, a single request performs a step again only if something retries it.
+        reached = {(it.step, it.is_reply, it.occurrence) for it in steps}
+        seconds = (
+            it
+            for it in result.second_faults
+            if (last := it.faults[-1].fault).after
+            or (last.step, last.is_at_reply, last.occurrence) in reached
+        )
+        result = replace(result, second_faults=(*seconds,))
         is_repaired = bool(record.retry and self._classify(replace(record, retry=None)))
         return replace(result, note=REPAIRED_NOTE.format(case.title) * is_repaired)
 
