@@ -136,7 +136,8 @@ class SweepResult(Struct, frozen=True):
             return EXIT_UNKNOWN
         if self.recording.exit_code != EXIT_OK:
             return self.recording.exit_code
-        statuses = {case.status for case in self.cases} - {SweepStatus.FAILED}
+        listed = {(case, SweepStatus.FAILED.value) for it in self.findings for case in it.cases}
+        statuses = {it.status for it in self.cases if (it.description, it.status) not in listed}
         codes = [code for code, status in STATUS_BY_EXIT_CODE.items() if status in statuses]
         codes += [EXIT_UNKNOWN for gap in self.gaps if not gap.is_accepted]
         codes += [EXIT_FAILED for it in self.findings if it.accepted_reason is None]

@@ -122,7 +122,8 @@ print(socket.socket().connect_ex(("127.0.0.1", int(os.environ["PORT"]))))
         variables = {"TOKEN": "${SHOP_TOKEN}", "PORT": outside.getsockname()[1]}
         workload = make_workload(tmp_path, code, environment=variables)
         lines, _ = run_session(tmp_path, execute, workload=workload, system={"services": services})
-    assert lines == [""] and not (tmp_path / "project/written").exists()
+    (failure,) = lines  # This message implies the exit status 0. A stub is not the application.
+    assert "sent no HTTP request" in failure and not (tmp_path / "project/written").exists()
     log = (tmp_path / "results/latest" / command.LOG_FILE).read_text()
     assert len(log) < 2 * command.MAX_LOG_BYTES and "a-secret-value" not in log[-100:]
     assert int(log.split()[-1]) or not unshare.has_admin_capability()
