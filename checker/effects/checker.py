@@ -54,7 +54,7 @@ class EffectChecker:
         self._session, self._recovery_time = session, recovery_time
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Classify each recorded case. The verdict is unknown if one could not be carried out."""
+        """Classify each recorded case. The verdict is unknown if one could not be executed."""
         records = find_scenario_records(history.ops)
         recorded = (it for it in records if isinstance(it, ProfileRecord))
         profiles = {it.request: it for record in recorded for it in record.profiles}

@@ -42,7 +42,7 @@ def is_success(reply: ClientReply, profile: RequestProfile) -> bool:
 
 
 def is_rejection(reply: ClientReply) -> bool:
-    """Return whether a reply says that the request was not carried out."""
+    """Return whether a reply says that the request was not applied."""
     return reply.status // 100 == 4 and reply.status != HTTPStatus.REQUEST_TIMEOUT
 
 

@@ -53,7 +53,7 @@ class RequestObservation(Struct, frozen=True, omit_defaults=True):
         watched: How long they were watched after the reply and the end of any fault.
         latency: When the last change occurred, from the reply. After a fault, from the request.
         steps: The steps in that time, in order. Their occurrences count from the request's start.
-        is_safe: Whether its HTTP method promises not to write, as GET does.
+        is_safe: Whether its HTTP method is read-only, like GET.
         is_repeatable: Whether its client may send it twice.
     """
 

@@ -32,7 +32,7 @@ USER_PLANS_DIR = Path("plans")
 # The same relative path works in a checkout and in an installed package.
 BUNDLED_PLANS_DIR = Path(__file__).resolve().parents[2] / "plans"
 PLAN_SUFFIXES = (".yaml", ".yml")
-ACCEPTED_SUFFIX = ".accepted.yaml"  # The accepted differences of a sweep, beside its plan.
+ACCEPTED_SUFFIX = ".accepted.yaml"  # The accepted differences of a sweep, next to its plan.
 
 
 class PlanOverrides(Struct, frozen=True):

@@ -15,7 +15,7 @@ from weaklink.harness.properties.watch_periods import (
 )
 
 QUIET_TIME = 150 * MS  # The least time for which a faulted request's effects must stay the same.
-SHARED_WINDOWS = 2  # At first, a shared cluster waits so many windows for missing effects.
+SHARED_WINDOWS = 2  # A shared cluster's initial timeout for missing effects, in windows.
 REPLY_TIMEOUT = 60 * SECOND  # For a request without a fault.
 SCRIPT_TIMEOUT = 120 * SECOND  # For a script to send its next request, or to end.
 

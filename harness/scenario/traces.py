@@ -13,7 +13,7 @@ from weaklink.harness.contracts.steps import Step, StepEvent
 
 StepKey: TypeAlias = tuple[Step, bool, str]
 MAX_STEPS = 2_000  # For one request.
-# So many events after a step of a request may belong to it, although polls have the same labels.
+# The number of events after a request's step that are kept even if polls have the same labels.
 _SHARED_EVENTS = 4
 
 

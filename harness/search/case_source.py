@@ -78,7 +78,7 @@ class CaseSource(Protocol[R_co]):
         overrides: The flags that reproduce a run from its plan. Unless they have a seed, the
             campaign first retries the saved failures of `plans`.
         retention: Which runs count as failures, and keep their files.
-        min_runs: So many runs of the first batch start even if the time is up.
+        min_runs: The number of runs of the first batch that start even if the time is up.
     """
 
     name: str
