@@ -19,7 +19,7 @@ from weaklink.checker.effects.reference import (
 )
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.exit_codes import EXIT_OK
+from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.effects import Effects, TableKey
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.scenarios import (
@@ -157,7 +157,7 @@ class ScenarioModel:
             has_checks: Whether written checks apply, so that no verdict needs the effects.
         """
         if has_checks:
-            return [*find_store_gaps(self._survey.stores)]
+            return [*find_store_gaps(self._survey.stores), *self._find_survey_gaps()]
         remedy = "Make it work alone, with the same requests each time, or add properties."
         gaps = [Gap(GapCode.REQUEST_NOT_SWEPT, it, remedy) for it in self._describe_unswept()]
         for name in self.targets:
@@ -166,6 +166,12 @@ class ScenarioModel:
         if self.targets and all(map(self.is_read, self.targets)):
             gaps.append(_make_unobserved_gap("the scenario"))
         return [*find_store_gaps(self._survey.stores), *dict.fromkeys(gaps)]
+
+    def _find_survey_gaps(self) -> Iterator[Gap]:
+        """Yield a gap for a survey that failed or crashed. Cases under load do not excuse that."""
+        for run in (it for it in self._runs if it.exit_code not in (EXIT_OK, EXIT_UNKNOWN)):
+            message = f"single requests did not pass without faults: {run.summary}"
+            yield Gap(GapCode.REQUEST_NOT_SWEPT, message, f"To investigate: {run.reproduce}")
 
     def _describe_unswept(self) -> Iterator[str]:
         for run in (it for it in self._runs if it.exit_code != EXIT_OK):
