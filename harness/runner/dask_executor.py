@@ -22,7 +22,6 @@ from itertools import islice
 from multiprocessing import Pipe
 from pathlib import Path
 from shutil import rmtree
-from tempfile import mkdtemp
 from time import monotonic
 from typing import Any, TypeVar
 from uuid import uuid4
@@ -310,7 +309,9 @@ class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
     async def setup(self, worker: Any) -> None:
         """Prepare this Dask worker to run the submitting machine's Weaklink code."""
         self._code_dir = os.path.join(cache_directory(), self._archive_name)
-        self._temp_dir = mkdtemp(prefix="weaklink-", dir=worker.local_directory)
+        # The first task creates it. A stalled worker can get here after the client has given up,
+        # and then gets no teardown.
+        self._temp_dir = os.path.join(worker.local_directory, f"weaklink-{uuid4().hex[:8]}")
         self._processes: list[Any] = []
         self._idle: list[Any] = []
         self._is_active = True
@@ -368,6 +369,7 @@ class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
 
     def _start_subprocess(self) -> Any:
         """Start a subprocess that executes tasks, and return its Popen object and a pipe to it."""
+        os.makedirs(self._temp_dir, mode=0o700, exist_ok=True)
         parent_end, child_end = Pipe()
         paths = self._code_dir, os.environ.get("PYTHONPATH", "")
         with child_end:
