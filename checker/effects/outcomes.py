@@ -7,6 +7,7 @@ from http import HTTPStatus
 
 from msgspec.structs import replace
 
+from weaklink.checker.effects.forms import confirm_numeric_origins
 from weaklink.checker.effects.reference import find_deviations, has_expected_effects
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.effects import (
@@ -112,7 +113,9 @@ def classify_case(
     if not (case.faulted and case.is_reached):
         return ()
     profile = profiles[case.faulted.request]
-    if case.retry:
+    forms = confirm_numeric_origins(profile.reference.forms, case.probe_effects)
+    profile = replace(profile, reference=replace(profile.reference, forms=forms))
+    if case.retry and needs_retry(profile, case.faulted):  # Later masks can make it needless.
         own = classify_retry(profile, case.faulted, case.retry)
     else:
         own = classify_request(profile, case.faulted)

@@ -15,8 +15,19 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import TypeAlias
 
+from msgspec.structs import replace
+
+from weaklink.checker.effects.forms import (
+    compare_form,
+    describe_forms,
+    has_lifetime,
+    intersect_forms,
+    list_new_keys,
+)
 from weaklink.harness.contracts.effects import (
+    ROW_KEY,
     ChangeKind,
+    ColumnForm,
     ColumnValue,
     Deviation,
     DeviationKind,
@@ -124,7 +135,8 @@ def learn_reference(
         if (not feature.row or _get_column(feature) in busy)
         and not (feature.measure is Measure.VALUE and feature.value.strip('"') in ids)
     )
-    reference = _restrict(EffectReference(), dict(expected), _list_uncounted_features(samples[:1]))
+    reference = EffectReference(forms=describe_forms(samples[0], ids))
+    reference = _restrict(reference, dict(expected), _list_uncounted_features(samples[:1]))
     for sample in samples[1:]:
         reference = widen_reference(reference, sample)
     return mask_background(reference, background)
@@ -134,7 +146,13 @@ def widen_reference(reference: EffectReference, sample: Effects) -> EffectRefere
     """Mask the features in which a further execution without a fault differs."""
     counts = count_features(sample)
     kept = {feature: count for feature, count in reference.expected if counts[feature] == count}
+    reference = widen_forms(reference, sample)
     return _restrict(reference, kept, [*counts, *_list_uncounted_features([sample])])
+
+
+def widen_forms(reference: EffectReference, sample: Effects) -> EffectReference:
+    """Drop the traits that a further execution without a fault lacks."""
+    return replace(reference, forms=intersect_forms(reference.forms, describe_forms(sample)))
 
 
 def mask_background(reference: EffectReference, background: Sequence[Effects]) -> EffectReference:
@@ -170,6 +188,7 @@ def mask_late_changes(reference: EffectReference, late: Effects) -> EffectRefere
 def merge_references(first: EffectReference, second: EffectReference) -> EffectReference:
     """Mask what either of two references of the same request masks, and where they differ."""
     shared = dict({*first.expected} & {*second.expected})
+    first = replace(first, forms=intersect_forms(first.forms, second.forms))
     return _restrict(first, shared, [*second.masked, *dict(second.expected)])
 
 
@@ -177,7 +196,8 @@ def _restrict(
     reference: EffectReference, kept: FeatureCounts, seen: Iterable[EffectFeature]
 ) -> EffectReference:
     others = {*reference.masked, *dict(reference.expected), *seen} - {*kept}
-    return EffectReference((*sorted(kept.items()),), (*sorted(filter(is_structural, others)),))
+    masked = (*sorted(filter(is_structural, others)),)
+    return EffectReference((*sorted(kept.items()),), masked, reference.forms)
 
 
 def _get_column(feature: EffectFeature) -> tuple[TableKey, str]:
@@ -185,8 +205,7 @@ def _get_column(feature: EffectFeature) -> tuple[TableKey, str]:
 
 
 def _list_new_keys(effects: Effects) -> set[str]:
-    inserts = (it for it in effects if it.key.kind is ChangeKind.INSERT)
-    return {row.key for change in inserts for row in change.rows if row.key}
+    return {key for _, key in list_new_keys(effects)}
 
 
 def has_expected_effects(reference: EffectReference, effects: Effects) -> bool:
@@ -222,7 +241,30 @@ def find_deviations(reference: EffectReference, effects: Effects) -> tuple[Devia
         elif len(change.rows) == change.count:
             for column in sorted({*expected[key], *actual[key]} - {""}):
                 deviations += _compare_column(expected[key][column], actual[key][column], masked)
+    wrong = {(it.key, it.column) for it in deviations}
+    sources = {it for it, _ in reference.expected if wrong.isdisjoint(_list_scopes(it))}
+    for form in _list_compared_forms(reference, expected):
+        change = changes.get(form.key, TableChange(form.key, 0))
+        if len(change.rows) == change.count and wrong.isdisjoint(_list_scopes(form)):
+            deviations += filter(None, [compare_form(form, change, sources)])
     return tuple(deviations)
+
+
+def _list_scopes(it: EffectFeature | ColumnForm) -> list[tuple[TableKey, str]]:
+    return [(it.key, ""), (it.key, it.column)]
+
+
+def _list_compared_forms(
+    reference: EffectReference, expected: Mapping[TableKey, Mapping[str, FeatureCounts]]
+) -> Iterator[ColumnForm]:
+    """Yield the forms of the columns that a request always sets, to values that vary."""
+    for form in reference.forms:
+        totals = Counter[Measure]()
+        for it, count in expected[form.key]["" if form.column == ROW_KEY else form.column].items():
+            totals[it.measure] += count * (not it.row)
+        fixed = 0 if has_lifetime(form) else max(totals[Measure.VALUE], totals[Measure.DELTA])
+        if totals[Measure.SET] + totals[Measure.ROWS] > fixed:
+            yield form
 
 
 def _identify_rows(
@@ -238,13 +280,13 @@ def _identify_rows(
 
 
 def _list_new_values(expected: FeatureCounts, actual: FeatureCounts) -> tuple[str, ...]:
-    """Return the values that replace a column's constants. Words with digits may vary."""
+    """Return the values that replace a column's constants. In a text, IDs may vary."""
     normal = {it: count for it, count in expected.items() if it.measure is Measure.VALUE}
     found = {it: count for it, count in actual.items() if it.measure is Measure.VALUE}
     if sum(normal.values()) < sum(found.values()):
         return ()
     new = (it.value for it, count in found.items() if count > normal.get(it, 0))
-    return (*sorted({_WORD_WITH_DIGIT.sub("*", it) for it in new}),)
+    return (*sorted({_WORD_WITH_DIGIT.sub("*", it) if '"' in it else it for it in new}),)
 
 
 def _group_by_column(counts: FeatureCounts) -> dict[TableKey, dict[str, dict[EffectFeature, int]]]:
@@ -380,9 +422,10 @@ def find_varying_amounts(reference: EffectReference, samples: Sequence[Effects])
 
 
 def describe_masks(reference: EffectReference) -> tuple[list[str], list[str]]:
-    """Return the row counts that are not compared, and the columns whose values are not."""
+    """Return the masked row counts, and the columns with no fixed value and no origin."""
     counts = [f"{it.key.table} ({it.key.kind}s)" for it in reference.masked if not it.column]
     features = dict(reference.expected)
     fixed = {_get_column(it) for it in features if it.measure in (Measure.VALUE, Measure.DELTA)}
+    fixed |= {(it.key, it.column) for it in reference.forms if it.origins}
     columns = {_get_column(it) for it in (*features, *reference.masked) if it.column} - fixed
     return counts, sorted({f"{key.table}.{column}" for key, column in columns})

@@ -5,6 +5,7 @@ docs/reference/effects.md defines the terms and the rules.
 
 from __future__ import annotations
 
+import re
 from enum import StrEnum
 from typing import TypeAlias
 
@@ -13,6 +14,17 @@ from msgspec import Struct
 ColumnValue: TypeAlias = bool | int | float | str | None
 MAX_RECORDED_ROWS = 200  # For each table and kind of change.
 CURRENT_TIME = "<now>"  # Stands for a timestamp that lies within the run.
+ROW_KEY = "(row)"  # The name under which the key of an updated row is compared like a column.
+_WORD = re.compile(r"\w+(?:[-.:@]\w+)*")
+
+
+def split_words(text: str) -> list[str]:
+    """Return the words of a text.
+
+    >>> split_words("Order a-7 of ann@example.com: $25.00.")
+    ['Order', 'a-7', 'of', 'ann@example.com', '25.00']
+    """
+    return _WORD.findall(text)
 
 
 class ChangeKind(StrEnum):
@@ -31,11 +43,18 @@ class RowChange(Struct, frozen=True, omit_defaults=True):
         values: The row's columns. For an update, only those that changed.
         before: For an update, the earlier values of the same columns.
         key: The row's primary key as text, such as "7" or "7, red", or "" if it has none.
+        words: For each text that `values` abbreviates, how often its words occur.
+        lifetimes: For each time that `values` shows as current although it is minutes ahead, the
+            seconds from the start of the request.
+        origins: For each column, the other values that it equals or contains.
     """
 
     values: dict[str, ColumnValue]
     before: dict[str, ColumnValue] = {}
     key: str = ""
+    words: dict[str, dict[str, int]] = {}
+    lifetimes: dict[str, int] = {}
+    origins: dict[str, tuple[ValueOrigin, ...]] = {}
 
 
 class TableKey(Struct, frozen=True, order=True, array_like=True):
@@ -89,16 +108,48 @@ class EffectFeature(Struct, frozen=True, order=True, array_like=True, omit_defau
     row: str = ""
 
 
+class ValueOrigin(Struct, frozen=True, array_like=True, omit_defaults=True):
+    """A value of which another one may be a copy.
+
+    Attributes:
+        name: A phrase such as "the key of the new row in orders".
+        is_numeric: Whether it is a small whole number. Those are often equal by coincidence.
+        source: The rows or the column that have it, if it is among the same effects.
+    """
+
+    name: str
+    is_numeric: bool = False
+    source: EffectFeature | None = None
+
+
+class ColumnForm(Struct, frozen=True, array_like=True):
+    """What the values of a column have in common, even if they differ in each execution.
+
+    Attributes:
+        traits: Phrases such as "a positive number", each with how often it applies at least.
+        origins: The same for the other values that the column equals or contains.
+        has_confirmed_numbers: Whether the numeric origins count, because a probe has them too.
+    """
+
+    key: TableKey
+    column: str
+    traits: tuple[tuple[str, int], ...]
+    origins: tuple[tuple[ValueOrigin, int], ...]
+    has_confirmed_numbers: bool = False
+
+
 class EffectReference(Struct, frozen=True):
     """The effects that a request has without a fault.
 
     Attributes:
         expected: The features that had the same count in every execution, with that count.
         masked: The row counts and updated columns that varied, or changed in an idle system.
+        forms: The traits that each column had in every execution.
     """
 
     expected: tuple[tuple[EffectFeature, int], ...] = ()
     masked: tuple[EffectFeature, ...] = ()
+    forms: tuple[ColumnForm, ...] = ()
 
 
 class DeviationKind(StrEnum):

@@ -195,6 +195,7 @@ class CaseRecord(Struct, frozen=True, omit_defaults=True, tag="case"):
         failed_probes: The request that went wrong in each of the first and the last probes.
         has_recovered: Whether a probe worked in the end, or None if probes show nothing.
         probe_time: How long the probes took.
+        probe_effects: What the same request did in the probe that worked.
         has_failed_check: Whether a property did not hold afterwards, or a node has failed.
         is_spoiled: Whether a property held until the retry, which it does not expect.
     """
@@ -208,6 +209,7 @@ class CaseRecord(Struct, frozen=True, omit_defaults=True, tag="case"):
     failed_probes: tuple[RequestObservation, ...] = ()
     has_recovered: bool | None = None
     probe_time: Nanos = 0
+    probe_effects: Effects = ()
     has_failed_check: bool = False
     is_spoiled: bool = False
 
@@ -235,7 +237,7 @@ class RequestSummary(Struct, frozen=True):
     Attributes:
         normal: A phrase for each of its effects, such as "+1 orders".
         masked_counts: The tables whose row counts are not compared.
-        masked_columns: The columns whose values are not compared.
+        masked_columns: The columns whose values are compared at most by their form.
         is_complete: Whether all its cases were selected, and have a result.
     """
 

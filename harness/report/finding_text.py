@@ -132,7 +132,7 @@ def _format_heading(section: RequestSection) -> list[str]:
         return [f"{section.label or UNDER_LOAD}:"]
     lines = [_fit(f"{section.label} normally: ", summary.normal or ["no observed effects"])]
     if masks := [*summary.masked_counts, *summary.masked_columns]:
-        lines.append(_fit("  Not compared: ", masks))
+        lines.append(_fit("  Varies without a fault: ", masks))
     return lines
 
 

@@ -184,6 +184,9 @@ class CaseRunner:
                 periods = self._patience, self._recovery
                 probed = await self._prober.probe(result, script, *periods, _POOL_PROBES)
                 result = probed if probed.failed_probes else result
+        if result.has_recovered:
+            effects = self._prober.latest_effects.get(case.request, ())
+            result = replace(result, probe_effects=effects)
         await self._check_properties()
         problems = cluster.node_failures, cluster.infrastructure_errors, cluster.broken_connections
         return replace(result, has_failed_check=self._has_broken_property or any(problems))

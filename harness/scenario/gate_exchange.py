@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import socket
 import struct
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from http import HTTPStatus
 from typing import NamedTuple
+from urllib.parse import parse_qsl, unquote
 
 import h11
 import httpx
@@ -105,9 +107,34 @@ class BufferedRequest:
         self._head = h11.Request(method=head.method, target=head.target, headers=headers)
         self._body = body
 
+    def list_inputs(self) -> Iterator[tuple[str, str]]:
+        """Yield the name and the value of each path segment, parameter and member of the body."""
+        path, _, query = self._head.target.decode(errors="replace").partition("?")
+        for position, segment in enumerate(path.split("/")):
+            yield f"path segment {position}", unquote(segment)
+        yield from ((f"query.{name}", value) for name, value in parse_qsl(query))
+        if len(self._body) > MAX_PREFIX_BYTES:
+            return
+        if b"urlencoded" in dict(self._head.headers).get(b"content-type", b""):
+            fields = parse_qsl(self._body.decode(errors="replace"))
+            yield from ((f"body.{name}", value) for name, value in fields)
+        with suppress(ValueError, RecursionError):
+            yield from _list_members("body", json.loads(self._body))
+
     def encode(self, protocol: h11.Connection) -> bytes:
         events = self._head, h11.Data(data=self._body), h11.EndOfMessage()
         return b"".join(protocol.send(event) or b"" for event in events)
+
+
+def _list_members(name: str, value: object) -> Iterator[tuple[str, str]]:
+    if isinstance(value, dict):
+        for member, inner in value.items():
+            yield from _list_members(f"{name}.{member}", inner)
+    elif isinstance(value, list):
+        for inner in value:
+            yield from _list_members(name, inner)
+    elif type(value) in (str, int, float):
+        yield name, str(value)
 
 
 async def read_request(

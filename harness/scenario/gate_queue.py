@@ -103,6 +103,10 @@ class RequestGroup:
     def is_repeatable(self) -> bool:
         return all(it.request.is_repeatable for it in self._list_decisive())
 
+    @property
+    def inputs(self) -> list[tuple[str, str]]:
+        return [item for it in self._list_decisive() for item in it.request.list_inputs()]
+
     def _list_decisive(self) -> list[HeldExchange]:
         """Return the writes if there are any. A missing icon must not make a write look failed."""
         return [it for it in self.members if self.is_safe or not it.request.is_safe]

@@ -52,6 +52,11 @@ class HeldRequest(Protocol):
         """As in `RequestObservation`."""
         ...
 
+    @property
+    def inputs(self) -> Sequence[tuple[str, str]]:
+        """The values in its URL and body, each after a name such as "body.items.id"."""
+        ...
+
     async def send(self) -> ClientReply:
         """Deliver the request, and wait for its reply. Cancellation resets both connections."""
         ...

@@ -9,7 +9,7 @@ from contextlib import AbstractAsyncContextManager
 from msgspec.structs import replace
 
 from weaklink.checker.effects.outcomes import find_probe_deviations, is_success
-from weaklink.checker.effects.reference import find_deviations, widen_reference
+from weaklink.checker.effects.reference import find_deviations, widen_forms, widen_reference
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.effects import DeviationKind, Effects, TableKey
 from weaklink.harness.contracts.scenarios import (
@@ -46,6 +46,7 @@ class ScriptProber:
         self._watcher, self._spec, self._on_late_effects = watcher, spec, on_late_effects
         self.profiles = {it.request: it for it in spec.profiles}
         self.identities = IdentityLog()
+        self.latest_effects: dict[RequestId, Effects] = {}
         self._fixtures = set[TableKey]()  # What a command changes without a request.
         self._is_calibrating = False
 
@@ -84,7 +85,8 @@ class ScriptProber:
     async def _run_control(self, script: str, deviated: set[Hashable]) -> bool:
         """Return whether an execution matches the profiles, after masking what has deviated twice.
 
-        One deviation proves nothing: a program may be cold, or the machine may have stalled.
+        One deviation proves nothing: a program may be cold, or the machine may have stalled. A
+        trait is dropped at once if nothing else deviates.
         """
         is_matching = True
         async with self.run_script(script) as run:
@@ -92,15 +94,16 @@ class ScriptProber:
                 seen = await self.observe(name, request, _CONTROL_WINDOWS * self._spec.window)
                 if not (profile := self.profiles.get(name)):
                     continue
-                deviations = find_deviations(profile.reference, seen.effects)
+                widened = widen_forms(profile.reference, seen.effects)
+                deviations = find_deviations(widened, seen.effects)
                 facts = {(name, it.key, it.kind, it.column) for it in deviations}
                 if not is_success(seen.reply, profile):
                     is_matching = False
                 elif not facts <= deviated:
                     is_matching = False
                     deviated |= facts
-                elif facts:
-                    reference = widen_reference(profile.reference, seen.effects)
+                else:
+                    reference = widen_reference(widened, seen.effects) if facts else widened
                     self.profiles[name] = replace(profile, reference=reference)
         return is_matching
 
@@ -115,13 +118,15 @@ class ScriptProber:
         def rule(effects: Effects) -> tuple[Hashable, Nanos]:
             if not (profile and is_success(reply, profile)):
                 return None, 0
-            deviations = find_deviations(profile.reference, effects)
+            forms = () if self._is_calibrating else profile.reference.forms
+            deviations = find_deviations(replace(profile.reference, forms=forms), effects)
             if any(it.kind in _UNFINISHED for it in deviations):
                 return _UNFINISHED, patience
             return bool(deviations), self._spec.window * bool(deviations)  # Such as a job's row.
 
         await watch.wait(rule, patience, profile.latency if profile else 0)
         self.identities.add_normal(watch.effects)
+        self.latest_effects[name] = watch.effects
         if profile is None and request.is_safe and not self._is_calibrating:
             self.report_late(watch.effects)
         return watch.summarize(name, request, reply)

@@ -7,11 +7,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequen
 from contextlib import asynccontextmanager
 from typing import Any, TypeAlias
 
+from weaklink.checker.effects.forms import trace_origins
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.effects import Effects
 from weaklink.harness.contracts.scenarios import ClientReply, RequestId, RequestObservation
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.scenario.origins import OriginLog
 from weaklink.harness.scenario.ports import (
     EffectObserver,
     HeldRequest,
@@ -32,8 +34,9 @@ _STORE_TIMEOUT, _STORE_RETRY_INTERVAL_S = 60 * SECOND, 0.2
 class ScriptRun:
     """Iterates over the requests of one execution, each with its ID."""
 
-    def __init__(self, execution: ScriptExecution, namer: RequestNamer) -> None:
-        self._execution, self._namer, self._count, self._problem = execution, namer, 0, ""
+    def __init__(self, execution: ScriptExecution, namer: RequestNamer, origins: OriginLog) -> None:
+        self._execution, self._namer, self._origins = execution, namer, origins
+        self._count, self._problem = 0, ""
 
     @property
     def failure(self) -> str:
@@ -56,6 +59,7 @@ class ScriptRun:
             raise StopAsyncIteration from None
         if request is None:
             raise StopAsyncIteration
+        self._origins.add_request(request)
         return self._namer.identify(request.label), request
 
 
@@ -65,6 +69,7 @@ class ClusterWatcher:
     Attributes:
         idle_steps: The steps that also occur without requests.
         latest: The latest snapshot.
+        origins: What the current execution has sent and created.
     """
 
     def __init__(
@@ -75,6 +80,7 @@ class ClusterWatcher:
         self.observer, self.client, self.now = observer, client, environment.clock.now
         self.idle_steps = set[StepKey]()
         self.latest: Any = None
+        self.origins = OriginLog()
         self._variation = 0
 
     @asynccontextmanager
@@ -85,8 +91,9 @@ class ClusterWatcher:
         self._variation += has_new_inputs
         execution = await self.client.start(script, self._variation * has_new_inputs)
         try:
-            yield ScriptRun(execution, RequestNamer(script, labels))
+            yield ScriptRun(execution, RequestNamer(script, labels), self.origins)
         finally:
+            self.origins = OriginLog()
             await execution.close()
 
     @asynccontextmanager
@@ -132,6 +139,8 @@ class EffectWatch:
         self._watcher, self._before = watcher, watcher.latest
         self.started = self.changed_at = watcher.now()
         self.effects: Effects = ()
+        self._changes: Effects = ()  # The same without origins.
+        self._known = watcher.origins.list_known()
         self.trace = RequestTrace(watcher.idle_steps)
         self._state: Hashable = object()
         self._first_wait: Nanos | None = None
@@ -142,7 +151,9 @@ class EffectWatch:
         self._first_wait = self._first_wait or start
         while True:
             now = watcher.now()
-            self.effects = watcher.observer.compare(self._before, await watcher.take_snapshot())
+            changes = watcher.observer.compare(self._before, await watcher.take_snapshot())
+            if changes != self._changes:
+                self._changes, self.effects = changes, trace_origins(changes, self._known)
             self.trace.extend(watcher.cluster.network.interception.take_trace())
             state, period = rule(self.effects)
             if state != self._state:
@@ -157,6 +168,7 @@ class EffectWatch:
         self, name: RequestId, request: HeldRequest, reply: ClientReply
     ) -> RequestObservation:
         """Return what has been observed so far."""
+        self._watcher.origins.add_effects(self.effects)
         start = self._first_wait or self.started
         return RequestObservation(
             name,

@@ -8,11 +8,11 @@ from itertools import zip_longest
 from typing import Any, TypeAlias
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.contracts.effects import (
     MAX_RECORDED_ROWS,
     ChangeKind,
-    ColumnValue,
     Effects,
     RowChange,
     TableChange,
@@ -22,6 +22,7 @@ from weaklink.harness.scenario.stores.tables import RowFields, TableContents
 from weaklink.harness.scenario.stores.values import ValueFormatter, flatten_row
 
 MAX_RECORDED_COLUMNS = 100
+_MAX_ROWS_WITH_WORDS = 20
 _RowPair: TypeAlias = tuple[RowFields | None, RowFields | None]
 
 
@@ -54,7 +55,7 @@ class TableComparer(Struct, frozen=True):
                 yield TableChange(TableKey(self.store, self.table, ChangeKind.UPDATE), 1, (change,))
         for kind, rows in unpaired.items():
             recorded = tuple(
-                RowChange(self._format(self._flatten(row)), key=self._format_key(row, keys))
+                self._format(self._flatten(row), self._format_key(row, keys))
                 for row in rows[:MAX_RECORDED_ROWS]
             )
             yield TableChange(TableKey(self.store, self.table, kind), len(rows), recorded)
@@ -65,10 +66,9 @@ class TableComparer(Struct, frozen=True):
     def _flatten(self, row: RowFields) -> dict[str, Any]:
         return {name: it for name, it in flatten_row(row).items() if not self.is_ignored(name)}
 
-    def _format(self, columns: RowFields) -> dict[str, ColumnValue]:
+    def _format(self, columns: RowFields, key: str = "") -> RowChange:
         names = sorted(columns, key=lambda name: name.count("."))[:MAX_RECORDED_COLUMNS]
-        formatter = self.formatter
-        return {formatter.format_name(it): formatter.format_value(it, columns[it]) for it in names}
+        return self.formatter.format_row({it: columns[it] for it in names}, key)
 
     def _describe_update(self, old: RowFields, new: RowFields, key: str) -> RowChange:
         old, new, times = self._flatten(old), self._flatten(new), self.formatter.times
@@ -80,7 +80,7 @@ class TableComparer(Struct, frozen=True):
                     first, second = 0, shift
             if first != second:
                 before[column], after[column] = first, second
-        return RowChange(self._format(after), self._format(before), key)
+        return replace(self._format(after, key), before=self._format(before).values)
 
     def _pair_similar(self, removed: list[RowFields], added: list[RowFields]) -> Iterator[_RowPair]:
         """Pair rows without a key that differ only in numbers and times, or are the only two."""
@@ -142,6 +142,8 @@ def merge_changes(changes: Iterable[TableChange]) -> Effects:
     merged = []
     for key, group in sorted(groups.items()):
         rows = [row for change in group for row in change.rows]
+        if len(rows) > _MAX_ROWS_WITH_WORDS:
+            rows = [replace(row, words={}) for row in rows]
         rows.sort(key=lambda row: (len(row.key), row.key, repr(row)))
         merged.append(TableChange(key, sum(it.count for it in group), (*rows[:MAX_RECORDED_ROWS],)))
     return tuple(merged)

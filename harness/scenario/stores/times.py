@@ -72,6 +72,12 @@ class TimeFrame(Struct, frozen=True):
         nearest = min(_OFFSETS, key=lambda name: abs(math.log(offset / _OFFSETS[name])))
         return f"<in about {nearest}>"
 
+    def measure_lifetime(self, time: StoredTime) -> int:
+        """Return the whole minutes, in seconds, by which a current time follows the request."""
+        offsets = (time.seconds - self.before - it for it in (0, self.utc_offset_s * time.is_naive))
+        is_current = self.describe(time) == CURRENT_TIME and not time.is_date
+        return max(0, round(min(offsets, key=abs) / _MINUTE) * _MINUTE) * is_current
+
     def measure_shift(self, old: StoredTime, new: StoredTime) -> int | None:
         """Return the seconds that an update added to a time.
 

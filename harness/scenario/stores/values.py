@@ -5,22 +5,25 @@ from __future__ import annotations
 import json
 import math
 import re
+from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from decimal import Decimal
 from hashlib import sha256
+from itertools import islice
 from typing import Any
 
 from msgspec import Struct
 
 from weaklink.harness.base.secret_names import is_secret_variable
-from weaklink.harness.contracts.effects import ColumnValue
+from weaklink.harness.contracts.effects import CURRENT_TIME, RowChange, split_words
 from weaklink.harness.scenario.stores.tables import RowFields
 from weaklink.harness.scenario.stores.times import ISO_TIME, TimeFrame
 
 # A plain digest would allow guessing, and a salted one would differ between the runs of a sweep.
-HIDDEN_VALUE = "<secret>"
-MAX_TEXT_LENGTH = 80
+HIDDEN_VALUE, LONG_HIDDEN_VALUE = "<secret>", "<long secret>"
+MAX_TEXT_LENGTH, MAX_WORDS = 80, 1000
+_LONG_SECRET_LENGTH, _MAX_WORD_LENGTH = 16, 40
 _MAX_DEPTH = 5
 _PREFIX = re.compile(r".{0,40}\s")  # A part of a word could be a part of a secret.
 _MEMBER_NAME = re.compile(r"(?![0-9a-fA-F-]{8,}$)(?!.*\d{3})\D.{0,59}")  # Not an ID.
@@ -78,11 +81,20 @@ class ValueFormatter(Struct, frozen=True):
     times: TimeFrame
     redact: Callable[[str], str] = str
 
-    def format_value(self, column: str, value: Any) -> ColumnValue:
-        masked = self._mask(column, value, _MAX_DEPTH)
-        if isinstance(masked, list | dict):
-            masked = json.dumps(masked, sort_keys=True, ensure_ascii=False)
-        return _shorten(masked) if isinstance(masked, str) else masked
+    def format_row(self, columns: RowFields, key: str = "") -> RowChange:
+        """Return the short values of a row, with the words and lifetimes that these omit."""
+        row = RowChange({}, key=key, words={}, lifetimes={})
+        for column, value in columns.items():
+            name, masked = self._clean(column), self._mask(column, value, _MAX_DEPTH)
+            if isinstance(masked, list | dict):
+                masked = json.dumps(masked, sort_keys=True, ensure_ascii=False)
+            row.values[name] = _shorten(masked) if isinstance(masked, str) else masked
+            if row.values[name] != masked:
+                row.words[name] = _count_words(masked)
+            if masked == CURRENT_TIME and (time := self.times.parse(value)):
+                if lifetime_s := self.times.measure_lifetime(time):
+                    row.lifetimes[name] = lifetime_s
+        return row
 
     def format_key(self, column: str, value: Any) -> str:
         """Format a part of a primary key, which must remain distinct from other keys."""
@@ -92,9 +104,6 @@ class ValueFormatter(Struct, frozen=True):
         is_secret = _is_secret(column) and not isinstance(value, int)
         return f"#{_digest(text)[:4]}" if is_secret else _shorten(text)
 
-    def format_name(self, column: str) -> str:
-        return self._clean(column)
-
     def _mask(self, column: str, value: Any, depth: int) -> Any:
         if (time := self.times.parse(value)) and (placeholder := self.times.describe(time)):
             return placeholder
@@ -103,7 +112,7 @@ class ValueFormatter(Struct, frozen=True):
         if isinstance(value, int) and -(2**63) <= value < 2**63:
             return value
         if _is_secret(column):
-            return HIDDEN_VALUE
+            return LONG_HIDDEN_VALUE if len(str(value)) >= _LONG_SECRET_LENGTH else HIDDEN_VALUE
         if isinstance(value, list | Mapping):
             return self._mask_members(value, depth - 1) if depth else "..."
         if isinstance(value, bytes):
@@ -123,6 +132,11 @@ class ValueFormatter(Struct, frozen=True):
 
     def _clean(self, text: str) -> str:
         return self.redact(text).encode(errors="replace").decode()
+
+
+def _count_words(text: str) -> dict[str, int]:
+    counts = islice(Counter(split_words(text)).items(), MAX_WORDS)
+    return {it if len(it) <= _MAX_WORD_LENGTH else f"x{_digest(it)}0": n for it, n in counts}
 
 
 def _shorten(text: str) -> str:

@@ -50,7 +50,7 @@ def test_finding_fails_until_accepted_and_its_entry_is_removed_once_fixed(
     assert main([*SWEEP, "--effect=lose-reply"]) == EXIT_FAILED
     output = capsys.readouterr()
     assert "DOUBLED" in output.err and "2 calls to pay POST /charges, normally 1" in output.out
-    assert "Not compared" not in output.out and list_junit_problems() == [("failure", "different")]
+    assert "Varies" not in output.out and list_junit_problems() == [("failure", "different")]
     (group,) = select_active_groups(load_triage(results))
     assert group.failure_report and "FAULT: lose-reply" in group.failure_report.read_text()
 

@@ -10,6 +10,7 @@ from random import Random
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.effects.forms import trace_origins
 from weaklink.harness.contracts.effects import (
     CURRENT_TIME,
     ChangeKind,
@@ -22,6 +23,17 @@ from weaklink.harness.contracts.effects import (
 
 Row = dict[str, ColumnValue]
 Rows = dict[tuple[str, str], Row]  # By table and primary key.
+WRONG_VALUES: Row = {
+    "amount": 999,
+    "owner": "user0x",
+    "code": "None",
+    "note": "Ticket T1 was declined",
+    "score": 0,
+}
+
+
+def _get_owner(request: int) -> str:
+    return f"user{request}x"
 
 
 class Verb(Enum):
@@ -114,6 +126,8 @@ class ModelApplication:
 
     def __init__(self, rng: Random, writes: list[Write]) -> None:
         self.has_id_gaps = False
+        self.request = 0  # The number of the current one.
+        self.alterations = set[str]()
         self._rng = rng
         self._jobs = list(_list_background_writes(writes))
         self._rows: Rows = {}
@@ -134,7 +148,8 @@ class ModelApplication:
         for job in self._jobs:
             for _ in range(self._rng.randint(is_idle, 2)):
                 self._apply(AppliedWrite(job, self._rng.getrandbits(40)))
-        return _compare_snapshots(self._snapshot, self._rows)
+        known = {_get_owner(self.request): ["the request's owner"]}
+        return trace_origins(_compare_snapshots(self._snapshot, self._rows), known)
 
     def _apply(self, applied: AppliedWrite) -> None:
         write = applied.write
@@ -154,13 +169,25 @@ class ModelApplication:
         write, rng = applied.write, self._rng
         self._sequences[write.table] += rng.randint(1, 33) if self.has_id_gaps else 1
         serial = self._sequences[write.table]
-        return {
+        self._sequences["gapless " + write.table] += 1
+        row: Row = {
             "id": rng.randbytes(8).hex() if write.has_random_id else serial,
             "label": write.label,
-            "amount": 999 if applied.is_altered else write.amount,
+            "amount": write.amount,
+            "number": self._sequences["gapless " + write.table],
+            "owner": _get_owner(self.request),
+            "code": f"ch_{rng.getrandbits(60)}",
+            "note": f"Ticket T{rng.getrandbits(60)} was approved",
+            "score": rng.randint(10**6, 10**9),
             "created_at": CURRENT_TIME if self._recognizes_time else self._clock,
             "deleted_at": None,
         }
+        if applied.is_altered:
+            # Among the rows of a background job, only a constant identifies that of the request.
+            column = rng.choice([*WRONG_VALUES]) if write.traffic is Traffic.NONE else "amount"
+            self.alterations.add("wrong constant" if column == "amount" else "wrong form")
+            row[column] = WRONG_VALUES[column]
+        return row
 
     def _load_row(self, key: tuple[str, str], initial: Row) -> Row:
         """Return a row. One that is used for the first time has always had the initial values."""

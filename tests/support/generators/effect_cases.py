@@ -50,6 +50,7 @@ class GeneratedEffectCase:
         self.outcome: EffectOutcome | None = None
         self.probe_outcome: EffectOutcome | None = None
         self.record = self._run_probes(self._run_faulted_request())
+        self.ingredients |= self._application.alterations
 
     def _draw(self, ingredient: str, probability: float) -> bool:
         occurs = self._rng.random() < probability
@@ -59,7 +60,7 @@ class GeneratedEffectCase:
 
     def _start_request(self) -> list[AppliedWrite]:
         self._application.take_snapshot()
-        self._request += 1
+        self._application.request = self._request = self._request + 1
         self._log = []
         return [AppliedWrite(write, self._request) for write in self._writes]
 
@@ -142,6 +143,7 @@ class GeneratedEffectCase:
             probe, truth = self._observe(writes, reply), self._summarize()
             if reply is Reply.SUCCESS:
                 if not model.predict_probe(truth, may_catch_up=False):
+                    record = replace(record, probe_effects=probe.effects)
                     return replace(record, failed_probes=tuple(failed), has_recovered=True)
                 outcome = model.predict_probe(truth, may_catch_up=was_incomplete or bool(failed))
                 self.probe_outcome = self.probe_outcome or outcome

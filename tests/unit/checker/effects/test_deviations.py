@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from weaklink.checker.effects.reference import (
@@ -96,15 +98,16 @@ def test_debit_of_a_random_amount_is_named(amounts: tuple[int, ...], masked: lis
     ("normal", "accepted", "new", "is_covered"),
     [
         (["blocked"], ["review"], ["approved"], False),
+        ([100], [99], [0], False),
         (["sent"], ["timeout 31"], ["timeout 35"], True),
         (["license", "news"], ["license"], ["news"], False),
         (["license", "news"], [], ["news"], True),
     ],
 )
 def test_accepted_deviation_covers_no_other_value_or_row(
-    normal: list[str], accepted: list[str], new: list[str], is_covered: bool
+    normal: list[Any], accepted: list[Any], new: list[Any], is_covered: bool
 ) -> None:
-    def send(kinds: list[str]) -> Effects:
+    def send(kinds: list[Any]) -> Effects:
         rows = tuple(RowChange({"kind": it}) for it in kinds)
         return (TableChange(TableKey("mail", "POST /", ChangeKind.CALL), len(rows), rows),)
 

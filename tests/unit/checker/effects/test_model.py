@@ -17,6 +17,7 @@ from weaklink.harness.contracts.scenarios import RequestProfile
 REQUIRED = (
     *map(str, (*Verb, *Traffic)),
     *("random ID", "sequential ID", "ID gaps", "int", "float", "transfer"),
+    *("wrong constant", "wrong form"),
     *("aborted", "skipped", "altered", "repeated", "foreign write", "faulty probe"),
     *("late in retry", "late in probe", "retry passes", "retry with a difference"),
     *(outcome for outcome in EffectOutcome if outcome is not EffectOutcome.NOT_RECOVERED),

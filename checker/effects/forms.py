@@ -1,0 +1,249 @@
+"""Compare values that differ in each execution by their form, and by what they are copies of.
+
+A trait is a fact about a value, such as a word that it contains. Traits that hold in every
+execution without a fault are likely invariants (Ernst et al., "Dynamically discovering likely
+program invariants to support program evolution", ICSE 1999). docs/reference/effects.md lists them.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter, defaultdict
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from operator import attrgetter
+from typing import TypeAlias, TypeVar
+
+from msgspec.structs import replace
+
+from weaklink.harness.contracts.effects import (
+    ROW_KEY,
+    ChangeKind,
+    ColumnForm,
+    Deviation,
+    DeviationKind,
+    EffectFeature,
+    Effects,
+    Measure,
+    RowChange,
+    TableChange,
+    TableKey,
+    ValueOrigin,
+    split_words,
+)
+
+T = TypeVar("T")
+KnownValues: TypeAlias = Mapping[str, Collection[str]]  # The origins of each value.
+_LIFETIMES_MIN = (30, 20, 15, 10, 5)
+_LIFETIME = "a lifetime of"
+_MAX_SHOWN, _MAX_TRAITS = 2, 20
+_MAX_SERIAL_DIGITS = 7
+_PLACEHOLDER = re.compile(r"<[\w ]+>")
+_SEPARATOR = re.compile(r"[\W_]+")
+_DIGIT = re.compile(r"\d")
+
+
+def list_new_keys(effects: Effects) -> Iterator[tuple[str, str]]:
+    """Yield the table and the key of each inserted row that has a key."""
+    for change in effects:
+        if change.key.kind is ChangeKind.INSERT:
+            yield from ((change.key.table, row.key) for row in change.rows if row.key)
+
+
+def trace_origins(effects: Effects, known: KnownValues) -> Effects:
+    """Return effects in which each row names the origins of its values.
+
+    Args:
+        effects: What a request has done. Its new keys and texts are origins too.
+        known: What the scenario has sent or created so far.
+    """
+    own = defaultdict[str, set[ValueOrigin]](set)
+    for change in (it for it in effects if it.key.kind is not ChangeKind.CALL):
+        for value, origin in _list_sources(change):
+            own[value].add(origin)
+
+    def trace_column(key: TableKey, row: RowChange, column: str) -> Iterator[ValueOrigin]:
+        # A row is chosen by an ID. That its key equals some other text is a coincidence.
+        measures = (Measure.ROWS,) if column == ROW_KEY else (Measure.ROWS, Measure.SET)
+        for part in _list_parts(row, column):
+            yield from (ValueOrigin(name, _is_small_number(part)) for name in known.get(part, ()))
+            for it in own.get(part, ()):
+                if it.source and it.source.measure in measures and it.source.key != key:
+                    yield it
+
+    def trace_row(key: TableKey, row: RowChange) -> RowChange:
+        found = ((it, {*trace_column(key, row, it)}) for it in _list_columns(key.kind, row))
+        ordered = {name: (*sorted(it, key=attrgetter("name")),) for name, it in found if it}
+        return replace(row, origins=ordered)
+
+    return tuple(replace(it, rows=(*(trace_row(it.key, r) for r in it.rows),)) for it in effects)
+
+
+def _list_sources(change: TableChange) -> Iterator[tuple[str, ValueOrigin]]:
+    """Yield the new keys and the other texts of a table."""
+    key = change.key
+    for row in change.rows:
+        if key.kind is ChangeKind.INSERT and row.key:
+            name = f"the key of the new row in {key.table}"
+            yield row.key, ValueOrigin(name, _is_small_number(row.key), EffectFeature(key))
+        for column, value in row.values.items():
+            if isinstance(value, str) and not _is_small_number(value) and value != row.key:
+                source = EffectFeature(key, Measure.SET, column)
+                yield value, ValueOrigin(f"the value of {key.table}.{column}", source=source)
+
+
+def _is_small_number(text: str) -> bool:
+    return text.isdecimal() and len(text) <= _MAX_SERIAL_DIGITS
+
+
+def _list_columns(kind: ChangeKind, row: RowChange) -> list[str]:
+    return [*row.values, *[ROW_KEY] * (kind is ChangeKind.UPDATE and bool(row.key))]
+
+
+def _count_words(row: RowChange, column: str) -> Mapping[str, int]:
+    value = row.values.get(column)
+    if not isinstance(value, str) or _PLACEHOLDER.fullmatch(value):
+        return {}
+    return row.words.get(column) or Counter(split_words(value))
+
+
+def _list_parts(row: RowChange, column: str) -> set[str]:
+    """Return a value, its words, and their parts, such as the number in "order-7"."""
+    if column == ROW_KEY:
+        return {row.key, *row.key.split(", ")}
+    value = row.values[column]
+    if type(value) in (int, float):
+        return {str(value)}
+    if not (words := _count_words(row, column)):
+        return set()
+    return {str(value), *words, *(part for it in words for part in _SEPARATOR.split(it) if part)}
+
+
+def _list_traits(row: RowChange, column: str) -> Iterator[str]:
+    """Yield the traits of a value, the most telling first."""
+    value, words = row.values.get(column), _count_words(row, column)
+    if column == ROW_KEY:
+        yield f"the key {row.key}"
+    elif isinstance(value, int | float) and value:
+        yield f"a {'positive' if value > 0 else 'negative'} number"
+    lifetime_s = row.lifetimes.get(column, 0)
+    yield from (f"{_LIFETIME} {it} min" for it in _LIFETIMES_MIN if lifetime_s >= 60 * it)
+    # A random part of an ID may have only letters, but then is not the same each time.
+    letters = (part for it in words for part in _SEPARATOR.split(it) if part.isalpha())
+    yield from (f'the word "{it}"' for it in dict.fromkeys([*words, *letters]))
+    with_digits = sum(count for it, count in words.items() if _DIGIT.search(it))
+    yield from ["a word with a digit"] * with_digits
+    if words:
+        yield f"a word count of {sum(words.values())}"
+    if words and not with_digits:
+        yield f"{sum(len(it) * count for it, count in words.items())} letters"
+
+
+def _describe_form(change: TableChange, column: str) -> ColumnForm:
+    rows = [it for it in change.rows if column in _list_columns(change.key.kind, it)]
+    traits = Counter(trait for it in rows for trait in _list_traits(it, column))
+    origins = Counter(origin for it in rows for origin in it.origins.get(column, ()))
+    return ColumnForm(change.key, column, (*traits.items(),), (*origins.items(),))
+
+
+def describe_forms(effects: Effects, ids: Collection[str] = ()) -> tuple[ColumnForm, ...]:
+    """Return the form of each column in one execution, without the words that are `ids`."""
+    omitted = {f'the word "{it}"' for it in ids}
+    forms = (
+        _describe_form(change, column)
+        for change in effects
+        if len(change.rows) == change.count
+        for column in sorted({c for it in change.rows for c in _list_columns(change.key.kind, it)})
+    )
+    return tuple(
+        replace(form, traits=tuple(it for it in form.traits if it[0] not in omitted))
+        for form in forms
+    )
+
+
+def has_lifetime(form: ColumnForm) -> bool:
+    """Return whether a column is a time in the near future, which its value does not show."""
+    return any(trait.startswith(_LIFETIME) for trait, _ in form.traits)
+
+
+def intersect_forms(
+    first: Iterable[ColumnForm], second: Iterable[ColumnForm]
+) -> tuple[ColumnForm, ...]:
+    """Return the traits that both have, each with its smaller count."""
+    others = {(it.key, it.column): it for it in second}
+    shared = (
+        ColumnForm(
+            it.key,
+            it.column,
+            _intersect(it.traits, other.traits),
+            _intersect(it.origins, other.origins),
+        )
+        for it in first
+        if (other := others.get((it.key, it.column)))
+    )
+    return tuple(it for it in shared if it.traits or it.origins)
+
+
+def _intersect(
+    first: Iterable[tuple[T, int]], second: Iterable[tuple[T, int]]
+) -> tuple[tuple[T, int], ...]:
+    return (*(Counter(dict(first)) & Counter(dict(second))).items(),)
+
+
+def confirm_numeric_origins(forms: Sequence[ColumnForm], probe: Effects) -> tuple[ColumnForm, ...]:
+    """Make the numeric origins count that still hold in a `probe` after a fault.
+
+    Two sequences that start together look like copies, until a rollback makes one of them skip a
+    value. They then stay apart, whereas a real copy is right again in the next request.
+    """
+    later = {(it.key, it.column): it.origins for it in describe_forms(probe)}
+    return tuple(
+        replace(
+            form,
+            origins=tuple(
+                (origin, count)
+                for origin, count in form.origins
+                if not origin.is_numeric
+                or dict(later.get((form.key, form.column), ())).get(origin, 0) >= count
+            ),
+            has_confirmed_numbers=True,
+        )
+        for form in forms
+    )
+
+
+def compare_form(
+    form: ColumnForm, change: TableChange, sources: Container[EffectFeature]
+) -> Deviation | None:
+    """Return a deviation if a column lacks an origin or a trait of its `form`.
+
+    Args:
+        form: What the column normally has.
+        change: The rows.
+        sources: The other effects that are as they always are, and so can be origins.
+    """
+    own = _describe_form(change, form.column)
+    traits, origins = dict(own.traits), {it.name: count for it, count in own.origins}
+    lacking = [
+        it.name
+        for it, count in form.origins
+        if origins.get(it.name, 0) < count
+        and (it.source is None or it.source in sources)
+        and (form.has_confirmed_numbers or not it.is_numeric)
+    ]
+    lacking += (trait for trait, count in form.traits if traits.get(trait, 0) < count)
+    if not lacking:
+        return None
+    values = [
+        it.key if form.column == ROW_KEY else json.dumps(it.values[form.column], ensure_ascii=False)
+        for it in change.rows
+        if form.column in _list_columns(change.key.kind, it)
+    ]
+    expected, found = "has " + _join(lacking), _join(values) or "absent"
+    return Deviation(
+        form.key, DeviationKind.CHANGED, form.column, expected, found, 1, (*lacking[:_MAX_TRAITS],)
+    )
+
+
+def _join(texts: Sequence[str]) -> str:
+    return " and ".join(texts[:_MAX_SHOWN]) + " and more" * (len(texts) > _MAX_SHOWN)

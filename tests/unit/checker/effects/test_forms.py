@@ -1,0 +1,90 @@
+"""Values that vary are compared by their traits and origins."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from weaklink.checker.effects.forms import trace_origins
+from weaklink.checker.effects.outcomes import classify_case
+from weaklink.checker.effects.reference import learn_reference
+from weaklink.harness.contracts.effects import (
+    CURRENT_TIME,
+    ChangeKind,
+    Effects,
+    RowChange,
+    TableChange,
+    TableKey,
+)
+from weaklink.harness.contracts.scenarios import (
+    CaseRecord,
+    ClientReply,
+    RequestId,
+    RequestObservation,
+    RequestProfile,
+)
+
+REQUEST = RequestId("script", "POST /orders")
+
+
+def change(table: str, row: RowChange) -> TableChange:
+    kind = ChangeKind.UPDATE if row.before else ChangeKind.INSERT
+    return TableChange(TableKey("db", table, kind), 1, (row,))
+
+
+def list_deviations(samples: list[Effects], faulted: Effects, probe: Effects = ()) -> list[str]:
+    profile = RequestProfile(REQUEST, 201, learn_reference(samples))
+    observed = RequestObservation(REQUEST, ClientReply(201), faulted)
+    case = CaseRecord("key", "a fault", observed, probe_effects=probe)
+    return [str(it) for found in classify_case({REQUEST: profile}, case) for it in found.deviations]
+
+
+def place_order(order: int, shipment: int, shipped_order: int, invoice: int) -> Effects:
+    shipped = {"id": shipment, "order_id": shipped_order, "invoice": f"No. {invoice}"}
+    effects = (
+        change("orders", RowChange({"id": order}, key=str(order))),
+        change("shipments", RowChange({**shipped}, key=str(shipment))),
+    )
+    return trace_origins(effects, {})
+
+
+def test_stale_id_is_told_from_sequences_that_were_equal_by_coincidence() -> None:
+    samples, probe = [place_order(n, n, n, n) for n in (2, 3, 4)], place_order(7, 6, 7, 6)
+    assert list_deviations(samples, place_order(6, 5, 6, 5), probe) == []
+    assert list_deviations(samples, place_order(6, 5, 5, 5), probe) == [
+        "shipments.order_id 5, normally has the key of the new row in orders"
+    ]
+
+
+def debit(account: int, requested: int) -> Effects:
+    effects = (change("accounts", RowChange({"balance": 5}, {"balance": 10}, str(account))),)
+    return trace_origins(effects, {str(requested): ["the request's account"]})
+
+
+@pytest.mark.parametrize("choose", [lambda n: n, lambda _: 9], ids=["new row", "fixed row"])
+def test_update_of_another_row_is_a_deviation(choose: Callable[[int], int]) -> None:
+    *samples, right, probe = (debit(choose(n), choose(n)) for n in range(2, 7))
+    assert not list_deviations(samples, right, probe)
+    (deviation,) = list_deviations(samples, debit(1, choose(5)), probe)
+    assert deviation.startswith("accounts.(row) 1, normally has the request's account")
+
+
+@pytest.mark.parametrize(("lifetime_s", "differs"), [(900, False), (1500, False), (300, True)])
+def test_lifetime_may_only_grow_as_by_a_delay(lifetime_s: int, differs: bool) -> None:
+    def reserve(seconds: int) -> Effects:
+        return (change("holds", RowChange({"end": CURRENT_TIME}, lifetimes={"end": seconds})),)
+
+    assert bool(list_deviations([reserve(900)] * 3, reserve(lifetime_s))) == differs
+
+
+def test_word_beyond_the_recorded_beginning_of_a_text_is_compared() -> None:
+    def send(number: int, verdict: str) -> Effects:
+        words = {"body": {"Dear": 1, f"t{number}": 1, verdict: 1}}
+        return (change("mails", RowChange({"body": f"Dear ... #{number}"}, words=words)),)
+
+    samples = [send(n, "approved") for n in range(3)]
+    assert not list_deviations(samples, send(4, "approved"))
+    assert list_deviations(samples, send(4, "declined")) == [
+        'mails.body "Dear ... #4", normally has the word "approved"'
+    ]
