@@ -39,6 +39,8 @@ from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variabl
 
 T = TypeVar("T")
 
+_ZERO_RUN, _ZEROS = bytes(256), re.compile(b"\0*")
+
 # Additional characters that the JSON encoders of Go, Gson, .NET and PHP escape.
 _JSON_ESCAPE_TABLES = (
     {ord(sign): f"\\u{ord(sign):04x}" for sign in "<>&"},
@@ -138,6 +140,7 @@ class SecretRedactor:
             re.compile(pattern),
             re.compile(os.fsencode(pattern)),
         )
+        self._variable_bytes = [*map(os.fsencode, longest_first)]
         self._plan, self._saved_plan = plan, saved
         self._captured, self._pseudonym_numbers = _SubstringIndex(), count(1)
         self._sent_values: set[str] = set()
@@ -305,22 +308,51 @@ class SecretRedactor:
     def _redact_file(self, path: Path) -> None:
         """Rewrite a file with its secrets replaced. In binary files they become asterisks."""
         with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
-            # The run log may hold truncated secrets, which the pattern does not match.
+            is_text = data.find(b"\0") < 0
+            extents = [(0, len(data))] if is_text else [*_find_extents(data)]
+            redact = self._redact_text_bytes if is_text else self._mask_bytes
+            # The run log may hold truncated secrets, which a search does not find.
             may_have_secrets = path.name == RUN_LOG_FILE or self._captured
-            if not may_have_secrets and not self._bytes_pattern.search(data):
+            changed = {
+                start: redacted
+                for start, end in extents
+                if self._has_variables(original := data[start:end]) or may_have_secrets
+                if (redacted := redact(original)) != original
+            }
+            if not changed:
                 return
-            original = data[:]
-        if b"\0" in original:
-            text = os.fsdecode(self._bytes_pattern.sub(lambda m: b"*" * len(m[0]), original))
-            text = self._captured.replace(text, lambda found: "*" * len(os.fsencode(found)))
-        else:
-            text = self._redact_value(os.fsdecode(original))
-        if (redacted := os.fsencode(text)) == original:
-            return
-        mode = path.stat().st_mode
-        path.unlink()  # The file may be hard-linked from outside the run directory.
-        path.write_bytes(redacted)
+            mode = path.stat().st_mode
+            path.unlink()  # The file may be hard-linked from outside the run directory.
+            with path.open("wb") as copy:
+                copy.truncate(0 if is_text else len(data))
+                for start, end in extents:
+                    copy.seek(start)
+                    copy.write(changed.get(start, data[start:end]))
         path.chmod(mode)
+
+    def _has_variables(self, data: bytes) -> bool:
+        """Search for each value separately, which is much faster than the regular expression."""
+        return any(it in data for it in self._variable_bytes)
+
+    def _redact_text_bytes(self, data: bytes) -> bytes:
+        return os.fsencode(self._redact_value(os.fsdecode(data)))
+
+    def _mask_bytes(self, data: bytes) -> bytes:
+        if self._has_variables(data):
+            data = self._bytes_pattern.sub(lambda match: b"*" * len(match[0]), data)
+        text = self._captured.replace(os.fsdecode(data), lambda it: "*" * len(os.fsencode(it)))
+        return os.fsencode(text)
+
+
+def _find_extents(data: mmap.mmap) -> Iterator[tuple[int, int]]:
+    """Yield the ranges between long runs of zeros, which make up most of a new database."""
+    start = 0
+    while (end := data.find(_ZERO_RUN, start)) >= 0:
+        yield start, end
+        zeros = _ZEROS.match(data, end)
+        assert zeros is not None
+        start = zeros.end()
+    yield start, len(data)
 
 
 def _list_directory(path: Path) -> list[Path]:

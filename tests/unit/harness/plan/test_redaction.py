@@ -167,6 +167,20 @@ nemesis:
     assert "9Xq" not in saved and all(f"${{{name}}}" in saved for name in "ABCD")
 
 
+@pytest.mark.parametrize("gap", [1, 255, 256, 257, 100_000])
+@pytest.mark.parametrize("margin", [0, 5000])
+def test_secrets_between_runs_of_zeros_are_masked_in_place(gap: int, margin: int) -> None:
+    secrets, cookie = plan_secrets("{command: [app, '${X}']}", X=TOKEN), "Zk81hQp3Lm92xTr7Vb"
+    secrets.add_captured(cookie)
+
+    def make_file(*parts: str) -> bytes:
+        return bytes(margin) + bytes(gap).join(map(str.encode, parts)) + bytes(margin)
+
+    Path("db").write_bytes(make_file(TOKEN, "row", cookie))
+    secrets.redact_files([Path("db")])
+    assert Path("db").read_bytes() == make_file("*" * len(TOKEN), "row", "*" * len(cookie))
+
+
 def test_no_file_is_changed_outside_the_run() -> None:
     secrets = plan_secrets("{command: [app, '${X}']}", X=TOKEN)
     Path("theirs").write_text(TOKEN)
