@@ -42,6 +42,7 @@ class GapCode(StrEnum):
     CASES_NOT_RUN = "cases-not-run"
     NO_FAULT_INJECTED = "no-fault-injected"
     WRITE_NOT_REACHED = "write-not-reached"
+    COMMITS_NOT_SEPARATED = "commits-not-separated"
     TRAFFIC_NOT_INTERCEPTED = "traffic-not-intercepted"
     TRAFFIC_NOT_OBSERVED = "traffic-not-observed"
     REQUESTS_NOT_DISTINGUISHED = "requests-not-distinguished"

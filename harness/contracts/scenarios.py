@@ -45,6 +45,13 @@ class RequestId(Struct, frozen=True, order=True):
     ordinal: int = 1
 
 
+class CommitSample(Struct, frozen=True):
+    """The number of commits within `duration`, for each embedded store where it is known."""
+
+    counts: dict[str, int] = {}
+    duration: Nanos = 0
+
+
 class RequestObservation(Struct, frozen=True, omit_defaults=True):
     """One execution of a request.
 
@@ -55,6 +62,7 @@ class RequestObservation(Struct, frozen=True, omit_defaults=True):
         steps: The steps in that time, in order. Their occurrences count from the request's start.
         is_safe: Whether its HTTP method is read-only, like GET.
         is_repeatable: Whether its client may send it twice.
+        commits: In a survey, the commits until its last effect.
     """
 
     request: RequestId
@@ -65,6 +73,7 @@ class RequestObservation(Struct, frozen=True, omit_defaults=True):
     steps: tuple[StepEvent, ...] = ()
     is_safe: bool = False
     is_repeatable: bool = False
+    commits: CommitSample | None = None
 
 
 class RequestProfile(Struct, frozen=True):
@@ -146,11 +155,13 @@ class StoreCoverage(Struct, frozen=True):
         observed: The services whose data is compared, including stubs.
         omitted: For data that is not compared by default, a note that says how to include it.
         failed: For data that should have been compared but cannot be read, the reason.
+        embedded: The services whose commits are no requests to a server, as with SQLite.
     """
 
     observed: tuple[str, ...] = ()
     omitted: tuple[str, ...] = ()
     failed: tuple[str, ...] = ()
+    embedded: tuple[str, ...] = ()
 
 
 class SurveyRecord(Struct, frozen=True, tag="survey"):
@@ -164,6 +175,7 @@ class SurveyRecord(Struct, frozen=True, tag="survey"):
         idle_time: The length of the longest of these periods.
         window: As in `SessionSpec`.
         failures: For each script that did not succeed, the reason.
+        idle_commits: The commits in each period without requests.
     """
 
     scripts: dict[str, Repeatability]
@@ -175,6 +187,7 @@ class SurveyRecord(Struct, frozen=True, tag="survey"):
     window: Nanos
     stores: StoreCoverage
     failures: dict[str, str] = {}
+    idle_commits: tuple[CommitSample, ...] = ()
 
 
 class ProfileRecord(Struct, frozen=True, tag="profiles"):

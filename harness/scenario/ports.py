@@ -29,6 +29,10 @@ class EffectObserver(Protocol):
         """Return the changes between any two snapshots, bounded in size and redacted."""
         ...
 
+    def count_commits(self, before: Any, after: Any) -> dict[str, int]:
+        """Return the number of commits to each embedded store for which it is known."""
+        ...
+
     async def close(self) -> None:
         """Close all connections."""
         ...

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Sequence
 from http import HTTPStatus
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.effects import ChangeKind, Effects, TableChange, TableKey
 from weaklink.harness.contracts.scenarios import (
+    CommitSample,
     Repeatability,
     RequestId,
     RequestObservation,
@@ -60,6 +62,7 @@ class Survey:
         self._warm_ups: dict[str, _Execution] = {}
         self._samples: dict[str, list[_Execution]] = {}
         self._failures: dict[str, str] = {}
+        self._idle_commits: list[CommitSample] = []
 
     async def run(self) -> SurveyRecord:
         """Return the observations, or raise StoreUnavailableError."""
@@ -100,12 +103,17 @@ class Survey:
             self._window,
             self._watcher.observer.coverage,
             self._failures,
+            (*self._idle_commits,),
         )
+
+    def _count_commits(self, before: Any, started: Nanos) -> CommitSample:
+        counts = self._watcher.observer.count_commits(before, self._watcher.latest)
+        return CommitSample(counts, self._watcher.now() - started)
 
     async def _watch_idle(self, duration: Nanos) -> tuple[Effects, tuple[StepEvent, ...]]:
         """Return the changes in a period, and the first occurrence of each step."""
         watch = await self._watcher.start_watch()
-        watch.trace = RequestTrace(())
+        watch.trace, before = RequestTrace(()), self._watcher.latest
         seen: dict[TableKey, TableChange] = {}
 
         def rule(effects: Effects) -> tuple[Hashable, Nanos]:
@@ -115,6 +123,7 @@ class Survey:
 
         async with self._watcher.polling_properties():  # A query may have side effects.
             await watch.wait(rule, duration)
+        self._idle_commits.append(self._count_commits(before, watch.started))
         firsts: dict[StepKey, StepEvent] = {}
         for event in watch.trace.events:
             firsts.setdefault(get_step_key(event), event)
@@ -259,7 +268,9 @@ class Survey:
         self, name: RequestId, request: HeldRequest, model: RequestObservation | None
     ) -> RequestObservation:
         """Watch a request for a whole window, or until it has done what its `model` did."""
+        started = self._watcher.now()
         watch = await self._watcher.start_watch()
+        before, commits = self._watcher.latest, dict[Hashable, CommitSample]()
         reply = await await_reply(request.send())
 
         def rule(effects: Effects) -> tuple[Hashable, Nanos]:
@@ -272,10 +283,11 @@ class Survey:
                 is_declined = reply.status >= HTTPStatus.TEMPORARY_REDIRECT
                 is_done = (request.is_safe or is_declined) and not (rows or writes)
             state = repr([it for it in effects if it.key in rows]), frozenset(writes)
+            commits.setdefault(state, self._count_commits(before, started))
             return state, QUIET_TIME if is_done else self._window
 
         await watch.wait(rule, _WINDOW_GROWTH * self._window, model.latency if model else 0)
-        return watch.summarize(name, request, reply)
+        return replace(watch.summarize(name, request, reply), commits=commits.popitem()[1])
 
     def _list_writes(self, events: Iterable[StepEvent]) -> set[StepKey]:
         writes = (it for it in events if it.kind is StepKind.WRITE and it.step.sender != CLIENTS)

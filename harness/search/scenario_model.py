@@ -34,6 +34,7 @@ from weaklink.harness.contracts.scenarios import (
 from weaklink.harness.contracts.steps import CLIENTS, StepEvent, StepKind
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.scenario.traces import get_step_key
+from weaklink.harness.search.commit_gaps import find_commit_gaps
 from weaklink.harness.store.run_result import RunResult
 
 _NO_SURVEY = SurveyRecord({}, (), (), (), (), 0, 0, StoreCoverage())
@@ -156,16 +157,22 @@ class ScenarioModel:
             selected: Parts of the labels of the requests in question. If empty, all are.
             has_checks: Whether written checks apply, so that no verdict needs the effects.
         """
+        names = [
+            name
+            for name in self.targets
+            if not selected or any(it.lower() in name.label.lower() for it in selected)
+        ]
+        commits = (gap for it in names for gap in find_commit_gaps(self.samples[it], self._survey))
+        store_gaps = [*find_store_gaps(self._survey.stores), *dict.fromkeys(commits)]
         if has_checks:
-            return [*find_store_gaps(self._survey.stores), *self._find_survey_gaps()]
+            return [*store_gaps, *self._find_survey_gaps()]
         remedy = "Make it work alone, with the same requests each time, or add properties."
         gaps = [Gap(GapCode.REQUEST_NOT_SWEPT, it, remedy) for it in self._describe_unswept()]
-        for name in self.targets:
-            if not selected or any(it.lower() in name.label.lower() for it in selected):
-                gaps += self._find_target_gaps(name)
+        for name in names:
+            gaps += self._find_target_gaps(name)
         if self.targets and all(map(self.is_read, self.targets)):
             gaps.append(_make_unobserved_gap("the scenario"))
-        return [*find_store_gaps(self._survey.stores), *dict.fromkeys(gaps)]
+        return [*store_gaps, *dict.fromkeys(gaps)]
 
     def _find_survey_gaps(self) -> Iterator[Gap]:
         """Yield a gap for a survey that failed or crashed. Cases under load do not excuse that."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
 
 from msgspec import Struct
@@ -20,7 +20,7 @@ from weaklink.harness.scenario.stores.changes import TableComparer, merge_change
 from weaklink.harness.scenario.stores.discovery import StoreInventory, find_stores
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
 from weaklink.harness.scenario.stores.redis import RedisReader
-from weaklink.harness.scenario.stores.sqlite import SqliteReader
+from weaklink.harness.scenario.stores.sqlite import CommitCounter, SqliteReader
 from weaklink.harness.scenario.stores.stubs import StubReader
 from weaklink.harness.scenario.stores.tables import (
     EMPTY_TABLE,
@@ -48,6 +48,7 @@ class StoreSnapshot(Struct, frozen=True):
 
     time: float
     stores: dict[str, StoreTables]
+    counters: dict[str, Mapping[str, CommitCounter]] = {}  # As in `SqliteReader`.
 
 
 class StoreObserver:
@@ -73,7 +74,10 @@ class StoreObserver:
         failed = [*self._inventory.failed, *self._refusals.values()]
         for name, reader in readers.items():
             failed += (f"a part of {name} cannot be read: {it}" for it in sorted(reader.problems))
-        return StoreCoverage((*observed,), (*self._list_omissions(),), (*map(redact, failed),))
+        embedded = (name for name, it in readers.items() if isinstance(it, SqliteReader))
+        return StoreCoverage(
+            (*observed,), (*self._list_omissions(),), (*map(redact, failed),), (*embedded,)
+        )
 
     def _list_omissions(self) -> Iterator[str]:
         yield from self._inventory.omitted
@@ -91,7 +95,9 @@ class StoreObserver:
             for name, reader in self._inventory.readers.items():
                 if name not in self._refusals:
                     await self._read_store(name, reader)
-            return StoreSnapshot(time.time(), dict(self._latest))
+            readers = self._inventory.readers.items()
+            counters = {name: it.counters for name, it in readers if isinstance(it, SqliteReader)}
+            return StoreSnapshot(time.time(), dict(self._latest), counters)
 
     async def _read_store(self, name: str, reader: StoreReader) -> None:
         start, timeout_s = time.monotonic(), self._timeouts_s.get(name, FIRST_READ_TIMEOUT_S)
@@ -121,6 +127,17 @@ class StoreObserver:
             if tables is not before.stores[store]
             for change in self._compare_store(store, before.stores[store], tables, formatter)
         )
+
+    def count_commits(self, before: StoreSnapshot, after: StoreSnapshot) -> dict[str, int]:
+        totals = {}
+        for store, counters in after.counters.items():
+            counts = [
+                it.count_since(before.counters[store].get(path, CommitCounter()))
+                for path, it in counters.items()
+            ]
+            if None not in counts:
+                totals[store] = sum(filter(None, counts))
+        return totals
 
     def _compare_store(
         self, store: str, before: StoreTables, after: StoreTables, formatter: ValueFormatter

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import sqlite3
+import struct
 import tempfile
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
-from typing import Protocol
+from pathlib import Path
+from typing import NamedTuple, Protocol
 
 from weaklink.harness.drivers.live.hosts.child_env import child_environment
 from weaklink.harness.drivers.live.sqlite_files import SqliteFinder, copy_database
@@ -28,6 +30,41 @@ _LIST_TABLES = """
 select name from sqlite_master where type = 'table' and name not glob 'sqlite_*' order by 1
 """
 _LIST_UNIQUE_INDEXES = 'select name from pragma_index_list(?) where "unique" and not partial'
+# See https://www.sqlite.org/fileformat.html.
+_FILE_HEADER = struct.Struct(">18xB5xI")  # The write version and the change counter.
+_WAL_HEADER = struct.Struct(">8xI4x8s8x")  # The page size and the salt.
+_FRAME_HEADER = struct.Struct(">4xI8s8x")  # A size that only commits have, and the salt.
+_WAL_VERSION = 2
+
+
+class CommitCounter(NamedTuple):
+    """The number of commits to a file. It starts again with each `salt`, which identifies a WAL."""
+
+    version: str = ""
+    salt: bytes = b""
+    commits: int = 0
+
+    def count_since(self, earlier: CommitCounter) -> int | None:
+        """Return None if the WAL was replaced, or an exclusive lock has stopped the counter."""
+        if self.version == earlier.version:
+            return 0
+        is_continued = self.salt == earlier.salt and self.commits > earlier.commits
+        return self.commits - earlier.commits if is_continued else None
+
+
+def _read_commit_counter(path: str, version: str) -> CommitCounter:
+    with open(path, "rb") as file:
+        mode, changes = _FILE_HEADER.unpack(file.read(_FILE_HEADER.size).ljust(_FILE_HEADER.size))
+    if mode != _WAL_VERSION:
+        return CommitCounter(version, b"", changes)
+    wal = Path(f"{path}-wal").read_bytes()
+    if len(wal) < _WAL_HEADER.size:
+        return CommitCounter(version)
+    page_size, salt = _WAL_HEADER.unpack_from(wal)
+    frame_size = _FRAME_HEADER.size + page_size
+    offsets = range(_WAL_HEADER.size, len(wal) - frame_size + 1, frame_size)
+    frames = (_FRAME_HEADER.unpack_from(wal, it) for it in offsets)
+    return CommitCounter(version, salt, sum(size > 0 and it == salt for size, it in frames))
 
 
 class SqliteSource(Protocol):
@@ -62,11 +99,16 @@ class LocalSqliteSource:
 
 
 class SqliteReader:
-    """The `StoreReader` of all SQLite files of a service. A row is encoded as a tuple."""
+    """The `StoreReader` of all SQLite files of a service. A row is encoded as a tuple.
+
+    Attributes:
+        counters: The commits to each file, as of the last read.
+    """
 
     def __init__(self, source: SqliteSource, is_ignored: TableFilter) -> None:
         self.problems: set[str] = set()
         self._source, self._is_ignored = source, is_ignored
+        self.counters: Mapping[str, CommitCounter] = {}
         self._versions: Mapping[str, str] = {}
         self._tables: StoreTables = {}
 
@@ -76,10 +118,12 @@ class SqliteReader:
             changed = [path for path in versions if versions[path] != self._versions.get(path)]
             kept = versions.keys() - changed
             tables = {table: it for table, it in self._tables.items() if table.source in kept}
+            counters = {path: self.counters[path] for path in kept}
             for path in changed:
                 async with self._source.copy(path) as copy:
+                    counters[path] = _read_commit_counter(copy, versions[path])
                     tables |= self._read_file(path, copy)
-            self._tables, self._versions = tables, versions
+            self._tables, self._versions, self.counters = tables, versions, counters
         return self._tables
 
     def _read_file(self, path: str, copy: str) -> StoreTables:

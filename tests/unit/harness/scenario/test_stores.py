@@ -151,3 +151,30 @@ def test_applied_calls_are_counted_and_only_some_are_recorded() -> None:
     (change,) = observer.compare(before, asyncio.run(observer.take_snapshot()))
     assert (change.key.table, change.key.kind, change.count) == ("POST /c", "call", 300)
     assert change.rows == (RowChange({"a": 1}),) * 200
+
+
+@pytest.mark.parametrize(
+    ("pragmas", "is_closed", "is_known"),
+    [
+        ("pragma journal_mode = delete", True, True),
+        ("pragma journal_mode = wal", False, True),
+        ("pragma locking_mode = exclusive; pragma journal_mode = wal", False, True),
+        ("pragma journal_mode = wal", True, False),
+        ("pragma locking_mode = exclusive", False, False),
+    ],
+)
+@pytest.mark.parametrize(("template", "count"), [("{0}; {0}", 2), ("begin; {0}; {0}; commit", 1)])
+def test_sqlite_commits_are_counted_exactly_or_not_at_all(
+    pragmas: str, is_closed: bool, is_known: bool, template: str, count: int, tmp_path: Path
+) -> None:
+    reader = SqliteReader(LocalSqliteSource([str(tmp_path)], [], True), lambda _: False)
+    observer = StoreObserver(StoreInventory({"app": reader}), IgnoreRules([]))
+    with closing(sqlite3.connect(tmp_path / "state", isolation_level=None)) as db:
+        db.executescript(f"{pragmas}; create table t (n)")
+        before = asyncio.run(observer.take_snapshot())
+        db.executescript(template.format("insert into t values (zeroblob(9000))"))
+        if is_closed:
+            db.close()
+        after = asyncio.run(observer.take_snapshot())
+    assert observer.count_commits(before, after) == ({"app": count} if is_known else {})
+    assert observer.count_commits(after, after) == {"app": 0}

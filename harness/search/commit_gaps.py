@@ -1,0 +1,70 @@
+"""Find requests whose commits to an embedded database have no step between them."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+
+from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.scenarios import CommitSample, RequestObservation, SurveyRecord
+from weaklink.harness.contracts.steps import CLIENTS, StepKind
+
+# If fewer background commits are expected during a request, some execution will have none.
+_RARE_COMMITS = 0.1
+_REMEDY = (
+    "Use one transaction. If the program is in Python, `--driver sim` makes each sync a step, "
+    "and `pragma synchronous = full` makes each commit a sync."
+)
+
+
+def find_commit_gaps(samples: Sequence[RequestObservation], survey: SurveyRecord) -> Iterator[Gap]:
+    """Yield a gap for each store to which a request may commit more often than steps separate."""
+    label, steps = samples[0].request.label, max(map(_count_steps, samples))
+    for store in survey.stores.embedded:
+        count = _count_own_commits(store, samples, survey.idle_commits)
+        if count is None and not steps and _always_changes(store, samples, survey):
+            yield Gap(
+                GapCode.COMMITS_NOT_SEPARATED,
+                f"{label} may commit several times to SQLite in {store}, with no crash in between: "
+                "a closed WAL or an exclusive lock hides the number",
+                "Keep a connection open, with the normal `locking_mode`. If the program is in "
+                "Python, `--driver sim` makes each sync a step.",
+            )
+        elif count is not None and count > steps + 1:
+            yield Gap(
+                GapCode.COMMITS_NOT_SEPARATED,
+                f"{label} commits {count} times to SQLite in {store}, with too few steps to try a "
+                "crash between the commits",
+                _REMEDY,
+            )
+
+
+def _count_steps(observed: RequestObservation) -> int:
+    return sum(
+        it.step.sender != CLIENTS and not it.is_reply and it.kind is not StepKind.SETUP
+        for it in observed.steps
+    )
+
+
+def _count_own_commits(
+    store: str, samples: Sequence[RequestObservation], idle: Sequence[CommitSample]
+) -> int | None:
+    """Return the fewest commits of any execution, less those that the idle system explains."""
+    rates = [it.counts[store] / it.duration for it in idle if store in it.counts and it.duration]
+    rate = rates[-1] if rates else 0  # The first period may include the start-up.
+    counts = (
+        it.commits.counts[store] - math.ceil(rate * it.commits.duration - _RARE_COMMITS)
+        for it in samples
+        if it.commits and store in it.commits.counts
+    )
+    return min(counts, default=None)
+
+
+def _always_changes(
+    store: str, samples: Sequence[RequestObservation], survey: SurveyRecord
+) -> bool:
+    busy = {it.key for effects in survey.background for it in effects}
+    return all(
+        any(it.key.store == store and it.key not in busy for it in sample.effects)
+        for sample in samples
+    )

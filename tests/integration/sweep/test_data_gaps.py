@@ -1,0 +1,53 @@
+"""A sweep does not pass if it could not compare the data, or crash between two commits."""
+
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+import weaklink
+from weaklink.harness.contracts.gaps import GapCode
+
+pytestmark = pytest.mark.usefixtures("skip_plots")
+
+APP = [sys.executable, str(Path(__file__).with_name("sqlite_app.py")), "{client}", "{data}"]
+INSERT = "insert into t values (1);"
+
+
+@pytest.fixture(autouse=True)
+def _in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def list_gaps(script: str, setup: str = "select 1", **keys: Any) -> list[GapCode]:
+    plan = {
+        "system": {"services": {"app": {"command": [*APP, setup, script]}}},
+        "workload": {"operations": {"write": {"post": "/"}}},
+        "driver": "sim",
+        "time_limit": "1s",
+        "settle": "1s",
+        "accept_gaps": ["cases-not-run", "traffic-not-observed"],
+    }
+    Path("plan.yaml").write_text(yaml.safe_dump(plan | keys))
+    result = weaklink.sweep("plan.yaml", max_time="0s", jobs=1)
+    assert result.requests, result.summary
+    return [gap.code for gap in result.gaps if not gap.is_accepted]
+
+
+@pytest.mark.parametrize(
+    ("script", "setup", "has_gap"),
+    [
+        (INSERT * 2, "pragma synchronous = full", False),
+        (INSERT * 2, "pragma journal_mode = wal; pragma synchronous = normal", True),
+        (f"begin; {INSERT * 2} commit", "pragma synchronous = off", False),
+    ],
+)
+def test_simulated_commits_need_syncs_between_them(script: str, setup: str, has_gap: bool) -> None:
+    assert list_gaps(script, setup) == [GapCode.COMMITS_NOT_SEPARATED] * has_gap
+
+
+@pytest.mark.real
+def test_live_commits_have_no_step_between_them() -> None:
+    assert list_gaps(INSERT * 2, driver="live") == [GapCode.COMMITS_NOT_SEPARATED]
