@@ -38,6 +38,13 @@ def find_store_gaps(stores: StoreCoverage) -> Iterator[Gap]:
     for reason in stores.failed:
         remedy = "Make the store readable, or add it to the plan's `observe: {ignore: [...]}`."
         yield Gap(GapCode.STORE_NOT_OBSERVED, reason, remedy)
+    for table in stores.oversized:
+        yield Gap(
+            GapCode.STORE_NOT_OBSERVED,
+            f"{table} is so large that its rows were only counted, so a wrong update would pass",
+            "Use less seed data. If the scenario does not write it, add "
+            f"`observe: {{ignore: [{table}]}}`.",
+        )
 
 
 class EffectChecker:

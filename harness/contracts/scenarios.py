@@ -156,12 +156,14 @@ class StoreCoverage(Struct, frozen=True):
         omitted: For data that is not compared by default, a note that says how to include it.
         failed: For data that should have been compared but cannot be read, the reason.
         embedded: The services whose commits are no requests to a server, as with SQLite.
+        oversized: Each "service.table" of which only the number of rows is compared.
     """
 
     observed: tuple[str, ...] = ()
     omitted: tuple[str, ...] = ()
     failed: tuple[str, ...] = ()
     embedded: tuple[str, ...] = ()
+    oversized: tuple[str, ...] = ()
 
 
 class SurveyRecord(Struct, frozen=True, tag="survey"):

@@ -20,7 +20,7 @@ from weaklink.checker.effects.reference import (
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.contracts.effects import Effects, TableKey
+from weaklink.harness.contracts.effects import ChangeKind, Effects, TableChange, TableKey
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.scenarios import (
     Repeatability,
@@ -33,6 +33,7 @@ from weaklink.harness.contracts.scenarios import (
 )
 from weaklink.harness.contracts.steps import CLIENTS, StepEvent, StepKind
 from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.scenario.stores.changes import MAX_RECORDED_COLUMNS
 from weaklink.harness.scenario.traces import get_step_key
 from weaklink.harness.search.commit_gaps import find_commit_gaps
 from weaklink.harness.store.run_result import RunResult
@@ -204,6 +205,14 @@ class ScenarioModel:
             )
         elif not (compared or self.is_read(name) or self._has_observed_twin(name)):
             yield _make_unobserved_gap(name.label)
+        changes = (it for sample in seen for it in sample.effects if it.key in compared)
+        if cut := sorted({it.key.table for it in changes if _omits_values(it)}):
+            yield Gap(
+                GapCode.EFFECTS_MASKED,
+                f"{name.label} writes too many rows or columns of "
+                f"{join_truncated(cut, _MAX_LISTED)} for all values to be compared",
+                "Have the scenario write less, add columns to `observe.ignore`, or add a property.",
+            )
         amounts = find_varying_amounts(self.profiles[name].reference, [it.effects for it in seen])
         if amounts:
             yield Gap(
@@ -274,6 +283,11 @@ class ScenarioModel:
                 "learned: the plan's `settle` extends this, and the watch for late duplicates"
             )
         return notes
+
+
+def _omits_values(change: TableChange) -> bool:
+    is_wide = any(len(row.values) >= MAX_RECORDED_COLUMNS for row in change.rows)
+    return change.key.kind is not ChangeKind.DELETE and (is_wide or len(change.rows) < change.count)
 
 
 def _list_surveys(run: RunResult) -> list[SurveyRecord]:

@@ -61,6 +61,7 @@ class StoreObserver:
         self._latest: dict[str, StoreTables] = {}
         self._timeouts_s: dict[str, float] = {}
         self._refusals: dict[str, str] = {}
+        self._oversized: set[str] = set()
 
     @property
     def coverage(self) -> StoreCoverage:
@@ -76,14 +77,15 @@ class StoreObserver:
             failed += (f"a part of {name} cannot be read: {it}" for it in sorted(reader.problems))
         embedded = (name for name, it in readers.items() if isinstance(it, SqliteReader))
         return StoreCoverage(
-            (*observed,), (*self._list_omissions(),), (*map(redact, failed),), (*embedded,)
+            (*observed,),
+            (*self._list_omissions(),),
+            (*map(redact, failed),),
+            (*embedded,),
+            (*sorted(self._oversized),),
         )
 
     def _list_omissions(self) -> Iterator[str]:
         yield from self._inventory.omitted
-        for store, tables in self._latest.items():
-            for name in sorted({table.name for table, it in tables.items() if it.rows is None}):
-                yield f"{store}.{name} is so large that only its number of rows is compared"
         servers = [it for it in self._inventory.readers.values() if isinstance(it, RedisReader)]
         for pattern in self._inventory.redis_patterns:
             if all(pattern in it.unmatched for it in servers):
@@ -107,6 +109,8 @@ class StoreObserver:
                     self._latest[name] = await _read_or_close(reader)
                 except Exception:  # The connection may date from before a restart.
                     self._latest[name] = await _read_or_close(reader)
+            tables = self._latest[name].items()
+            self._oversized |= {f"{name}.{table.name}" for table, it in tables if it.rows is None}
             # After a restart, every table is fetched again.
             self._timeouts_s.setdefault(name, READ_TIMEOUT_S + 2 * (time.monotonic() - start))
         except TimeoutError:

@@ -51,3 +51,19 @@ def test_simulated_commits_need_syncs_between_them(script: str, setup: str, has_
 @pytest.mark.real
 def test_live_commits_have_no_step_between_them() -> None:
     assert list_gaps(INSERT * 2, driver="live") == [GapCode.COMMITS_NOT_SEPARATED]
+
+
+def make_table(rows: int) -> str:
+    numbers = f"with recursive s(n) as (select 1 union select n + 1 from s limit {rows})"
+    return f"create table if not exists u as {numbers} select n as id, 0 as n from s"
+
+
+def test_table_that_is_only_counted_is_a_gap_unless_it_is_ignored() -> None:
+    assert list_gaps(INSERT, make_table(50_001)) == [GapCode.STORE_NOT_OBSERVED]
+    assert list_gaps(INSERT, make_table(50_001), observe={"ignore": ["app.u"]}) == []
+
+
+def test_values_beyond_the_recorded_rows_and_columns_are_a_gap() -> None:
+    assert list_gaps("update u set n = n + 1", make_table(201)) == [GapCode.EFFECTS_MASKED]
+    wide = f"create table if not exists u ({', '.join(f'c{it}' for it in range(101))})"
+    assert list_gaps("insert into u (c100) values (1)", wide) == [GapCode.EFFECTS_MASKED]

@@ -108,7 +108,7 @@ def test_sql_server(is_postgres: bool, tmp_path: Path) -> None:
         assert change(fill) == {"insert s.b": MAX_TABLE_ROWS}
         assert change("delete from s.b where n = 9") == {"delete s.b": 1}
         assert change("insert into s.b values (9)") == {"insert s.b": 1}
-        assert "db.s.b is so large" in watcher.observer.coverage.omitted[0]
+        assert watcher.observer.coverage.oversized == ("db.s.b",)
 
         change("create database other")
         with closing(
