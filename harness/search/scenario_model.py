@@ -156,7 +156,7 @@ class ScenarioModel:
 
         Args:
             selected: Parts of the labels of the requests in question. If empty, all are.
-            has_checks: Whether written checks apply, so that no verdict needs the effects.
+            has_checks: Whether written checks examine data, so that no verdict needs the effects.
         """
         names = [
             name

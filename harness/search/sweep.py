@@ -11,6 +11,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker import REGISTRY
+from weaklink.checker.run.operation_assertions import OperationAssertionChecker
 from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import (
@@ -77,7 +79,7 @@ from weaklink.harness.search.sweep_result import (
 )
 from weaklink.harness.search.sweep_selection import CaseSelection
 from weaklink.harness.store.run_directory import write_json
-from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.store.run_result import EVIDENCE_CHECK, RunResult
 
 LIVE_JOBS = 4  # A live case mostly waits.
 MAX_SESSION_TIME = 600 * SECOND  # A live cluster starts no case after this.
@@ -158,6 +160,16 @@ def _can_run_side_by_side(plan: Plan) -> bool:
     return plan.system.name == COMPOSE or not loopback_nat_unavailable_reason()
 
 
+def _examines_data(plan: Plan, recording: RunResult) -> bool:
+    """Return whether an operation's assertion or a history checker examined a run's results."""
+    assertions = recording.results.get(OperationAssertionChecker.name)
+    return bool(
+        (assertions and assertions.data.get("checks"))
+        or EVIDENCE_CHECK not in recording.results  # The workload has its own checkers.
+        or any(not REGISTRY.get(it, "").startswith("weaklink.checker.run.") for it in plan.checkers)
+    )
+
+
 class _SweepSource(CaseSource[SweepResult]):
     name = "sweep"
     retention = Retention.FAILURES_AND_LIVE_LOGS
@@ -212,7 +224,7 @@ class _SweepSource(CaseSource[SweepResult]):
         self._earlier_plans = {*self._directory.glob("*.yaml")}
         self._recorded: RunResult | None = None
         self._cases: dict[str, SweepCase] = {}
-        self._has_other_shards = self._has_load_checks = False
+        self._has_other_shards = self._has_load_checks = self._has_data_checks = False
         self._deselected, self._unmatched = set[SweepCase](), list[str]()
         self._idle = ObservedActivity()
         self._junit_path = options.junit_path
@@ -401,6 +413,7 @@ class _SweepSource(CaseSource[SweepResult]):
             it.has_code(FindingCode.NOTHING_CHECKED) for it in result.results.values()
         )
         self._has_load_checks = not (is_unchecked and plan.has_scenario)
+        self._has_data_checks = _examines_data(plan, result)
         if not self._has_load_checks and result.exit_code == EXIT_UNKNOWN:
             self._recorded = replace(
                 result, exit_code=EXIT_OK, results={}, summary="", signature=""
@@ -477,7 +490,7 @@ class _SweepSource(CaseSource[SweepResult]):
             has_containers=self._recording.system.name == COMPOSE,
             scenario_gaps=self._model.find_gaps(
                 self._options.selection.requests,
-                has_checks=self._has_load_checks or self._has_properties,
+                has_checks=self._has_data_checks or self._has_properties,
             ),
         )
 

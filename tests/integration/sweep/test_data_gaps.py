@@ -67,3 +67,9 @@ def test_values_beyond_the_recorded_rows_and_columns_are_a_gap() -> None:
     assert list_gaps("update u set n = n + 1", make_table(201)) == [GapCode.EFFECTS_MASKED]
     wide = f"create table if not exists u ({', '.join(f'c{it}' for it in range(101))})"
     assert list_gaps("insert into u (c100) values (1)", wide) == [GapCode.EFFECTS_MASKED]
+
+
+def test_only_a_check_of_data_excuses_a_write_without_effects() -> None:
+    assert list_gaps("select 1", checkers=["availability"])[0] is GapCode.NO_OBSERVED_EFFECTS
+    operations = {"write": {"post": "/", "expect": "ok"}}
+    assert list_gaps("select 1", workload={"operations": operations}) == []

@@ -47,6 +47,7 @@ def write_plan(transport: str, target: str = "{ledger}", **api: Any) -> None:
         "system": {"services": services},
         "workload": {"operations": {"book": {"post": "/{id=unique}", "service": "api"}}},
         "checkers": ["availability"],
+        "accept_gaps": ["no-observed-effects"],
         "driver": "sim",
         "concurrency": 1,
         "time_limit": "2s",
@@ -56,7 +57,7 @@ def write_plan(transport: str, target: str = "{ledger}", **api: Any) -> None:
 
 
 def list_gaps_of_recording(*overrides: str, depth: int = 1) -> list[GapCode]:
-    accept = "accept_gaps=[cases-not-run, no-fault-injected]"
+    accept = "accept_gaps=[cases-not-run, no-fault-injected, no-observed-effects]"
     result = weaklink.sweep("plan.yaml", accept, *overrides, depth=depth, max_time="0s", jobs=1)
     codes = [gap.code for gap in result.gaps if not gap.is_accepted]
     assert result.exit_code == (EXIT_UNKNOWN if codes else EXIT_OK), result.summary
