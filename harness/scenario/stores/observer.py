@@ -146,8 +146,9 @@ class StoreObserver:
     def _compare_store(
         self, store: str, before: StoreTables, after: StoreTables, formatter: ValueFormatter
     ) -> Iterator[TableChange]:
-        is_stub = isinstance(self._inventory.readers[store], StubReader)
-        kind = ChangeKind.CALL if is_stub else ChangeKind.INSERT
+        kind = ChangeKind.INSERT
+        if isinstance(reader := self._inventory.readers[store], StubReader):
+            kind, after = ChangeKind.CALL, reader.drop_repeats(before, after)
         for table in {**before, **after}:
             old, new = before.get(table, EMPTY_TABLE), after.get(table, EMPTY_TABLE)
             if old is not new:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
 
 from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.scenario.stores.tables import (
@@ -15,6 +18,7 @@ from weaklink.harness.scenario.stores.tables import (
 )
 
 _SAFE = ("GET", "HEAD", "OPTIONS")  # RFC 9110, section 9.2.1.
+_IDEMPOTENT = ("PUT", "DELETE")  # Section 9.2.2.
 
 
 class StubReader:
@@ -36,6 +40,30 @@ class StubReader:
                     self._tables = {**self._tables, table: contents}
         self._position = len(self._calls)
         return self._tables
+
+    def drop_repeats(self, before: StoreTables, after: StoreTables) -> StoreTables:
+        """Return `after` without the idempotent calls that repeat another one since `before`."""
+        start = max((max(it.rows or [-1]) for it in before.values()), default=-1) + 1
+        by_path = defaultdict[str, list[int]](list)
+        for index in sorted(it for table in after.values() for it in table.rows or ()):
+            if index >= start and self._calls[index].method in _IDEMPOTENT:
+                by_path[self._calls[index].path].append(index)
+        repeats = {it for indexes in by_path.values() for it in self._find_repeats(indexes)}
+        tables = dict(after)
+        for table, contents in after.items():
+            if not repeats.isdisjoint(contents.rows or ()):
+                rows = {it: 1 for it in contents.rows or () if it not in repeats}
+                tables[table] = replace(contents, count=len(rows), rows=rows)
+        return tables
+
+    def _find_repeats(self, indexes: Sequence[int]) -> set[int]:
+        """Return the repeated calls to one path, except a last one that undoes a newer call."""
+        firsts: dict[str, int] = {}
+        for index in indexes:
+            call = self._calls[index]
+            first = firsts.setdefault(repr((call.method, call.query, call.text)), index)
+        repeats = {*indexes} - {*firsts.values()}
+        return repeats if first == max(firsts.values()) else repeats - {indexes[-1]}
 
     def _decode(self, index: int) -> RowFields:
         call = self._calls[index]

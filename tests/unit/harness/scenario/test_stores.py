@@ -178,3 +178,28 @@ def test_sqlite_commits_are_counted_exactly_or_not_at_all(
         after = asyncio.run(observer.take_snapshot())
     assert observer.count_commits(before, after) == ({"app": count} if is_known else {})
     assert observer.count_commits(after, after) == {"app": 0}
+
+
+@pytest.mark.parametrize(
+    ("requests", "count"),
+    [
+        ("PUT /1 a, PUT /1 a", 1),
+        ("DELETE /1 a, DELETE /1 a", 1),
+        ("POST /1 a, POST /1 a", 2),
+        ("PUT /1 a, PUT /2 a, PUT /1 a", 2),
+        ("PUT /1 a, PUT /1 b, PUT /1 a, PUT /1 b", 2),
+        ("PUT /1 a, DELETE /1 a, PUT /1 a", 3),
+    ],
+)
+def test_identical_idempotent_calls_count_once_in_each_request(requests: str, count: int) -> None:
+    calls: list[StubCall] = []
+    inventory = StoreInventory({"s3": StubReader("s3", calls, lambda _: False)})
+    observer = StoreObserver(inventory, IgnoreRules([]))
+    for _ in range(2):
+        before = asyncio.run(observer.take_snapshot())
+        calls += [
+            StubCall(service="s3", method=method, path=path, route=f"{method} /*", text=text)
+            for method, path, text in map(str.split, requests.split(","))
+        ]
+        effects = observer.compare(before, asyncio.run(observer.take_snapshot()))
+        assert sum(it.count for it in effects) == count
