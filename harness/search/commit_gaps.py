@@ -26,9 +26,9 @@ def find_commit_gaps(samples: Sequence[RequestObservation], survey: SurveyRecord
             yield Gap(
                 GapCode.COMMITS_NOT_SEPARATED,
                 f"{label} may commit several times to SQLite in {store}, with no crash in between: "
-                "a closed WAL or an exclusive lock hides the number",
-                "Keep a connection open, with the normal `locking_mode`. If the program is in "
-                "Python, `--driver sim` makes each sync a step.",
+                "the number is unknown, as when its WAL is deleted after each request",
+                "Have the program keep a connection open. If it is in Python, `--driver sim` makes "
+                "each sync a step.",
             )
         elif count is not None and count > steps + 1:
             yield Gap(

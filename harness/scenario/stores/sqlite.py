@@ -45,7 +45,7 @@ class CommitCounter(NamedTuple):
     commits: int = 0
 
     def count_since(self, earlier: CommitCounter) -> int | None:
-        """Return None if the WAL was replaced, or an exclusive lock has stopped the counter."""
+        """Return None if the WAL was replaced, or the file changed without a counted commit."""
         if self.version == earlier.version:
             return 0
         is_continued = self.salt == earlier.salt and self.commits > earlier.commits

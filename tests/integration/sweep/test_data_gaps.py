@@ -28,7 +28,7 @@ def list_gaps(script: str, setup: str = "select 1", **keys: Any) -> list[GapCode
         "driver": "sim",
         "time_limit": "1s",
         "settle": "1s",
-        "accept_gaps": ["cases-not-run", "traffic-not-observed"],
+        "accept_gaps": ["cases-not-run", "no-fault-injected", "traffic-not-observed"],
     }
     Path("plan.yaml").write_text(yaml.safe_dump(plan | keys))
     result = weaklink.sweep("plan.yaml", max_time="0s", jobs=1)

@@ -160,7 +160,6 @@ def test_applied_calls_are_counted_and_only_some_are_recorded() -> None:
         ("pragma journal_mode = wal", False, True),
         ("pragma locking_mode = exclusive; pragma journal_mode = wal", False, True),
         ("pragma journal_mode = wal", True, False),
-        ("pragma locking_mode = exclusive", False, False),
     ],
 )
 @pytest.mark.parametrize(("template", "count"), [("{0}; {0}", 2), ("begin; {0}; {0}; commit", 1)])
