@@ -141,7 +141,7 @@ UNDECLARED_PORT_PROJECT = {
         system: {compose: compose.yaml}
         workload: {operations: {book: {post: "/{id=unique}", service: api}}}
         checkers: [availability]
-        accept_gaps: [cases-not-run, no-fault-injected]
+        accept_gaps: [cases-not-run, no-fault-injected, no-observed-effects]
     """,
 }
 
