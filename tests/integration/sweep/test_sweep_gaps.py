@@ -175,18 +175,18 @@ def test_cases_that_did_not_run_are_shown_everywhere_until_the_sweep_is_resumed(
 
     assert main(command) == EXIT_OK
     state = json.loads(state_file.read_text())
-    count = len(state["results"])
+    count = len(state["results"]) + 1  # The accepted gap is a skipped test.
     state["results"].popitem()
     state_file.write_text(json.dumps(state))
 
     assert main([*command, "--max-time=1ms"]) == EXIT_UNKNOWN
     assert find_gap_in_outputs() == {True}
-    assert count_junit_elements() == {"tests": count + 2, "errors": 1, "skipped": 1}
+    assert count_junit_elements() == {"tests": count + 2, "errors": 1, "skipped": 2}
 
     assert main([*command, "--max-time=1ms", "--accept-gap=cases-not-run"]) == EXIT_OK
     assert find_gap_in_outputs() == {True}
-    assert count_junit_elements() == {"tests": count + 2, "errors": 0, "skipped": 2}
+    assert count_junit_elements() == {"tests": count + 2, "errors": 0, "skipped": 3}
 
     assert main(command) == EXIT_OK
     assert find_gap_in_outputs() == {False}
-    assert count_junit_elements() == {"tests": count + 1, "errors": 0, "skipped": 0}
+    assert count_junit_elements() == {"tests": count + 1, "errors": 0, "skipped": 1}
