@@ -221,8 +221,7 @@ class CaseRunner:
         result = replace(result, faulted=replace(faulted, latency=watch.changed_at - watch.started))
         if not is_comparable(profile.reference, watch.effects):
             return replace(result, problem="too many rows changed to find those of the request")
-        earlier = self._prober.identities.add_faulted(watch.effects)
-        self._prober.report_late(() if is_success(reply, profile) else earlier)
+        self._prober.report_late(self._prober.identities.add_faulted(watch.effects))
         if not (result.is_reached and needs_retry(profile, faulted)):
             return result
         if self._is_final:  # No property expects a request that its client did not send.

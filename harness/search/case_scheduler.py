@@ -1,8 +1,8 @@
 """Assign a sweep's cases to clusters, and decide each case from their results, without I/O.
 
 A shared cluster only screens its cases. A case that looks wrong there is a suspect until it, or one
-with the same findings, has run alone. If a cluster has a problem that no suspect explains, its
-cases are bisected, because any of them may have had a late effect.
+with the same findings, has run alone. Any case may have had a late effect, so those before one run
+again: together if a suspect may explain it, and otherwise in halves.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from weaklink.harness.contracts.effects import (
     Difference,
     EffectOutcome,
     Effects,
+    TableKey,
 )
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.scenarios import (
@@ -53,7 +54,6 @@ _LIVE_CASE_TIME, _MIN_CLUSTER_TIME, _MAX_CLUSTER_TIME = 2 * SECOND, 40 * SECOND,
 _LONGEST_FAULT = max(sweep_cases.DURATIONS.values())
 _CHANCE_CONTROLS = 10  # A coin then passes for a constant in 1 of 500 clusters.
 _STALLS = (EffectOutcome.LOST, EffectOutcome.NOT_RECOVERED)
-_ADDITIONS = (DeviationKind.SURPLUS, DeviationKind.UNEXPECTED)
 REPAIRED_NOTE = "{} failed after some of its inserts, and a retry completed it"
 WORN_OUT_NOTE = "the scenario stopped working in a shared cluster, as it does without faults"
 UNCONFIRMED_NOTE = "a difference in a shared cluster did not recur alone, or was only late"
@@ -126,7 +126,7 @@ class CaseScheduler:
         self._load_steps, self._jobs, self._is_simulated = load_steps, jobs, is_simulated
         self._is_isolated, self._needs_all_scripts = is_isolated, needs_all_scripts
         self._pending: list[SweepCase] = []
-        self._halves = deque[Sequence[SweepCase]]()
+        self._groups = deque[Sequence[SweepCase]]()  # Doubted cases, to be run again.
         self._doubted = set[SweepCase]()  # These get a long watch.
         self._suspects: dict[SweepCase, _Suspect] = {}
         self._confirming = set[SweepCase]()
@@ -152,8 +152,8 @@ class CaseScheduler:
     def list_unconfirmed(self) -> dict[SweepCase, CaseResult]:
         """Return an unknown result for each case that is still under suspicion."""
         summary = "it may have caused a problem in a shared cluster, but has not run alone"
-        late = (it for it in self._open_runs if it.doubted or self._list_unexplained(it))
-        doubted = [case for it in (*self._halves, *(run.records for run in late)) for case in it]
+        groups = *self._groups, *map(self._list_doubted, self._open_runs)
+        doubted = [case for it in groups for case in it]
         remedy = "Continue the sweep with `--resume`."
         return {
             case: CaseResult(str(case), SweepStatus.UNKNOWN, summary=summary, remedy=remedy)
@@ -180,8 +180,8 @@ class CaseScheduler:
                 session = self._make_session([case], self._suspects[case].prelude or ())
                 controls = _CHANCE_CONTROLS * self._may_be_chance(self._suspects[case].record)
                 return ClusterTask((case,), replace(session, extra_controls=controls))
-        if self._halves:
-            return self._make_task(self._halves.popleft())
+        if self._groups:
+            return self._make_task(self._groups.popleft())
         return self._make_task(self._take_similar_cases()) if self._pending else None
 
     def _take_similar_cases(self) -> list[SweepCase]:
@@ -340,7 +340,7 @@ class CaseScheduler:
                         )
                     self._suspects[case] = _Suspect(record, failures, shared, run)
         if not shared.records:
-            self._bisect(cases)
+            self._retry_doubted(cases)
             return
         has_ended = any(isinstance(it, SessionEndRecord) for it in run.scenario_records)
         is_explained = any(
@@ -359,7 +359,8 @@ class CaseScheduler:
                 continue
             del self._suspects[case]
             if not facts:
-                self._results[case] = self._make_request_pass(case, suspect.record)
+                if not suspect.shared:  # Otherwise it may still have had a late effect.
+                    self._results[case] = self._make_request_pass(case, suspect.record)
                 continue
             differences = self._classify(suspect.record)
             outcomes = {(it.request, it.outcome) for it in differences}
@@ -385,47 +386,84 @@ class CaseScheduler:
             shared
         ):
             return False
-        count = max([shared.doubted, *self._list_unexplained(shared)])
-        doubted = []
-        for position, (case, record) in enumerate(shared.records.items()):
-            result = self._results.get(case)
-            if (result and result.is_confirmed) or case in self._pending:
+        doubted = self._list_doubted(shared)
+        for case, record in shared.records.items():
+            if case in doubted or self._is_settled(case):
                 continue
-            if position < count:
-                doubted.append(case)
-            elif not record.is_reached:
+            if not record.is_reached:
                 self._record_miss(case, (), may_retry=case.is_required or not record.faulted)
-            elif not result:
+            elif case not in self._results:
                 self._results[case] = self._make_request_pass(case, record)
-        self._bisect(doubted)
+        has_culprit = not (shared.doubted or self._has_unexplained_effect(shared))
+        self._retry_doubted(doubted, splits=not has_culprit or len(doubted) == len(shared.records))
         return True
 
-    def _list_unexplained(self, shared: _SharedRun) -> list[int]:
-        """Return, for each late effect that no difference covers, how many cases precede it."""
-        deviations = [
-            (position, it)
-            for position, record in enumerate(shared.records.values(), 1)
-            for difference in self._classify(record)
-            for it in difference.deviations
-        ]
+    def _is_settled(self, case: SweepCase) -> bool:
+        result = self._results.get(case)
+        return bool(result and result.is_confirmed) or case in self._pending
 
-        def list_covered(count: int) -> set[str]:
-            return {it.key.table for at, it in deviations if at == count or it.kind in _ADDITIONS}
+    def _list_doubted(self, shared: _SharedRun) -> list[SweepCase]:
+        """Return the cases that may have caused a problem for which they are not reported.
 
+        One case's duplicate does not excuse the others: a late row in that table can be theirs.
+        """
+        late, surplus = self._list_late_keys(shared), self._list_unconfirmed_surplus(shared)
+        reported = [self._results[it] for it in shared.records if it in self._results]
+        doubled = {
+            (found.request, it.key)
+            for result in reported
+            for found in result.differences
+            for it in found.deviations
+            if (found.outcome, it.kind) == (EffectOutcome.DOUBLED, DeviationKind.SURPLUS)
+        }
+        doubted = []
+        for position, (case, record) in enumerate(shared.records.items()):
+            assert case.request
+            normal = {it.key for it, _ in self._model.profiles[case.request].reference.expected}
+            keys = {key for count, key in late if count > position}
+            keys |= {key for count, key in surplus if count > position} & normal
+            keys -= self._list_deviating_keys(record)
+            is_open = any((case.request.label, key) not in doubled for key in keys)
+            if (is_open or position < shared.doubted) and not self._is_settled(case):
+                doubted.append(case)
+        return doubted
+
+    def _list_late_keys(self, shared: _SharedRun) -> list[tuple[int, TableKey]]:
         profiles = self._model.profiles.values()
         return [
-            count
-            for count, effects in shared.late
-            if {it.key.table for it in drop_masked(effects, profiles)} - list_covered(count)
+            (count, it.key) for count, late in shared.late for it in drop_masked(late, profiles)
         ]
 
-    def _bisect(self, cases: Sequence[SweepCase]) -> None:
+    def _list_unconfirmed_surplus(self, shared: _SharedRun) -> list[tuple[int, TableKey]]:
+        """Return each surplus that may be a late effect, with the number of cases before it."""
+        surplus = []
+        for position, (case, record) in enumerate(shared.records.items()):
+            result = self._results.get(case)
+            alone = result.differences if result and result.is_confirmed else ()
+            own = {it for found in alone for it in found.deviations}
+            seen = {it for found in self._classify(record) for it in found.deviations}
+            surplus += [(position, it.key) for it in seen - own if it.kind is DeviationKind.SURPLUS]
+        return surplus
+
+    def _list_deviating_keys(self, record: CaseRecord) -> set[TableKey]:
+        own = (it for it in self._classify(record) if not it.is_in_probe)
+        return {it.key for found in own for it in found.deviations}
+
+    def _has_unexplained_effect(self, shared: _SharedRun) -> bool:
+        """Return whether a late effect follows no request that deviates in the same table."""
+        deviating = [*map(self._list_deviating_keys, shared.records.values())]
+        return any(
+            all(key not in keys for keys in deviating[:count])
+            for count, key in self._list_late_keys(shared)
+        )
+
+    def _retry_doubted(self, cases: Sequence[SweepCase], *, splits: bool = True) -> None:
         self._doubted.update(cases)
-        middle = len(cases) // 2
-        self._halves.extend(filter(None, (cases[:middle], cases[middle:])))
+        middle = len(cases) // 2 * splits
+        self._groups.extend(filter(None, (cases[:middle], cases[middle:])))
 
     def _awaits_control(self, shared: _SharedRun) -> bool:
-        return not self._has_control and bool(self._list_unexplained(shared))
+        return not self._has_control and self._has_unexplained_effect(shared)
 
     def _needs_control(self, record: CaseRecord) -> bool:
         """Return whether work that is too rare for the survey could explain a difference."""
