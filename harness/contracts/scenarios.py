@@ -121,7 +121,7 @@ class CaseSpec(Struct, frozen=True):
 class SessionSpec(Struct, frozen=True, omit_defaults=True):
     """The work of one cluster. Without `profiles`, that is a survey, which learns them.
 
-    Without `cases`, it is a control, which shows what changes during a long watch.
+    Without `cases`, it is a control, which shows what changes as time passes.
 
     Attributes:
         scripts: The scripts to execute. If there are none, a survey tries all.

@@ -50,6 +50,7 @@ _NEWS_DELAY = 120 * SECOND  # A new cluster is expensive, so only the first find
 _EXECUTIONS_PER_CASE = 4  # More than a case needs on average, with its retry and probes.
 _MAX_RETRIES = 12  # A pool may return one error for each dead connection.
 _POOL_PROBES = 12  # To make a pool hand out a broken connection that it has kept.
+_CONTROL_PAUSES = (1 / 64, 1 / 32, 1 / 16, 1 / 8, 1)  # Fractions of a control's longest watch.
 
 
 class CaseRunner:
@@ -99,6 +100,8 @@ class CaseRunner:
         """Run cases until one needs a new cluster or `time_limit` has passed, and then watch."""
         spec, prober = self._spec, self._prober
         await self._warm_up()
+        if not spec.cases:
+            await self._calibrate_over_time()
         self._save(ProfileRecord((*prober.profiles.values(),)))
         for case in spec.cases if await self._run_prelude() else ():
             try:
@@ -112,7 +115,7 @@ class CaseRunner:
                 break
         watch = await prober.start_watch()
         await self._conclude_properties()
-        if not spec.is_isolated:
+        if spec.cases and not spec.is_isolated:
             await asyncio.sleep(max(0, watch.started + self._settle - self._watcher.now()) / SECOND)
             await watch.wait(lambda _: (None, 0), 0)
             prober.report_late(watch.effects)
@@ -129,6 +132,15 @@ class CaseRunner:
             await self._prober.calibrate(
                 script, (CONTROL_COUNT + spec.extra_controls) * is_decisive
             )
+
+    async def _calibrate_over_time(self) -> None:
+        """Show what changes in pauses, and mask what a request does only in a new minute, say."""
+        scripts = [it for it, mode in self._spec.scripts.items() if mode is not Repeatability.NEVER]
+        for fraction in _CONTROL_PAUSES if scripts else (1,):
+            await asyncio.sleep(fraction * self._settle / SECOND)
+            await self._prober.start_watch()
+            for script in scripts:
+                await self._prober.calibrate(script, 0)
 
     async def _run_prelude(self) -> bool:
         """Repeat earlier cases, or return False if the scenario also wears out without faults."""

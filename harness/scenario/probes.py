@@ -48,6 +48,7 @@ class ScriptProber:
         self.identities = IdentityLog()
         self.latest_effects: dict[RequestId, Effects] = {}
         self._fixtures = set[TableKey]()  # What a command changes without a request.
+        self._deviated = set[Hashable]()  # In any control execution.
         self._is_calibrating = False
 
     def run_script(self, script: str) -> AbstractAsyncContextManager[ScriptRun]:
@@ -75,14 +76,13 @@ class ScriptProber:
         """Warm up, and mask what differs between clusters, such as a port in a stored URL."""
         self._is_calibrating = True
         await self._watcher.take_snapshot()
-        deviated = set[Hashable]()
         for index in range(1 + max(controls, _MAX_CONTROLS)):
-            if await self._run_control(script, deviated) and index >= controls:
+            if await self._run_control(script) and index >= controls:
                 break
         await self.start_watch()
         self._is_calibrating = False
 
-    async def _run_control(self, script: str, deviated: set[Hashable]) -> bool:
+    async def _run_control(self, script: str) -> bool:
         """Return whether an execution matches the profiles, after masking what has deviated twice.
 
         One deviation proves nothing: a program may be cold, or the machine may have stalled. A
@@ -99,9 +99,9 @@ class ScriptProber:
                 facts = {(name, it.key, it.kind, it.column) for it in deviations}
                 if not is_success(seen.reply, profile):
                     is_matching = False
-                elif not facts <= deviated:
+                elif not facts <= self._deviated:
                     is_matching = False
-                    deviated |= facts
+                    self._deviated |= facts
                 else:
                     reference = widen_reference(widened, seen.effects) if facts else widened
                     self.profiles[name] = replace(profile, reference=reference)

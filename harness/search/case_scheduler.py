@@ -98,6 +98,7 @@ class _Suspect(Struct, frozen=True):
     shared: _SharedRun | None = None
     run: RunResult | None = None
     prelude: tuple[SweepCase, ...] | None = None  # Set once it has passed alone.
+    changed_alone: frozenset[Hashable] = frozenset()  # The columns that differed when it ran alone.
 
 
 class CaseScheduler:
@@ -174,11 +175,16 @@ class CaseScheduler:
             duration = _LONGEST_FAULT + max(self._periods.patience, self._periods.settle)
             return ClusterTask((), replace(self._make_session(()), final_watch=duration))
         expected = {fact for case in self._confirming for fact in self._list_suspected(case)}
+        ready.sort(key=lambda it: not self._suspects[it].changed_alone)
         for case in sorted(ready, key=lambda it: -len(self._list_suspected(it))):
             if not self._list_suspected(case) <= expected | self._confirmed.keys():
                 self._confirming.add(case)
-                session = self._make_session([case], self._suspects[case].prelude or ())
-                controls = _CHANCE_CONTROLS * self._may_be_chance(self._suspects[case].record)
+                suspect = self._suspects[case]
+                session = self._make_session([case], suspect.prelude or ())
+                is_last = suspect.changed_alone or suspect.failures
+                controls = _CHANCE_CONTROLS * bool(
+                    is_last and self._list_changed_columns(suspect.record)
+                )
                 return ClusterTask((case,), replace(session, extra_controls=controls))
         if self._groups:
             return self._make_task(self._groups.popleft())
@@ -286,9 +292,12 @@ class CaseScheduler:
                 return
             earlier = f", but only after {pluralize(len(suspect.prelude), 'other fault')}"
             differences = tuple(replace(it, context=it.context + earlier) for it in differences)
-        if record and self._needs_control(record) and not _list_failures(run):
-            self._suspects[case] = replace(suspect, record=record) if suspect else _Suspect(record)
-            return
+        if record and differences and not _list_failures(run):
+            pending = suspect or _Suspect(record)
+            changed = pending.changed_alone | self._list_changed_columns(record)
+            if self._needs_control(record) or changed != pending.changed_alone:
+                self._suspects[case] = replace(pending, record=record, changed_alone=changed)
+                return
         if not record or record.problem or differences or _has_other_problem(run):
             self._confirm(case, _describe_run(case, run, differences, record))
             for fact in _list_late_facts(case, suspect, differences) if suspect else ():
@@ -466,22 +475,27 @@ class CaseScheduler:
         return not self._has_control and self._has_unexplained_effect(shared)
 
     def _needs_control(self, record: CaseRecord) -> bool:
-        """Return whether work that is too rare for the survey could explain a difference."""
-        kinds = {
-            it.kind
-            for found in self._classify(record)
+        """Return whether the passing of time, without any fault, could explain a difference."""
+        if self._has_control:
+            return False
+        differences = self._classify(record)
+        is_late = record.faulted is not None and record.faulted.latency > self._model.idle_time
+        return bool(differences and self._list_changed_columns(record)) or any(
+            is_late or found.is_in_probe or it.kind is DeviationKind.UNEXPECTED
+            for found in differences
             for it in found.deviations
             if it.kind is not DeviationKind.MISSING or it.key.kind is not ChangeKind.CALL
-        }
-        is_late = record.faulted is not None and record.faulted.latency > self._model.idle_time
-        is_doubtful = (is_late and bool(kinds)) or DeviationKind.UNEXPECTED in kinds
-        return is_doubtful and not self._has_control
+        )
 
-    def _may_be_chance(self, record: CaseRecord) -> bool:
-        """Return whether only values differ, which a scenario may choose at random from a few."""
+    def _list_changed_columns(self, record: CaseRecord) -> set[Hashable]:
+        """Return the columns of each difference in mere values, which may vary without a fault."""
         differences = *self._classify(record), *self._classify(replace(record, retry=None))
-        kinds = [{it.kind for it in found.deviations} for found in differences]
-        return {DeviationKind.CHANGED} in kinds
+        return {
+            (it.key, it.column)
+            for found in differences
+            if {it.kind for it in found.deviations} == {DeviationKind.CHANGED}
+            for it in found.deviations
+        }
 
     def _classify(self, record: CaseRecord) -> tuple[Difference, ...]:
         return classify_case(self._model.profiles, record)

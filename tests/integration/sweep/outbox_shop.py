@@ -12,7 +12,12 @@ from contextlib import closing
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 BUG = os.environ.get("BUG", "")
+STARTED = time.monotonic()
 has_work = threading.Event()
+
+
+def get_period() -> int:
+    return int(time.monotonic() - STARTED) // 100
 
 
 def execute(*statements: str) -> list[tuple[str]]:
@@ -24,7 +29,8 @@ def charge(order: str) -> None:
     headers = {"Content-Type": "application/json"}
     headers |= {} if BUG == "late-retry" else {"Idempotency-Key": order}
     is_gift = BUG == "rare-value" and len(execute("select id from orders")) > 4
-    body = json.dumps({"id": order, "gift": is_gift}).encode()
+    note = f"in period {get_period()}" * (BUG == "period-in-text")
+    body = json.dumps({"id": order, "gift": is_gift, "note": note}).encode()
     urllib.request.urlopen(urllib.request.Request(f"{provider}/charges", body, headers)).close()
 
 
@@ -73,6 +79,9 @@ class Handler(BaseHTTPRequestHandler):
         except sqlite3.IntegrityError:
             self.send_error(409)
             return
+        if BUG == "period-counter":
+            count = f"insert into counters values ('p{get_period()}', 1)"
+            execute(f"{count} on conflict do update set orders = orders + 1")
         has_work.set()
         self.send_response(204)
         self.end_headers()
@@ -82,6 +91,7 @@ if __name__ == "__main__":
     port, directory, provider = sys.argv[1:]
     for name in ("orders", "outbox", "heartbeats", "reports"):
         execute(f"create table if not exists {name} (id text primary key)")
+    execute("create table if not exists counters (id text primary key, orders integer)")
     threading.Thread(target=relay).start()
     for arguments in (("heartbeats", 10), ("reports", 400)):
         threading.Thread(target=log_periodically, args=arguments).start()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import NamedTuple
 
 from hypothesis import example, given, settings
@@ -47,6 +47,7 @@ class Truth(NamedTuple):
         missing: A table that gets no row at once.
         late: A table that gets a row after `delay` phases. A case has three: its request, its
             probe, and a pause.
+        odd_in: The clusters in which the rows have another value, counted from 1.
     """
 
     script: str
@@ -54,6 +55,7 @@ class Truth(NamedTuple):
     missing: str = ""
     late: str = ""
     delay: int = FINAL_WATCH
+    odd_in: Container[int] = ()
 
 
 @st.composite
@@ -72,10 +74,14 @@ def make_effects(rows: Counter[str], state: str = "new") -> Effects:
     )
 
 
-def observe(script: str, extra: Counter[str] | None = None) -> RequestObservation:
+def observe(
+    script: str, extra: Counter[str] | None = None, state: str = "new"
+) -> RequestObservation:
     rows = Counter(TABLES[script])
     rows.update(extra)
-    return RequestObservation(RequestId(script, script), ClientReply(201), make_effects(rows))
+    return RequestObservation(
+        RequestId(script, script), ClientReply(201), make_effects(rows, state)
+    )
 
 
 def make_run(*records: ScenarioRecord) -> RunResult:
@@ -127,7 +133,8 @@ class ModelSweep:
         truth, extra = self.truths[case], arrivals.copy()
         extra.update({truth.doubled: 1, truth.missing: -1})
         del extra[""]
-        return CaseRecord(case.key, str(case), observe(truth.script, extra), has_recovered=True)
+        seen = observe(truth.script, extra, "odd" if len(self.tasks) in truth.odd_in else "new")
+        return CaseRecord(case.key, str(case), seen, has_recovered=True)
 
     def run_alone(self, case: SweepCase) -> list[ScenarioRecord]:
         return [self.record_case(case, Counter([self.truths[case].late]))]
@@ -176,3 +183,14 @@ def test_cases_with_the_same_duplicate_need_one_confirmation() -> None:
 def test_late_effects_that_known_cases_may_explain_cost_one_cluster() -> None:
     cases = [Truth("refund"), Truth("order", doubled="mails", late="mails")] * 10
     assert len(ModelSweep(cases).tasks) == 3
+
+
+def test_changed_value_needs_a_control_and_two_confirmations() -> None:
+    sweep = ModelSweep([Truth("invite", odd_in=range(9))] * 3)
+    assert sweep.findings == {("invite", "changed", "mails")}
+    assert [len(it.cases) for it in sweep.tasks] == [3, 0, 1, 1]
+
+
+def test_changed_value_that_one_confirmation_lacks_is_no_finding() -> None:
+    assert not ModelSweep([Truth("invite", odd_in=(1, 3)), Truth("invite")]).findings
+    assert not ModelSweep([Truth("invite", odd_in=(1,))], is_isolated=True).findings
