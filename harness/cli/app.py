@@ -433,7 +433,7 @@ def fuzz(
 @click.option(
     "--skip-effect", multiple=True, metavar="NAME", help="Omit this effect or error. Repeatable."
 )
-@click.option("--fail-fast", is_flag=True, help="Start no further case after a new finding.")
+@click.option("--fail-fast", is_flag=True, help="Stop at the first new finding.")
 @click.option("--isolated", is_flag=True, help="Start a new cluster for each case. This is slower.")
 @time_limit_option
 @driver_option

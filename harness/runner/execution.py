@@ -36,6 +36,7 @@ from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.error_findings import error_to_finding
 from weaklink.harness.store.run_directory import (
     create_run_directory,
+    delete_run_directory,
     load_history,
     load_run,
     save_provisional_results,
@@ -136,6 +137,11 @@ def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunR
     try:
         return run_plan(runnable, replace(options, started=started, on_directory=on_directory))
     except KeyboardInterrupt as error:
+        if options.is_cancelable:
+            if run_dir:
+                with suppress(OSError):
+                    delete_run_directory(run_dir)
+            raise
         status = (
             f"the partial history is saved in {run_dir}; to rerun" if run_dir else "not finished"
         )

@@ -65,6 +65,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
             report, and may be discarded if its seed reproduces it.
         replay_failure: Whether to repeat a simulated run that has a new, unexpected failure, and
             report whether the failure reproduced.
+        is_cancelable: Whether an interrupt discards the run, without a note.
         command: The command that reproduces the run.
         started: The start time to record, with a time zone. None means now.
         hook: Changes the driver's setup, for example to inject a mutation. Checkers do not see it.
@@ -81,6 +82,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     findings_only: bool = False
     known_failures: Collection[str] = ()
     replay_failure: bool = False
+    is_cancelable: bool = False
     command: str = ""
     started: datetime | None = None
     hook: DriverConfigHook | None = None

@@ -117,7 +117,7 @@ def sweep(
         skip_effects: Do not try these effects or errors.
         isolated: Start a new cluster for each case.
         list_only: Return the cases without running them. Such a result does not pass.
-        fail_fast: Start no further case once one has failed.
+        fail_fast: Stop at the first new finding. The cases in progress count as not run.
         max_time: How long to start new runs. A sweep that is cut short has a gap.
         seed: The seed of all runs. None selects the plan's seed.
         jobs: The number of parallel runs. None means one for each CPU, or four if runs are live.

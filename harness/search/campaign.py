@@ -110,7 +110,7 @@ class RunTask(Struct, frozen=True):
         known_signatures: Failures that were already seen. A recurrence is only counted.
         retried_signature: The failure of which the plan is a saved example, or "".
         is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
-        is_screening: As in `PlannedRun`.
+        is_screening: As in `PlannedRun`, like `is_cancelable`.
     """
 
     plan: Plan
@@ -119,6 +119,7 @@ class RunTask(Struct, frozen=True):
     retried_signature: str = ""
     is_minimal: bool = False
     is_screening: bool = False
+    is_cancelable: bool = False
 
     @property
     def is_shrunk_example(self) -> bool:
@@ -243,12 +244,18 @@ class Campaign(Generic[R]):
                     self._shrink_seconds[task.signature] = time.monotonic() - task.start
                     if isinstance(result, ShrinkResult):
                         self._record_shrink(task.signature, result)
+                if self._source.is_stopped:
+                    break
                 # Choose the free worker's task here. Once the executor has asked for it, no event
                 # can be yielded until another task ends.
                 if next_task := next(tasks, None):
                     scheduled.append(next_task)
                 while self._unreported_shrinks:
                     yield self._unreported_shrinks.popleft()
+        while self._source.is_stopped and self._in_flight:
+            _, canceled = self._in_flight.popitem()
+            if (saved := self._load_saved_outcome(canceled)) and saved.directory:
+                delete_run_directory(saved.directory)
 
     def _schedule_opening_runs(self, runs: Iterator[PlannedRun]) -> Iterator[RunTask]:
         """Yield the runs that precede all shrinking.
@@ -318,7 +325,12 @@ class Campaign(Generic[R]):
         command = format_repro_command(run.plan, overrides)
         known = frozenset(() if run.saves_known_failure else self._failures)
         task = RunTask(
-            run.plan, command, known, is_minimal=run.is_minimal, is_screening=run.is_screening
+            run.plan,
+            command,
+            known,
+            is_minimal=run.is_minimal,
+            is_screening=run.is_screening,
+            is_cancelable=run.is_cancelable,
         )
         self._in_flight[command] = task
         return task
@@ -482,6 +494,7 @@ def _execute_task(
                 retention=Retention.NONE if task.is_screening else retention,
                 known_failures=task.known_signatures,
                 replay_failure=not task.plan.sweep_session,
+                is_cancelable=task.is_cancelable,
             ),
         )
     try:

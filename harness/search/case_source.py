@@ -26,12 +26,14 @@ class PlannedRun(Struct, frozen=True):
         is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
         saves_known_failure: Whether to save the run even if its failure has been seen before.
         is_screening: Whether another run will confirm a failure, so that this one is not saved.
+        is_cancelable: Whether the source may stop during the run, which then leaves no files.
     """
 
     plan: Plan
     is_minimal: bool = False
     saves_known_failure: bool = False
     is_screening: bool = False
+    is_cancelable: bool = False
 
 
 RunBatch: TypeAlias = Iterable[PlannedRun]  # It is consumed lazily, and may be endless.
@@ -86,6 +88,11 @@ class CaseSource(Protocol[R_co]):
     overrides: PlanOverrides
     retention: Retention
     min_runs: int = 1
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the runs in progress should be canceled."""
+        return False
 
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         """Yield batches and events. Each is requested when all earlier runs have been assessed."""

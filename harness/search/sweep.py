@@ -95,7 +95,7 @@ class SweepOptions(Struct, frozen=True):
         depth: With 2, it also holds requests and adds second faults.
         resume: Whether to keep the verdicts of the last sweep.
         list_only: Whether to run only the recording, and leave the last sweep's results alone.
-        fail_fast: Whether to start no further case once one has a new finding.
+        fail_fast: Whether to stop all clusters once a case has a new finding.
         command: The command that replaces the plan's workload.
         is_isolated: Whether each case gets a new cluster.
     """
@@ -265,7 +265,7 @@ class _SweepSource(CaseSource[SweepResult]):
         if self._options.list_only:
             return
         yield from self._generate_case_batches(cases)
-        if self._scheduler and not self._is_stopped:  # These are worse than cases not run.
+        if self._scheduler and not self.is_stopped:  # These are worse than cases not run.
             for case, result in self._scheduler.list_unconfirmed().items():
                 self._state.results[case.key] = result
         if sweep_gaps.needs_idle_run(self._get_coverage()):
@@ -358,10 +358,12 @@ class _SweepSource(CaseSource[SweepResult]):
         while started < self._started_count:
             started = self._started_count
             yield PollingIterator(self._prepare_next_run)
+        for path in {self._directory / f"{it}.yaml" for it in self._running} - self._earlier_plans:
+            path.unlink(missing_ok=True)  # Its run was canceled.
 
     def _prepare_next_run(self) -> PlannedRun | None:
         assert self._scheduler is not None
-        if self._is_stopped or not (task := self._scheduler.take_task()):
+        if self.is_stopped or not (task := self._scheduler.take_task()):
             return None
         self._started_count += 1
         if task.session:
@@ -376,10 +378,15 @@ class _SweepSource(CaseSource[SweepResult]):
         only_holds = [it.options["effect"] for it in plan.nemesis] == [StepEffect.HOLD]
         is_example = only_holds or bool(task.session and not self._options.is_isolated)
         run = self._prepare_run(plan, stem)
-        return replace(run, saves_known_failure=is_example, is_screening=not task.is_decisive)
+        return replace(
+            run,
+            saves_known_failure=is_example,
+            is_screening=not task.is_decisive,
+            is_cancelable=self._options.fail_fast,
+        )
 
     @property
-    def _is_stopped(self) -> bool:
+    def is_stopped(self) -> bool:
         return self._options.fail_fast and bool(self._announced)
 
     def _get_result(self, case: SweepCase) -> CaseResult:
@@ -485,7 +492,7 @@ class _SweepSource(CaseSource[SweepResult]):
             has_other_shards=self._has_other_shards,
             has_deselected_cases=bool(self._deselected),
             unmatched_options=self._unmatched,
-            is_stopped=self._is_stopped,
+            is_stopped=self.is_stopped,
             client_count=self._recording.concurrency,
             has_containers=self._recording.system.name == COMPOSE,
             scenario_gaps=self._model.find_gaps(

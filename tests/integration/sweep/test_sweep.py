@@ -19,10 +19,11 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, EXIT_USAGE
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.search import sweep_cases
+from weaklink.harness.search import request_cases, sweep_cases
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import load_triage
@@ -414,3 +415,31 @@ def test_cases_can_be_listed_selected_and_stopped_at_a_failure(
     assert main([*command, "--effect", "fragment-reply", "--effect", "deadlock"]) == EXIT_UNKNOWN
     assert "matches --effect deadlock" in capsys.readouterr().out
     assert main([*command, "--skip-effect", "crash"]) == EXIT_USAGE
+
+
+def test_fail_fast_cancels_a_run_that_would_never_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    make_case_plan, results = sweep_cases.make_case_plan, tmp_path / "results"
+
+    def make_endless_reset(recording: Plan, case: sweep_cases.SweepCase) -> Plan:
+        plan = make_case_plan(recording, case)
+        is_reset = case.faults[0].fault.effect == "reset"
+        return replace(plan, time_limit=plan.time_limit * 10**6) if is_reset else plan
+
+    monkeypatch.setattr(sweep_cases, "make_case_plan", make_endless_reset)
+    monkeypatch.setattr(request_cases, "list_request_cases", lambda *_: [])
+    monkeypatch.setattr(request_cases, "select_load_cases", lambda cases, *_: cases)
+    result = weaklink.sweep(
+        write_plan(tmp_path, has_stub=True),
+        services=["pay"],
+        effects=["lose-reply", "reset"],
+        fail_fast=True,
+        jobs=2,
+        results_dir=results,
+    )
+    assert [it.status for it in result.cases] == ["failed", "not run"]
+    assert [it.parent.name for it in results.glob("shop/2*/plan.yaml")] == [
+        Path(result.cases[0].directory).name
+    ]
+    assert "partial history" not in capfd.readouterr().err
