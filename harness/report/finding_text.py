@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from weaklink.harness.contracts.effects import Deviation
+from weaklink.harness.contracts.effects import ChangeKind, Deviation
 from weaklink.harness.contracts.scenarios import RequestSummary, SweepFinding
 from weaklink.harness.history.formatting import (
     pluralize,
@@ -40,7 +40,9 @@ class ReportedBug(NamedTuple):
     def cases(self) -> list[str]:
         """The descriptions of all cases, starting with the example."""
         cases = dict.fromkeys(case for it in self.findings for case in it.cases)
-        return [it.removeprefix(f"{self.main.request}: ") for it in cases]
+        own, *others = [it.removeprefix(f"{self.main.request}: ") for it in cases]
+        is_in_probe = not self.main.check and self.main.differences[0].is_in_probe
+        return [f"after a fault in {self.main.cases[0]}" if is_in_probe else own, *others]
 
     @property
     def other_deviations(self) -> list[Deviation]:
@@ -50,9 +52,18 @@ class ReportedBug(NamedTuple):
         return sorted({d for it in differences for d in it.deviations} - shown)
 
     @property
+    def other_tables(self) -> list[str]:
+        """The routes, and then the tables, that deviate only outside the shown difference."""
+        shown = {d.key.table for it in self.main.differences[:1] for d in it.deviations}
+        others = sorted(self.other_deviations, key=lambda it: it.key.kind is not ChangeKind.CALL)
+        return [*dict.fromkeys(it.key.table for it in others if it.key.table not in shown)]
+
+    @property
     def context(self) -> str:
         """What the client of the example saw, and for how long the effects were watched."""
         parts = [it.context for it in self.main.differences[:1]]
+        if parts and (request := self.main.differences[0].request) != self.main.request:
+            parts[0] += f" ({request})"
         if parts and (case := self.main.example) and case.faulted:
             is_in_probe = self.main.differences[0].is_in_probe
             watched = sum(it.watched for it in (case.faulted, case.retry) if it)
@@ -145,6 +156,8 @@ def format_bug(bug: ReportedBug) -> list[str]:
         parts = [_fit("", [*map(str, difference.deviations)], "; "), bug.context]
         joined = "; ".join(filter(None, parts))
         lines += [f"  {it}" for it in ([joined] if len(joined) < LINE_WIDTH - 2 else parts) if it]
+    if tables := bug.other_tables:
+        lines.append(_fit("  Other cases also differ in: ", tables))
     lines += [f"  {RACE_NOTE}"] * bug.main.is_race
     if excess := [text for it in bug.findings for text in it.excess]:
         lines.append(_fit("  Beyond what is accepted: ", excess, "; "))

@@ -16,7 +16,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_UNKNOWN,
     combine_exit_codes,
 )
-from weaklink.harness.contracts.effects import Difference
+from weaklink.harness.contracts.effects import ChangeKind, Difference
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.scenarios import (
     CaseRecord,
@@ -234,7 +234,7 @@ def group_findings(
 
     ranked = []
     for (label, *_), members in differences.items():
-        members.sort(key=lambda it: (not results[it[0]].is_confirmed, it[1].rank))
+        members.sort(key=lambda it: _rank_example(it[1], results[it[0]], [*normal.values()]))
         shown = (*dict.fromkeys(found for _, found in members),)
         finding = make_finding(label, "", [case for case, _ in members])
         ranked.append(replace(finding, differences=shown, summary=describe_difference(shown[0])))
@@ -248,6 +248,32 @@ def group_findings(
         for (label, check, signature), cases in failures.items()
     ]
     return [*map(accepted.mark, [*failed, *ranked])]
+
+
+def _rank_example(
+    found: Difference, result: CaseResult, normal: Sequence[RequestObservation]
+) -> tuple[int, ...]:
+    """Prefer calls, then deletions and updates of numbers, and then more tables."""
+    faulted = [result.record.faulted] if result.record and result.record.faulted else []
+    numbers = {
+        (change.key, name)
+        for seen in (*normal, *faulted)
+        for change in seen.effects
+        for row in change.rows
+        for column, value in row.before.items()
+        if type(value) in (int, float)
+        for name in ("", column)
+    }
+    keys = {it.key for it in found.deviations}
+    kinds = {it.kind for it in keys}
+    has_number = any((it.key, it.column) in numbers for it in found.deviations)
+    return (
+        not result.is_confirmed,
+        found.rank,
+        ChangeKind.CALL not in kinds,
+        not (ChangeKind.DELETE in kinds or has_number),
+        -len({(it.store, it.table) for it in keys}),
+    )
 
 
 def write_sweep_reports(

@@ -12,7 +12,13 @@ from tests.support.sweep_findings import (
     make_result,
     missing,
 )
-from weaklink.harness.contracts.effects import EffectOutcome, RowChange, TableChange
+from weaklink.harness.contracts.effects import (
+    ChangeKind,
+    EffectOutcome,
+    RowChange,
+    TableChange,
+    TableKey,
+)
 from weaklink.harness.contracts.scenarios import (
     CaseRecord,
     ClientReply,
@@ -56,6 +62,28 @@ def test_failure_and_its_difference_read_as_one_bug() -> None:
     text = format_text(make_report(make_result(lost), make_result(lost, code="unpaid")))
     assert "FAILED, LOST  crash api after it sends UPDATE t1 to db, and 1 more case" in text
     assert text.count("Reproduce") == 1 and str(lost) in text and "1 new finding;" in text
+
+
+def test_example_is_the_most_harmful_case_and_other_tables_are_named() -> None:
+    call = replace(missing(""), key=TableKey("pay", "POST /charges", ChangeKind.CALL))
+    stock = replace(missing(""), key=TableKey("db", "stock", ChangeKind.UPDATE))
+    update = TableChange(stock.key, 1, (RowChange({"count": 4}, {"count": 5}),))
+    normal = {REQUEST: RequestObservation(REQUEST, ClientReply(201), (update,))}
+    by_harm = [(missing("audit"),), (missing("audit"), missing("feed")), (stock,), (call,)]
+
+    results = {}
+    for index, deviations in enumerate(by_harm):
+        results[make_case(index)] = make_result(*deviations)
+        (finding,) = group_findings(results, normal, AcceptedFindings())
+        assert finding.differences[0].deviations == deviations
+    assert "also differ in: audit, feed, stock\n" in format_text(SweepReport([], [finding]))
+
+
+def test_difference_in_a_probe_names_the_faulted_request() -> None:
+    result = make_result(outcome="not-recovered", request="GET /cart")
+    result = replace(result, differences=(replace(result.differences[0], is_in_probe=True),))
+    text = format_text(make_report(result))
+    assert "GET /cart:\n\nNOT-RECOVERED  after a fault in POST /orders: crash api" in text
 
 
 def test_findings_of_a_large_request_fit_on_one_screen() -> None:
