@@ -439,7 +439,7 @@ def test_fail_fast_cancels_a_run_that_would_never_end(
         results_dir=results,
     )
     assert [it.status for it in result.cases] == ["failed", "not run"]
-    assert [it.parent.name for it in results.glob("shop/2*/plan.yaml")] == [
+    assert [it.parent.name for it in results.glob("*/2*/plan.yaml")] == [
         Path(result.cases[0].directory).name
     ]
     assert "partial history" not in capfd.readouterr().err
