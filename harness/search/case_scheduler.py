@@ -292,10 +292,12 @@ class CaseScheduler:
                 return
             earlier = f", but only after {pluralize(len(suspect.prelude), 'other fault')}"
             differences = tuple(replace(it, context=it.context + earlier) for it in differences)
-        if record and differences and not _list_failures(run):
+        failures = _list_failures(run)
+        if record and differences and all(check == EFFECTS_CHECK for check, _ in failures):
             pending = suspect or _Suspect(record)
             changed = pending.changed_alone | self._list_changed_columns(record)
             if self._needs_control(record) or changed != pending.changed_alone:
+                pending = replace(pending, failures=pending.failures or failures)
                 self._suspects[case] = replace(pending, record=record, changed_alone=changed)
                 return
         if not record or record.problem or differences or _has_other_problem(run):
