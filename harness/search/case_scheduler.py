@@ -56,7 +56,7 @@ _CHANCE_CONTROLS = 10  # A coin then passes for a constant in 1 of 500 clusters.
 _STALLS = (EffectOutcome.LOST, EffectOutcome.NOT_RECOVERED)
 REPAIRED_NOTE = "{} failed after some of its inserts, and a retry completed it"
 WORN_OUT_NOTE = "the scenario stopped working in a shared cluster, as it does without faults"
-UNCONFIRMED_NOTE = "a difference in a shared cluster did not recur alone, or was only late"
+UNCONFIRMED_NOTE = "a difference did not recur alone in a new cluster, or was only late"
 
 
 class ClusterTask(Struct, frozen=True):

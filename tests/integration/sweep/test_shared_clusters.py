@@ -97,7 +97,7 @@ def test_value_that_was_constant_only_in_the_survey_is_no_finding(tmp_path: Path
 @pytest.mark.parametrize("behavior", ["period-in-text", "period-counter"])
 def test_effect_that_depends_on_the_time_is_no_finding(tmp_path: Path, behavior: str) -> None:
     result = sweep_shop(tmp_path, behavior, isolated=True, steps=["/charges"], recovery_time="2m")
-    assert result.passed, result.summary
+    assert {it.status for it in result.cases} == {"passed"}, result.summary
 
 
 POLLING_USER = """
