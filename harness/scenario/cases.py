@@ -112,6 +112,9 @@ class CaseRunner:
                 return
             self._save(result)
             if not self._can_continue(result) or self._watcher.now() > time_limit:
+                if self._has_news and case is spec.cases[0] and not (spec.known or self._is_final):
+                    await self._conclude_properties()
+                    return  # The scheduler runs a case again if its final watch is missing.
                 break
         watch = await prober.start_watch()
         await self._conclude_properties()

@@ -26,6 +26,7 @@ from weaklink.harness.search.sweep_cases import PlacedFault, SweepCase, SweepTar
 
 MAX_CALLS = 3  # Of a step that a request repeats, these and the last get faults.
 BRIEF_DURATION = 100 * MS
+_UNCERTAIN_CALL_COST = -1  # No transaction can undo a call that its sender wrongly repeats.
 _SENDER_CRASHES = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER)
 _BACKLOG_EFFECTS = (StepEffect.TERMINATE, StepEffect.OUTAGE)
 _STATEMENT_FAILURES = (StepEffect.LOSE_REPLY, StepEffect.ERROR)
@@ -90,6 +91,8 @@ def list_request_cases(
 def _make_case(model: ScenarioModel, site: _FaultSite, placed: PlacedFault) -> SweepCase:
     event, effect = site.event, placed.fault.effect
     cost = sweep_cases.KIND_COSTS[event.kind] + sweep_cases.EFFECT_COSTS.get(effect, 0)
+    if effect is StepEffect.LOSE_REPLY and _is_call_with_effects(event):
+        cost = _UNCERTAIN_CALL_COST
     return SweepCase(
         (replace(placed, fault=replace(placed.fault, after=site.after)),),
         cost + sweep_cases.BACKGROUND_COST * site.is_housekeeping,
@@ -99,6 +102,11 @@ def _make_case(model: ScenarioModel, site: _FaultSite, placed: PlacedFault) -> S
         is_required=site.is_regular and event.kind is StepKind.WRITE and not site.after,
         step_timeout=model.idle_time * site.is_housekeeping,
     )
+
+
+def _is_call_with_effects(event: StepEvent) -> bool:
+    is_call = event.step.sender != CLIENTS and event.protocol not in sweep_cases.DATASTORES
+    return is_call and event.kind is StepKind.WRITE
 
 
 def _get_equivalence_key(site: _FaultSite, placed: PlacedFault, *, is_read: bool) -> Hashable:
