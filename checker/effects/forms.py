@@ -35,7 +35,7 @@ from weaklink.harness.contracts.effects import (
 T = TypeVar("T")
 KnownValues: TypeAlias = Mapping[str, Collection[str]]  # The origins of each value.
 _LIFETIMES_MIN = (30, 20, 15, 10, 5)
-_LIFETIME = "a lifetime of"
+_LIFETIME, _LENGTH, _WORD_WITH_DIGIT = "a lifetime of", "a length of", "a word with a digit"
 _MAX_SHOWN, _MAX_TRAITS = 2, 20
 _MAX_SERIAL_DIGITS = 7
 _PLACEHOLDER = re.compile(r"<[\w ]+>")
@@ -131,12 +131,13 @@ def _list_traits(row: RowChange, column: str) -> Iterator[str]:
     # A random part of an ID may have only letters, but then is not the same each time.
     letters = (part for it in words for part in _SEPARATOR.split(it) if part.isalpha())
     yield from (f'the word "{it}"' for it in dict.fromkeys([*words, *letters]))
-    with_digits = sum(count for it, count in words.items() if _DIGIT.search(it))
-    yield from ["a word with a digit"] * with_digits
-    if words:
-        yield f"a word count of {sum(words.values())}"
-    if words and not with_digits:
-        yield f"{sum(len(it) * count for it, count in words.items())} letters"
+    if not words:
+        return
+    # Punctuation in a random token must not change the counts.
+    text = " ".join(Counter(words).elements()) if column in row.words else str(value)
+    yield f"a word count of {len(text.split())}"
+    yield from (_WORD_WITH_DIGIT for it in text.split() if _DIGIT.search(it))
+    yield f"{_LENGTH} {len(text)}"
 
 
 def _describe_form(change: TableChange, column: str) -> ColumnForm:
@@ -231,7 +232,11 @@ def compare_form(
         and (it.source is None or it.source in sources)
         and (form.has_confirmed_numbers or not it.is_numeric)
     ]
-    lacking += (trait for trait, count in form.traits if traits.get(trait, 0) < count)
+    held = {trait: traits.get(trait, 0) >= count for trait, count in form.traits}
+    # A serial number grows but keeps its digits. A random token keeps at least its length.
+    shapes = [it for it in held if it.startswith((_LENGTH, _WORD_WITH_DIGIT))]
+    held |= dict.fromkeys(shapes * any(map(held.get, shapes)), True)
+    lacking += (trait for trait, holds in held.items() if not holds)
     if not lacking:
         return None
     values = [

@@ -78,6 +78,23 @@ def test_lifetime_may_only_grow_as_by_a_delay(lifetime_s: int, differs: bool) ->
     assert bool(list_deviations([reserve(900)] * 3, reserve(lifetime_s))) == differs
 
 
+@pytest.mark.parametrize(
+    ("normal", "similar"),
+    [
+        ("No.7 No.8 No.9", "No.10"),
+        ("X7KQAB 3QRSTU ZZ9PQR", "ABCDEF"),
+        ("a1b2c c3d4e e5f6a", "+a/b="),
+    ],
+)
+def test_token_may_change_its_length_or_its_digits_but_not_both(normal: str, similar: str) -> None:
+    def store(code: str) -> Effects:
+        return (change("tickets", RowChange({"code": code})),)
+
+    samples = [*map(store, normal.split())]
+    assert not list_deviations(samples, store(similar))
+    assert list_deviations(samples, store("nil"))
+
+
 def test_word_beyond_the_recorded_beginning_of_a_text_is_compared() -> None:
     def send(number: int, verdict: str) -> Effects:
         words = {"body": {"Dear": 1, f"t{number}": 1, verdict: 1}}
