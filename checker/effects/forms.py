@@ -38,6 +38,7 @@ _LIFETIMES_MIN = (30, 20, 15, 10, 5)
 _LIFETIME, _LENGTH, _WORD_WITH_DIGIT = "a lifetime of", "a length of", "a word with a digit"
 _MAX_SHOWN, _MAX_TRAITS = 2, 20
 _MAX_SERIAL_DIGITS = 7
+_LIFETIME_UNIT_S, _LIFETIME_TOLERANCE_S = 300, 20
 _PLACEHOLDER = re.compile(r"<[\w ]+>")
 _SEPARATOR = re.compile(r"[\W_]+")
 _DIGIT = re.compile(r"\d")
@@ -126,7 +127,7 @@ def _list_traits(row: RowChange, column: str) -> Iterator[str]:
         yield f"the key {row.key}"
     elif isinstance(value, int | float) and value:
         yield f"a {'positive' if value > 0 else 'negative'} number"
-    lifetime_s = row.lifetimes.get(column, 0)
+    lifetime_s = row.lifetimes.get(column, 0) + _LIFETIME_TOLERANCE_S
     yield from (f"{_LIFETIME} {it} min" for it in _LIFETIMES_MIN if lifetime_s >= 60 * it)
     # A random part of an ID may have only letters, but then is not the same each time.
     letters = (part for it in words for part in _SEPARATOR.split(it) if part.isalpha())
@@ -152,7 +153,7 @@ def describe_forms(effects: Effects, ids: Collection[str] = ()) -> tuple[ColumnF
     omitted = {f'the word "{it}"' for it in ids}
     forms = (
         _describe_form(change, column)
-        for change in effects
+        for change in (replace(it, rows=(*map(_drop_deadlines, it.rows),)) for it in effects)
         if len(change.rows) == change.count
         for column in sorted({c for it in change.rows for c in _list_columns(change.key.kind, it)})
     )
@@ -160,6 +161,13 @@ def describe_forms(effects: Effects, ids: Collection[str] = ()) -> tuple[ColumnF
         replace(form, traits=tuple(it for it in form.traits if it[0] not in omitted))
         for form in forms
     )
+
+
+def _drop_deadlines(row: RowChange) -> RowChange:
+    """Keep the lifetimes that start with the request. One that is copied runs out by itself."""
+    lifetimes = row.lifetimes.items()
+    fresh = {name: it for name, it in lifetimes if it % _LIFETIME_UNIT_S < _LIFETIME_TOLERANCE_S}
+    return replace(row, lifetimes=fresh)
 
 
 def has_lifetime(form: ColumnForm) -> bool:

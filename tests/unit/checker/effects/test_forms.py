@@ -76,6 +76,7 @@ def test_lifetime_may_only_grow_as_by_a_delay(lifetime_s: int, differs: bool) ->
         return (change("holds", RowChange({"end": CURRENT_TIME}, lifetimes={"end": seconds})),)
 
     assert bool(list_deviations([reserve(900)] * 3, reserve(lifetime_s))) == differs
+    assert not list_deviations([reserve(it) for it in (900, 897, 894)], reserve(lifetime_s))
 
 
 @pytest.mark.parametrize(

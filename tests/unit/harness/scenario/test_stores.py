@@ -84,7 +84,7 @@ def test_words_of_long_texts_and_short_lifetimes_are_recorded() -> None:
     *words, digest = change.words["text"].items()
     assert words == [("Dear", 10), ("Ann", 10), ("say", 1), ("WORD", 1), ("to", 1)]
     assert "kk" not in digest[0]
-    assert (change.values["expires"], change.lifetimes) == (CURRENT_TIME, {"expires": 900})
+    assert (change.values["expires"], change.lifetimes) == (CURRENT_TIME, {"expires": 903})
 
 
 def test_counters_without_a_key_have_deltas() -> None:
