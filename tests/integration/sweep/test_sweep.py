@@ -300,7 +300,9 @@ def test_sweep_from_python_passes_only_if_every_case_ran(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     api = {"command": [*SHOP, "provider", "{client}"]}
-    plan = write_plan(tmp_path, system={"services": {"api": api}})
+    plan = write_plan(
+        tmp_path, system={"services": {"api": api}}, accept_gaps=["no-observed-effects"]
+    )
     events: list[weaklink.SearchEvent] = []
     result = weaklink.sweep(plan, jobs=1, results_dir=tmp_path / "results", on_event=events.append)
 
