@@ -33,7 +33,7 @@ def main(plan: str, results: str = "results") -> int:
         model.window,
         (*model.idle_keys,),
         tuple(CaseSpec(str(index), f"case {index}", last, ()) for index in range(CASE_COUNT)),
-        patience=SHARED_WINDOWS * model.window,
+        effect_timeout=SHARED_WINDOWS * model.window,
     )
     run = run_session(plan, spec, results)
     late = [it for it in run.scenario_records if isinstance(it, LateEffectsRecord)]

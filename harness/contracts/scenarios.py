@@ -130,7 +130,7 @@ class SessionSpec(Struct, frozen=True, omit_defaults=True):
         is_isolated: Whether this is the only case, whose result is final.
         prelude: Cases to run before an isolated one, whose difference needs their damage.
         known: The requests and outcomes of earlier differences. Any other ends the session soon.
-        patience: How long a shared cluster waits, before it leaves a case to its confirmation.
+        effect_timeout: How long a shared cluster waits before a case becomes a suspect.
         extra_controls: How many further executions without a fault precede an isolated case.
         final_watch: The least time for which to watch the idle system at the end.
     """
@@ -143,7 +143,7 @@ class SessionSpec(Struct, frozen=True, omit_defaults=True):
     is_isolated: bool = False
     prelude: tuple[CaseSpec, ...] = ()
     known: tuple[tuple[str, EffectOutcome], ...] = ()
-    patience: Nanos = 0
+    effect_timeout: Nanos = 0
     extra_controls: int = 0
     final_watch: Nanos = 0
 

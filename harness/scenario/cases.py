@@ -77,21 +77,21 @@ class CaseRunner:
         self._is_final = spec.is_isolated  # Whether the current case gets the full waits.
         self._has_broken_property = self._has_news = False
         # If nothing runs in the background, a further difference is unlikely to be only a delay.
-        is_prompt = not spec.idle_steps and spec.patience <= SHARED_WINDOWS * spec.window
+        is_prompt = not spec.idle_steps and spec.effect_timeout <= SHARED_WINDOWS * spec.window
         slow = {it.request.label for it in spec.profiles if it.latency > 10 * MS}
         self._prompt_requests = {request for request, _ in spec.known if is_prompt} - slow
         watcher.idle_steps = {*spec.idle_steps}
 
     @property
-    def _patience(self) -> Nanos:
-        return self._shorten(max(self._periods.patience, self._spec.window))
+    def _effect_timeout(self) -> Nanos:
+        return self._shorten(max(self._periods.effect_timeout, self._spec.window))
 
     @property
     def _recovery(self) -> Nanos:
         return self._shorten(self._periods.recovery)
 
     def _shorten(self, period: Nanos) -> Nanos:
-        return period if self._is_final else min(period, self._spec.patience)
+        return period if self._is_final else min(period, self._spec.effect_timeout)
 
     def _save(self, record: ScenarioRecord) -> None:
         self._record(encode_scenario_record(record))
@@ -151,7 +151,7 @@ class CaseRunner:
         for case in (*spec.prelude, *spec.cases) if spec.prelude else ():
             blank, script = CaseRecord(case.key, case.description), case.request.script
             control = await self._prober.probe(
-                blank, script, spec.patience, 0, _EXECUTIONS_PER_CASE
+                blank, script, spec.effect_timeout, 0, _EXECUTIONS_PER_CASE
             )
             if control.failed_probes:
                 return False
@@ -191,12 +191,12 @@ class CaseRunner:
         if mode is Repeatability.SAME_AFTER_TEARDOWN:  # The teardown may not have run or worked.
             await self._prober.clean_up(script)
         if mode is Repeatability.AFTER_TEARDOWN and not has_finished:
-            probed = await self._prober.probe(result, script, self._patience, 0)
+            probed = await self._prober.probe(result, script, self._effect_timeout, 0)
             result = probed if not probed.failed_probes else result
         elif mode is not Repeatability.NEVER:
-            result = await self._prober.probe(result, script, self._patience, self._recovery)
+            result = await self._prober.probe(result, script, self._effect_timeout, self._recovery)
             if cluster.broken_connections and result.has_recovered:
-                periods = self._patience, self._recovery
+                periods = self._effect_timeout, self._recovery
                 probed = await self._prober.probe(result, script, *periods, _POOL_PROBES)
                 result = probed if probed.failed_probes else result
         if result.has_recovered:
@@ -220,7 +220,7 @@ class CaseRunner:
                 elif result.faulted:
                     await prober.observe(name, request, self._spec.window)
                 else:
-                    seen = await prober.observe(name, request, self._patience)
+                    seen = await prober.observe(name, request, self._effect_timeout)
                     is_normal &= prober.is_normal(seen)
             return result, not run.failure
 
@@ -275,7 +275,7 @@ class CaseRunner:
                 async with self._watcher.polling_properties():
                     await fault.wait_until_healed()
             results = [result for fault in armed for result in await fault.end()]
-            reply = await await_reply(sending, self._patience)
+            reply = await await_reply(sending, self._effect_timeout)
         problem = next((it.reason for it in results if not it.applied), "")
         is_reached = all(fault.is_reached.is_set() for fault in armed)
         return CaseRecord(case.key, case.description, None, is_reached, problem), reply
@@ -327,9 +327,9 @@ class CaseRunner:
             )
             if is_noise or found.request in self._prompt_requests:
                 return state, hold + 2 * profile.latency
-            return state, max(self._patience, hold)
+            return state, max(self._effect_timeout, hold)
 
-        await watch.wait(rule, 2 * (self._patience + hold))
+        await watch.wait(rule, 2 * (self._effect_timeout + hold))
 
     async def _retry(
         self, case: CaseSpec, request: HeldRequest, watch: EffectWatch
@@ -337,23 +337,27 @@ class CaseRunner:
         profile, reply = self._prober.profiles[case.request], ClientReply()
         before = find_deviations(profile.reference, watch.effects)
         has_waited = has_expected_effects(profile.reference, watch.effects)  # For a recovery.
-        patience = min(self._patience, self._spec.patience) if has_waited else self._patience
+        effect_timeout = (
+            min(self._effect_timeout, self._spec.effect_timeout)
+            if has_waited
+            else self._effect_timeout
+        )
 
         def rule(effects: Effects) -> tuple[Hashable, Nanos]:
             deviations = find_deviations(profile.reference, effects)
             is_pending = any(it.kind is not DeviationKind.SURPLUS for it in deviations)
             if is_pending and is_success(reply, profile):
-                return (attempt, deviations), patience
+                return (attempt, deviations), effect_timeout
             return (attempt, deviations), QUIET_TIME + profile.latency
 
         for attempt in range(_MAX_RETRIES):
-            reply = await await_reply(request.retry(), self._patience)
-            await watch.wait(rule, self._patience)
+            reply = await await_reply(request.retry(), self._effect_timeout)
+            await watch.wait(rule, self._effect_timeout)
             has_changed = find_deviations(profile.reference, watch.effects) != before
             is_served = 0 < reply.status < HTTPStatus.INTERNAL_SERVER_ERROR and not reply.has_error
             if has_changed or is_served or is_success(reply, profile):
                 break
-            if attempt and self._watcher.now() - watch.started > 3 * self._patience:
+            if attempt and self._watcher.now() - watch.started > 3 * self._effect_timeout:
                 break
         return watch.summarize(case.request, request, reply)
 

@@ -108,11 +108,11 @@ class ScriptProber:
         return is_matching
 
     async def observe(
-        self, name: RequestId, request: HeldRequest, patience: Nanos
+        self, name: RequestId, request: HeldRequest, effect_timeout: Nanos
     ) -> RequestObservation:
-        """Send a request, and wait at most for `patience` until it has had its effects."""
+        """Send a request, and wait at most for `effect_timeout` until it has had its effects."""
         watch, profile = await self.start_watch(), self.profiles.get(name)
-        timeout = REPLY_TIMEOUT if self._is_calibrating else patience + self._spec.window
+        timeout = REPLY_TIMEOUT if self._is_calibrating else effect_timeout + self._spec.window
         reply = await await_reply(request.send(), timeout)
 
         def rule(effects: Effects) -> tuple[Hashable, Nanos]:
@@ -121,10 +121,10 @@ class ScriptProber:
             forms = () if self._is_calibrating else profile.reference.forms
             deviations = find_deviations(replace(profile.reference, forms=forms), effects)
             if any(it.kind in _UNFINISHED for it in deviations):
-                return _UNFINISHED, patience
+                return _UNFINISHED, effect_timeout
             return bool(deviations), self._spec.window * bool(deviations)  # Such as a job's row.
 
-        await watch.wait(rule, patience, profile.latency if profile else 0)
+        await watch.wait(rule, effect_timeout, profile.latency if profile else 0)
         self.identities.add_normal(watch.effects)
         self.latest_effects[name] = watch.effects
         if profile is None and request.is_safe and not self._is_calibrating:
@@ -147,14 +147,14 @@ class ScriptProber:
         return is_success(seen.reply, profile) and not find_probe_deviations(profile, seen)
 
     async def probe(
-        self, case: CaseRecord, script: str, patience: Nanos, limit: Nanos, successes: int = 1
+        self, case: CaseRecord, script: str, effect_timeout: Nanos, limit: Nanos, successes: int = 1
     ) -> CaseRecord:
         """Repeat a script until it works, and add the result to a case.
 
         Args:
             case: The observations so far.
             script: The name of the script.
-            patience: How long each request's effects may take.
+            effect_timeout: How long each request's effects may take.
             limit: How long probes may fail.
             successes: How many probes in a row must work, if none fails.
         """
@@ -162,7 +162,9 @@ class ScriptProber:
         start, failed, remaining = now(), list[RequestObservation](), successes
         while remaining:
             began = now() - start
-            wait = patience if began < patience else _CONTROL_WINDOWS * self._spec.window
+            wait = (
+                effect_timeout if began < effect_timeout else _CONTROL_WINDOWS * self._spec.window
+            )
             if (problem := await self._run_probe(script, wait)) is None:
                 remaining -= 1
                 continue
@@ -176,13 +178,15 @@ class ScriptProber:
             case, failed_probes=(*failed,), has_recovered=not remaining, probe_time=now() - start
         )
 
-    async def _run_probe(self, script: str, patience: Nanos) -> RequestObservation | None:
+    async def _run_probe(self, script: str, effect_timeout: Nanos) -> RequestObservation | None:
         """Return the first request that went wrong, or that a failed script did not send."""
         problem, unsent = None, {it: None for it in self.profiles if it.script == script}
         async with self.run_script(script) as run:
             async for name, request in run:
                 unsent.pop(name, None)
-                seen = await self.observe(name, request, self._spec.window if problem else patience)
+                seen = await self.observe(
+                    name, request, self._spec.window if problem else effect_timeout
+                )
                 if not (problem or self.is_normal(seen)):
                     problem = seen
             if run.failure and unsent and not problem:

@@ -27,14 +27,14 @@ class WatchPeriods(Struct, frozen=True):
         window: How long the effects of a request may take without a fault.
         backoff: How long a case waits for a service to repeat a write, before the next one starts.
         settle: How long the last case of a cluster is watched.
-        patience: How long a case that runs alone waits for missing effects.
+        effect_timeout: How long a case that runs alone waits for missing effects.
         recovery: How long it waits for a probe to work.
     """
 
     window: Nanos
     backoff: Nanos
     settle: Nanos
-    patience: Nanos
+    effect_timeout: Nanos
     recovery: Nanos
 
 
@@ -57,6 +57,6 @@ def choose_periods(
         default.window,
         default.backoff,
         settle if plan.settle is None else plan.settle,
-        max(declared, default=default.patience),
+        max(declared, default=default.effect_timeout),
         default.recovery if plan.recovery_time is None else plan.recovery_time,
     )

@@ -136,7 +136,7 @@ class CaseScheduler:
         self._misses: dict[SweepCase, CaseResult] = {}
         self._confirmed: dict[Hashable, CaseResult] = {}  # By each fact that a case has shown.
         self._known = set[tuple[str, EffectOutcome]]()
-        self._patience = 0  # Grows if the system proves to need long to recover.
+        self._effect_timeout = 0  # Grows if the system proves to need long to recover.
         self._has_started_control = self._has_control = self._wears_out = False
 
     def add(self, cases: Sequence[SweepCase]) -> None:
@@ -172,7 +172,7 @@ class CaseScheduler:
         )
         if is_blocked and not self._has_started_control:
             self._has_started_control = True
-            duration = _LONGEST_FAULT + max(self._periods.patience, self._periods.settle)
+            duration = _LONGEST_FAULT + max(self._periods.effect_timeout, self._periods.settle)
             return ClusterTask((), replace(self._make_session(()), final_watch=duration))
         expected = {fact for case in self._confirming for fact in self._list_suspected(case)}
         ready.sort(key=lambda it: not self._suspects[it].changed_alone)
@@ -229,18 +229,18 @@ class CaseScheduler:
             for name, mode in model.scripts.items()
             if name in used or not cases or self._needs_all_scripts
         }
-        patience = max(self._patience, SHARED_WINDOWS * model.window)
+        effect_timeout = max(self._effect_timeout, SHARED_WINDOWS * model.window)
         return SessionSpec(
             scripts=scripts,
             profiles=tuple(it for name, it in model.profiles.items() if name.script in scripts),
             window=model.window,
             idle_steps=(*sorted(model.idle_keys),),
-            cases=tuple(make_case_spec(it, patience) for it in cases),
-            prelude=tuple(make_case_spec(it, patience) for it in prelude),
+            cases=tuple(make_case_spec(it, effect_timeout) for it in cases),
+            prelude=tuple(make_case_spec(it, effect_timeout) for it in prelude),
             is_isolated=len(cases) == 1,
             known=(*sorted(self._known),) if cases[1:] else (),
-            patience=patience,
-            final_watch=0 if self._doubted.isdisjoint(cases) else self._periods.patience,
+            effect_timeout=effect_timeout,
+            final_watch=0 if self._doubted.isdisjoint(cases) else self._periods.effect_timeout,
         )
 
     # Results
@@ -317,7 +317,9 @@ class CaseScheduler:
             result = replace(self._make_request_pass(case, record), gaps=run.gaps)
             self._results[case] = replace(result, note=UNCONFIRMED_NOTE) if suspect else result
             if suspect:
-                self._patience = max(self._patience, 3 * _measure_recovery(case, record) // 2)
+                self._effect_timeout = max(
+                    self._effect_timeout, 3 * _measure_recovery(case, record) // 2
+                )
         if suspect and suspect.shared and self._blames_earlier_cases(case, suspect):
             position = [*suspect.shared.records].index(case)
             suspect.shared.doubted = max(suspect.shared.doubted, position)

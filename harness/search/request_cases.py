@@ -210,11 +210,11 @@ def select_load_cases(
     return [*selected.values()]
 
 
-def make_case_spec(case: SweepCase, patience: Nanos) -> CaseSpec:
-    """Return a case for a session. The step of a second fault is awaited for `patience`."""
+def make_case_spec(case: SweepCase, effect_timeout: Nanos) -> CaseSpec:
+    """Return a case for a session. The step of a second fault is awaited for `effect_timeout`."""
     assert case.request is not None
     faults = tuple((it.fault, _choose_duration(it)) for it in case.faults)
-    timeout = patience if faults[1:] else case.step_timeout
+    timeout = effect_timeout if faults[1:] else case.step_timeout
     return CaseSpec(case.key, str(case), case.request, faults, case.awaits_retries, timeout)
 
 

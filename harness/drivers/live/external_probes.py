@@ -66,14 +66,14 @@ class ReadinessProbe:
         settings = self._system.service_of(member.name).node_settings
         ready_text, started = settings.ready_log_pattern, time.monotonic()
         awaits_connection = settings.connects_at_startup
-        patience_s = min(FIRST_CONNECTION_TIMEOUT_S, settings.startup_timeout_s / 2)
+        grace_s = min(FIRST_CONNECTION_TIMEOUT_S, settings.startup_timeout_s / 2)
 
         async def is_ready(address: NodeAddress) -> bool:
             nonlocal awaits_connection
             if ready_text:
                 await _check_log(member, ready_text)
             elif not address.ports:
-                if awaits_connection and time.monotonic() < started + patience_s:
+                if awaits_connection and time.monotonic() < started + grace_s:
                     awaits_connection = not await self._network.has_connected(member)
                     if awaits_connection:
                         return False

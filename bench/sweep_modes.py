@@ -1,0 +1,37 @@
+"""Check that shared clusters find everything that `--isolated` finds.
+
+    python -m bench.sweep_modes PLAN [SWEEP OPTIONS]
+
+The plan is swept in both modes without its properties. The exit code is 1 if a request has an
+outcome only in the isolated mode.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+import tempfile
+from collections import Counter
+from pathlib import Path
+
+from bench.performance.process_tree import measure_command
+
+TIMEOUT_S = 7200
+
+
+def sweep(*arguments: str) -> set[tuple[str, str]]:
+    """Print the cost of a sweep, and return the request and the outcome of each difference."""
+    weaklink = str(Path(sys.executable).with_name("weaklink"))
+    with tempfile.TemporaryDirectory() as results:
+        command = [weaklink, "sweep", f"--results-dir={results}", "--set=properties=[]", *arguments]
+        usage = measure_command(command, timeout_s=TIMEOUT_S)
+        (state,) = Path(results).glob("sweeps/*/sweep.json")
+        cases = json.loads(state.read_text())["results"].values()
+    found = {(it["request"], it["outcome"]) for case in cases for it in case.get("differences", ())}
+    statuses = dict(Counter(case["status"] for case in cases))
+    print(*arguments, f"{usage.cpu_s:.0f} CPU s", statuses, sorted(found), flush=True)
+    return found
+
+
+if __name__ == "__main__":
+    sys.exit(not sweep("--isolated", *sys.argv[1:]) <= sweep(*sys.argv[1:]))
