@@ -69,7 +69,7 @@ from weaklink.harness.history.op import (
     Op,
     OpFields,
 )
-from weaklink.harness.history.values import values_equal
+from weaklink.harness.history.values import to_json_data, values_equal
 
 EventRow = tuple[int, dict[str, Any]]  # (line number, fields)
 
@@ -1028,7 +1028,7 @@ def normalize_op(
 def split_keyed_value(op: Op, location: SourceLocation) -> Op:
     """Split an op's `[key value]` value into its key and value. Raises HistoryError."""
     if not isinstance(op.value, list) or len(op.value) != 2:
-        excerpt = truncate_middle(repr(op.value), 80)
+        excerpt = truncate_middle(repr(to_json_data(op.value)), 80)
         raise HistoryError.from_location(location, f"the value should be [key value]: {excerpt}")
     key, value = op.value
     return replace(op, key=key, value=value)
