@@ -52,7 +52,7 @@ def list_new_keys(effects: Effects) -> Iterator[tuple[str, str]]:
 
 
 def trace_origins(effects: Effects, known: KnownValues) -> Effects:
-    """Return effects in which each row names the origins of its values.
+    """Return effects in which each row names the origins of its values, and has no secrets.
 
     Args:
         effects: What a request has done. Its new keys and texts are origins too.
@@ -62,20 +62,28 @@ def trace_origins(effects: Effects, known: KnownValues) -> Effects:
     for change in (it for it in effects if it.key.kind is not ChangeKind.CALL):
         for value, origin in _list_sources(change):
             own[value].add(origin)
+    phrases = defaultdict[str, list[tuple[str, set[str]]]](list)  # By their longest word.
+    for value in (*known, *own):
+        words = split_words(value)
+        if words != [value] and any(map(str.isalpha, value)):
+            phrases[max(words, key=len)].append((value, {*words}))
 
     def trace_column(key: TableKey, row: RowChange, column: str) -> Iterator[ValueOrigin]:
         # A row is chosen by an ID. That its key equals some other text is a coincidence.
         measures = (Measure.ROWS,) if column == ROW_KEY else (Measure.ROWS, Measure.SET)
-        for part in _list_parts(row, column):
+        parts = _list_parts(row, column)
+        contained = {it for part in parts for it, words in phrases.get(part, ()) if words <= parts}
+        for part in parts | contained:
             yield from (ValueOrigin(name, _is_small_number(part)) for name in known.get(part, ()))
             for it in own.get(part, ()):
                 if it.source and it.source.measure in measures and it.source.key != key:
                     yield it
 
     def trace_row(key: TableKey, row: RowChange) -> RowChange:
-        found = ((it, {*trace_column(key, row, it)}) for it in _list_columns(key.kind, row))
+        plain = replace(row, values=row.values | row.secrets)
+        found = ((it, {*trace_column(key, plain, it)}) for it in _list_columns(key.kind, row))
         ordered = {name: (*sorted(it, key=attrgetter("name")),) for name, it in found if it}
-        return replace(row, origins=ordered)
+        return replace(row, origins=ordered, secrets={})
 
     return tuple(replace(it, rows=(*(trace_row(it.key, r) for r in it.rows),)) for it in effects)
 
@@ -87,8 +95,10 @@ def _list_sources(change: TableChange) -> Iterator[tuple[str, ValueOrigin]]:
         if key.kind is ChangeKind.INSERT and row.key:
             name = f"the key of the new row in {key.table}"
             yield row.key, ValueOrigin(name, _is_small_number(row.key), EffectFeature(key))
-        for column, value in row.values.items():
-            if isinstance(value, str) and not _is_small_number(value) and value != row.key:
+        for column, value in (row.values | row.secrets).items():
+            if not isinstance(value, str) or _PLACEHOLDER.fullmatch(value):
+                continue
+            if not _is_small_number(value) and value != row.key:
                 source = EffectFeature(key, Measure.SET, column)
                 yield value, ValueOrigin(f"the value of {key.table}.{column}", source=source)
 
@@ -170,9 +180,10 @@ def _drop_deadlines(row: RowChange) -> RowChange:
     return replace(row, lifetimes=fresh)
 
 
-def has_lifetime(form: ColumnForm) -> bool:
-    """Return whether a column is a time in the near future, which its value does not show."""
-    return any(trait.startswith(_LIFETIME) for trait, _ in form.traits)
+def is_behind_placeholder(form: ColumnForm) -> bool:
+    """Return whether a column only looks constant: it has a lifetime, or a secret's origins."""
+    is_copied_secret = not form.traits and any(not it.is_numeric for it, _ in form.origins)
+    return is_copied_secret or any(trait.startswith(_LIFETIME) for trait, _ in form.traits)
 
 
 def intersect_forms(

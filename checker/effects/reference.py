@@ -20,8 +20,8 @@ from msgspec.structs import replace
 from weaklink.checker.effects.forms import (
     compare_form,
     describe_forms,
-    has_lifetime,
     intersect_forms,
+    is_behind_placeholder,
     list_new_keys,
 )
 from weaklink.harness.contracts.effects import (
@@ -262,7 +262,9 @@ def _list_compared_forms(
         totals = Counter[Measure]()
         for it, count in expected[form.key]["" if form.column == ROW_KEY else form.column].items():
             totals[it.measure] += count * (not it.row)
-        fixed = 0 if has_lifetime(form) else max(totals[Measure.VALUE], totals[Measure.DELTA])
+        fixed = (
+            0 if is_behind_placeholder(form) else max(totals[Measure.VALUE], totals[Measure.DELTA])
+        )
         if totals[Measure.SET] + totals[Measure.ROWS] > fixed:
             yield form
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from enum import StrEnum
+from hashlib import sha256
 from typing import TypeAlias
 
 from msgspec import Struct
@@ -15,16 +16,20 @@ ColumnValue: TypeAlias = bool | int | float | str | None
 MAX_RECORDED_ROWS = 200  # For each table and kind of change.
 CURRENT_TIME = "<now>"  # Stands for a timestamp that lies within the run.
 ROW_KEY = "(row)"  # The name under which the key of an updated row is compared like a column.
+_MAX_WORD_LENGTH = 40
 _WORD = re.compile(r"\w+(?:[-.:@]\w+)*")
 
 
 def split_words(text: str) -> list[str]:
-    """Return the words of a text.
+    """Return the words of a text. A very long one is replaced by a digest.
 
     >>> split_words("Order a-7 of ann@example.com: $25.00.")
     ['Order', 'a-7', 'of', 'ann@example.com', '25.00']
     """
-    return _WORD.findall(text)
+    return [
+        it if len(it) <= _MAX_WORD_LENGTH else f"x{sha256(it.encode()).hexdigest()[:10]}0"
+        for it in _WORD.findall(text)
+    ]
 
 
 class ChangeKind(StrEnum):
@@ -47,6 +52,7 @@ class RowChange(Struct, frozen=True, omit_defaults=True):
         lifetimes: For each time that `values` shows as current although it is minutes ahead, the
             seconds from the start of the request.
         origins: For each column, the other values that it equals or contains.
+        secrets: The texts that `values` hides. They are removed once the origins are known.
     """
 
     values: dict[str, ColumnValue]
@@ -55,6 +61,7 @@ class RowChange(Struct, frozen=True, omit_defaults=True):
     words: dict[str, dict[str, int]] = {}
     lifetimes: dict[str, int] = {}
     origins: dict[str, tuple[ValueOrigin, ...]] = {}
+    secrets: dict[str, str] = {}
 
 
 class TableKey(Struct, frozen=True, order=True, array_like=True):

@@ -25,6 +25,7 @@ from weaklink.harness.contracts.scenarios import ClientReply
 from weaklink.harness.contracts.steps import StepKind
 from weaklink.harness.protocols.decoder import MAX_BUFFER_BYTES, MAX_PREFIX_BYTES
 from weaklink.harness.protocols.http_semantics import describe_request
+from weaklink.harness.scenario.origins import list_members
 
 MAX_HELD_BYTES = 256 << 20  # A longer message is treated as an endless stream.
 # So is a body without a length that takes this long.
@@ -119,22 +120,11 @@ class BufferedRequest:
             fields = parse_qsl(self._body.decode(errors="replace"))
             yield from ((f"body.{name}", value) for name, value in fields)
         with suppress(ValueError, RecursionError):
-            yield from _list_members("body", json.loads(self._body))
+            yield from list_members("body", json.loads(self._body))
 
     def encode(self, protocol: h11.Connection) -> bytes:
         events = self._head, h11.Data(data=self._body), h11.EndOfMessage()
         return b"".join(protocol.send(event) or b"" for event in events)
-
-
-def _list_members(name: str, value: object) -> Iterator[tuple[str, str]]:
-    if isinstance(value, dict):
-        for member, inner in value.items():
-            yield from _list_members(f"{name}.{member}", inner)
-    elif isinstance(value, list):
-        for inner in value:
-            yield from _list_members(name, inner)
-    elif type(value) in (str, int, float):
-        yield name, str(value)
 
 
 async def read_request(

@@ -3,11 +3,39 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 
 from weaklink.checker.effects.forms import KnownValues, list_new_keys
 from weaklink.harness.contracts.effects import Effects
+from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.scenario.ports import HeldRequest
+
+_EARLIER_CALLS = 200  # Enough to recognize the constants of responses.
+
+
+def list_members(name: str, value: object) -> Iterator[tuple[str, str]]:
+    """Yield the path and the text of each scalar in JSON data that is called `name`."""
+    if isinstance(value, dict):
+        for member, inner in value.items():
+            yield from list_members(f"{name}.{member}", inner)
+    elif isinstance(value, list):
+        for inner in value:
+            yield from list_members(name, inner)
+    elif type(value) in (str, int, float):
+        yield name, str(value)
+
+
+def list_issued_values(calls: Sequence[StubCall], start: int) -> KnownValues:
+    """Return the values that stubs have issued from `calls[start]` on: no echoes or constants."""
+    earlier = calls[max(0, start - _EARLIER_CALLS) : start]
+    seen = {value for call in earlier for _, value in list_members("", call.response)}
+    issued = defaultdict[str, set[str]](set)
+    for call in calls[start:]:
+        seen |= {it for _, it in list_members("", [call.json, call.form, call.params, call.query])}
+        for name, value in list_members("response", call.response):
+            if value not in seen:
+                issued[value].add(f"the {name} of {call.service}")
+    return issued
 
 
 class OriginLog:

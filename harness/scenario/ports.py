@@ -25,8 +25,11 @@ class EffectObserver(Protocol):
         """Return the committed state of all stores, or raise StoreUnavailableError."""
         ...
 
-    def compare(self, before: Any, after: Any) -> Effects:
-        """Return the changes between any two snapshots, bounded in size and redacted."""
+    def compare(self, before: Any, after: Any, *, keeps_secrets: bool = False) -> Effects:
+        """Return the changes between any two snapshots, bounded in size and redacted.
+
+        With `keeps_secrets`, the result must pass through `trace_origins` before it is recorded.
+        """
         ...
 
     def count_commits(self, before: Any, after: Any) -> dict[str, int]:

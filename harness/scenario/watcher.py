@@ -13,7 +13,7 @@ from weaklink.harness.contracts.effects import Effects
 from weaklink.harness.contracts.scenarios import ClientReply, RequestId, RequestObservation
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
-from weaklink.harness.scenario.origins import OriginLog
+from weaklink.harness.scenario.origins import OriginLog, list_issued_values
 from weaklink.harness.scenario.ports import (
     EffectObserver,
     HeldRequest,
@@ -141,6 +141,7 @@ class EffectWatch:
         self.effects: Effects = ()
         self._changes: Effects = ()  # The same without origins.
         self._known = watcher.origins.list_known()
+        self._first_call = len(watcher.cluster.stubs.calls)
         self.trace = RequestTrace(watcher.idle_steps)
         self._state: Hashable = object()
         self._first_wait: Nanos | None = None
@@ -151,9 +152,12 @@ class EffectWatch:
         self._first_wait = self._first_wait or start
         while True:
             now = watcher.now()
-            changes = watcher.observer.compare(self._before, await watcher.take_snapshot())
+            after = await watcher.take_snapshot()
+            changes = watcher.observer.compare(self._before, after, keeps_secrets=True)
             if changes != self._changes:
-                self._changes, self.effects = changes, trace_origins(changes, self._known)
+                issued = list_issued_values(watcher.cluster.stubs.calls, self._first_call)
+                self._changes = changes
+                self.effects = trace_origins(changes, {**issued, **self._known})
             self.trace.extend(watcher.cluster.network.interception.take_trace())
             state, period = rule(self.effects)
             if state != self._state:

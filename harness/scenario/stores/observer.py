@@ -121,10 +121,12 @@ class StoreObserver:
                 raise StoreUnavailableError(redact(reason)) from error
             self._refusals[name] = f"{reason.rstrip('.')}; put a valid login in the service's `url`"
 
-    def compare(self, before: StoreSnapshot, after: StoreSnapshot) -> Effects:
+    def compare(
+        self, before: StoreSnapshot, after: StoreSnapshot, *, keeps_secrets: bool = False
+    ) -> Effects:
         utc_offset_s = time.localtime(after.time).tm_gmtoff
         times = TimeFrame(self._start, before.time, after.time, utc_offset_s)
-        formatter = ValueFormatter(times, redact)
+        formatter = ValueFormatter(times, redact, keeps_secrets)
         return merge_changes(
             change
             for store, tables in after.stores.items()

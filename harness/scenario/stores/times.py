@@ -21,11 +21,12 @@ _MINUTE, _HOUR, _DAY = 60, 3600, 86400
 _MARGIN_S = 40 * _MINUTE
 _CLOCK_TICK_S = _MINUTE  # The coarsest clock that is expected.
 _SHIFT_UNIT_S = 5 * _MINUTE
+_DAYS_IN_YEAR = 365
 _HORIZON_S = 400 * _DAY
 _OFFSETS = {
     **{f"{hours}h": hours * _HOUR for hours in (1, 2, 4, 6, 12)},
-    **{f"{days}d": days * _DAY for days in (1, 2, 4, 7, 14, 30, 60, 90, 180)},
-    **{f"{years}y": years * 365 * _DAY for years in (1, 2, 5, 10, 100)},
+    "1d": _DAY,
+    **{f"{years}y": years * _DAYS_IN_YEAR * _DAY for years in (1, 2, 5, 10, 100)},
 }
 
 
@@ -69,6 +70,8 @@ class TimeFrame(Struct, frozen=True):
         offset = time.seconds - (self.before - self.before % _DAY * time.is_date)
         if offset <= 0:
             return PAST_TIME if offset > -_HORIZON_S else None
+        if 1 < (days := round(offset / _DAY)) < _DAYS_IN_YEAR:
+            return f"<in about {days}d>"
         nearest = min(_OFFSETS, key=lambda name: abs(math.log(offset / _OFFSETS[name])))
         return f"<in about {nearest}>"
 

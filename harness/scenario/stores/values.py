@@ -23,7 +23,7 @@ from weaklink.harness.scenario.stores.times import ISO_TIME, TimeFrame
 # A plain digest would allow guessing, and a salted one would differ between the runs of a sweep.
 HIDDEN_VALUE, LONG_HIDDEN_VALUE = "<secret>", "<long secret>"
 MAX_TEXT_LENGTH, MAX_WORDS = 80, 1000
-_LONG_SECRET_LENGTH, _MAX_WORD_LENGTH = 16, 40
+_LONG_SECRET_LENGTH = 16
 _MAX_DEPTH = 5
 _PREFIX = re.compile(r".{0,40}\s")  # A part of a word could be a part of a secret.
 _MEMBER_NAME = re.compile(r"(?![0-9a-fA-F-]{8,}$)(?!.*\d{3})\D.{0,59}")  # Not an ID.
@@ -80,6 +80,7 @@ class ValueFormatter(Struct, frozen=True):
 
     times: TimeFrame
     redact: Callable[[str], str] = str
+    keeps_secrets: bool = False
 
     def format_row(self, columns: RowFields, key: str = "") -> RowChange:
         """Return the short values of a row, with the words and lifetimes that these omit."""
@@ -91,6 +92,8 @@ class ValueFormatter(Struct, frozen=True):
             row.values[name] = _shorten(masked) if isinstance(masked, str) else masked
             if row.values[name] != masked:
                 row.words[name] = _count_words(masked)
+            if self.keeps_secrets and masked in (HIDDEN_VALUE, LONG_HIDDEN_VALUE):
+                row.secrets[name] = self._clean(str(value))
             if masked == CURRENT_TIME and (time := self.times.parse(value)):
                 if lifetime_s := self.times.measure_lifetime(time):
                     row.lifetimes[name] = lifetime_s
@@ -135,8 +138,7 @@ class ValueFormatter(Struct, frozen=True):
 
 
 def _count_words(text: str) -> dict[str, int]:
-    counts = islice(Counter(split_words(text)).items(), MAX_WORDS)
-    return {it if len(it) <= _MAX_WORD_LENGTH else f"x{_digest(it)}0": n for it, n in counts}
+    return dict(islice(Counter(split_words(text)).items(), MAX_WORDS))
 
 
 def _shorten(text: str) -> str:

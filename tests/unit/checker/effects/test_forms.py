@@ -106,3 +106,28 @@ def test_word_beyond_the_recorded_beginning_of_a_text_is_compared() -> None:
     assert list_deviations(samples, send(4, "declined")) == [
         'mails.body "Dear ... #4", normally has the word "approved"'
     ]
+
+
+def send_token(stored: str, mailed: str, issued: str, name: str = "Ann Lee") -> Effects:
+    effects = (
+        change("users", RowChange({"token": "<secret>"}, secrets={"token": stored})),
+        change("mails", RowChange({"text": f"Dear {name}, use {mailed}"})),
+    )
+    return trace_origins(effects, {issued: ["the issued token"], "Ann Lee": ["the name"]})
+
+
+def test_origins_of_a_secret_are_compared_without_recording_it() -> None:
+    samples = [send_token(it, it, it) for it in ("tk1", "tk2", "tk3")]
+    assert list_deviations(samples, send_token("tk4", "tk4", "tk4")) == []
+    stale = send_token("tk3", "tk4", "tk4")
+    assert list_deviations(samples, stale) == [
+        'users.token "<secret>", normally has the issued token',
+        'mails.text "Dear Ann Lee, use tk4", normally has the value of users.token',
+    ]
+    assert "tk3" not in repr(stale)
+
+
+def test_input_of_several_words_is_an_origin() -> None:
+    samples = [send_token(it, it, it) for it in ("tk1", "tk2", "tk3")]
+    (deviation,) = list_deviations(samples, send_token("tk4", "tk4", "tk4", "Bo Lee"))
+    assert "normally has the name" in deviation
