@@ -5,15 +5,21 @@ its default location, and its data is in memory. The user with USER_ID can reach
 
 At the end of its input, this process removes everything that the engine has created. So nothing
 is left even if pytest is killed.
+
+With `remote-docker` or `remote-podman`, the engine runs in nested namespaces, where each PATH is
+empty. As with Docker Desktop, only its API is forwarded: to REMOTE_SOCKET_PATH and REMOTE_PORT.
 """
 
 from __future__ import annotations
 
 import os
 import signal
+import socket
 import stat
 import subprocess
 import sys
+import sysconfig
+import threading
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -24,6 +30,9 @@ SOCKET_GROUP_ID = 4243
 USER_HOME = "/dev/shm/tester"  # Not in /run, which Podman hides while it sets up networks.
 RUNTIME_DIRECTORY = f"/run/user/{USER_ID}"
 SOCKETS = {"docker": "/run/docker.sock", "podman": f"{RUNTIME_DIRECTORY}/podman/podman.sock"}
+REMOTE_SOCKET_PATH = "/run/remote-engine.sock"
+REMOTE_PORT = 2375
+NAMESPACES = ("--pid", "--mount", "--net")
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 CGROUP_ROOT = Path("/sys/fs/cgroup")
 CGROUP_REMOVAL_TIMEOUT_S = 30
@@ -45,6 +54,14 @@ def switch_user_command(*groups: int) -> list[str]:
     """Return the arguments that run a command as the ordinary user, with these further groups."""
     membership = f"--groups={','.join(map(str, groups))}" if groups else "--clear-groups"
     return ["setpriv", f"--reuid={USER_ID}", f"--regid={USER_ID}", membership]
+
+
+def engine_command(kind: str, cgroup: str, directories: Iterable[Path]) -> list[str | Path]:
+    """Return the arguments that run this program in new namespaces."""
+    return [
+        *("unshare", *NAMESPACES, "--fork", "--mount-proc", "--propagation=private"),
+        *(sys.executable, "-I", __file__, kind, cgroup, *directories),
+    ]
 
 
 def mount(*arguments: str | Path) -> None:
@@ -77,25 +94,41 @@ def expose_directories(directories: Iterable[Path]) -> None:
         os.close(descriptor)
 
 
+def hide_directories(directories: Iterable[Path]) -> None:
+    """Make these directories appear empty, except for those that contain the system's programs."""
+    programs = [Path(it) for it in SYSTEM_PATH.split(":")]
+    for path in sorted(directories):
+        if path.exists() and not any(it.is_relative_to(path) for it in programs):
+            mount_tmpfs(path, "1777")
+
+
 def add_user() -> None:
     with open("/etc/passwd", "a") as file:
         file.write(f"tester:x:{USER_ID}:{USER_ID}::{USER_HOME}:/bin/sh\n")
     for name in ("subuid", "subgid"):
         Path("/etc", name).write_text("tester:200000:65536\n")
+
+
+def create_user_directories() -> None:
     for directory in (USER_HOME, RUNTIME_DIRECTORY, os.path.dirname(SOCKETS["podman"])):
         os.makedirs(directory, 0o700)
         os.chown(directory, USER_ID, USER_ID)
 
 
-def prepare_namespaces(directories: Iterable[Path]) -> None:
+def prepare_namespaces(directories: Iterable[Path], *, nested: bool) -> None:
     os.umask(0o022)
     mount_tmpfs("/run")
     mount_tmpfs("/dev/shm", "1777")  # Podman keeps its locks there.
-    mount_overlay("/etc")
-    if not os.path.exists("/opt/containerd"):  # Docker would create it.
-        mount_overlay("/opt")
-    expose_directories(directories)
-    add_user()
+    if nested:
+        shared = ("/home", "/root", "/tmp", sysconfig.get_path("stdlib"))
+        hide_directories([*directories, *map(Path, shared)])
+    else:
+        mount_overlay("/etc")
+        if not os.path.exists("/opt/containerd"):  # Docker would create it.
+            mount_overlay("/opt")
+        expose_directories(directories)
+        add_user()
+    create_user_directories()
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     # The peer groups are new, so no mount propagates to the machine.
     mount("--make-rshared", "/")
@@ -131,6 +164,41 @@ def start_podman() -> subprocess.Popen[bytes]:
     )
 
 
+def copy_stream(source: socket.socket, destination: socket.socket) -> None:
+    with suppress(OSError):
+        while data := source.recv(1 << 18):
+            destination.sendall(data)
+    with suppress(OSError):
+        destination.shutdown(socket.SHUT_WR)
+
+
+def forward_connection(client: socket.socket, path: str) -> None:
+    with suppress(OSError), client, socket.socket(socket.AF_UNIX) as engine:
+        engine.connect(path)
+        requests = threading.Thread(target=copy_stream, args=(client, engine), daemon=True)
+        requests.start()
+        copy_stream(engine, client)
+        requests.join()
+
+
+def forward_connections(listener: socket.socket, path: str) -> None:
+    while True:
+        client, _ = listener.accept()
+        threading.Thread(target=forward_connection, args=(client, path), daemon=True).start()
+
+
+def start_remote(kind: str, cgroup: str, directories: Iterable[Path]) -> subprocess.Popen[bytes]:
+    process = subprocess.Popen(engine_command(f"nested-{kind}", cgroup, directories))
+    tcp = socket.create_server(("127.0.0.1", REMOTE_PORT))
+    tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # Connections inherit it.
+    unix = socket.create_server(REMOTE_SOCKET_PATH, family=socket.AF_UNIX)
+    os.chown(REMOTE_SOCKET_PATH, USER_ID, USER_ID)
+    path = f"/proc/{process.pid}/root{SOCKETS[kind]}"
+    for listener in (tcp, unix):
+        threading.Thread(target=forward_connections, args=(listener, path), daemon=True).start()
+    return process
+
+
 def remove_cgroups(name: str) -> None:
     """Remove the cgroups of killed containers, in all hierarchies of version 1 and 2."""
     deadline = time.monotonic() + CGROUP_REMOVAL_TIMEOUT_S
@@ -146,11 +214,15 @@ def remove_cgroups(name: str) -> None:
         time.sleep(0.05)
 
 
-def main(kind: str, cgroup: str, directories: Sequence[str]) -> None:
+def main(kind: str, cgroup: str, directories: Sequence[Path]) -> None:
     if os.getpid() != 1:
         sys.exit("this program must be the first process of new namespaces")
-    prepare_namespaces(map(Path, directories))
-    engine = start_docker(cgroup) if kind == "docker" else start_podman()
+    location, _, kind = kind.rpartition("-")
+    prepare_namespaces(directories, nested=location == "nested")
+    if location == "remote":
+        engine = start_remote(kind, cgroup, directories)
+    else:
+        engine = start_docker(cgroup) if kind == "docker" else start_podman()
 
     def reap_children(*_: object) -> None:
         with suppress(ChildProcessError):
@@ -170,4 +242,4 @@ def main(kind: str, cgroup: str, directories: Sequence[str]) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], sys.argv[2], sys.argv[3:])
+    main(sys.argv[1], sys.argv[2], [Path(it) for it in sys.argv[3:]])

@@ -13,6 +13,7 @@ engine cannot run a container on this machine.
 from __future__ import annotations
 
 import os
+import re
 import secrets
 import shutil
 import signal
@@ -29,14 +30,17 @@ import msgspec
 import psutil
 import pytest
 
-from tests.support import container_engine_main
 from tests.support.container_engine_main import (
+    NAMESPACES,
+    REMOTE_PORT,
+    REMOTE_SOCKET_PATH,
     RUNTIME_DIRECTORY,
     SOCKET_GROUP_ID,
     SOCKETS,
     SYSTEM_PATH,
     USER_HOME,
     USER_ID,
+    engine_command,
     switch_user_command,
 )
 from tests.support.paths import ROOT
@@ -49,7 +53,24 @@ if TYPE_CHECKING:
 DOCKER = "docker"  # Weaklink runs as root.
 DOCKER_GROUP = "docker-group"  # Weaklink runs as a user whose only privilege is the socket's group.
 PODMAN = "podman"  # Podman and Weaklink run as an ordinary user.
+# Weaklink runs as an ordinary user, and shares neither files nor a network with the engine.
+REMOTE_SOCKET = "remote-socket"
+REMOTE_TCP = "remote-tcp"
+REMOTE_PODMAN = "remote-podman"
 
+ENGINE_KINDS = {
+    DOCKER: "docker",
+    DOCKER_GROUP: "docker",
+    PODMAN: "podman",
+    REMOTE_SOCKET: "remote-docker",
+    REMOTE_TCP: "remote-docker",
+    REMOTE_PODMAN: "remote-podman",
+}
+REMOTE_ADDRESSES = {
+    REMOTE_SOCKET: f"unix://{REMOTE_SOCKET_PATH}",
+    REMOTE_TCP: f"tcp://127.0.0.1:{REMOTE_PORT}",
+    REMOTE_PODMAN: f"unix://{REMOTE_SOCKET_PATH}",
+}
 REQUIRED_PROGRAMS = {
     DOCKER: ("dockerd", "iptables"),
     PODMAN: ("podman", "runc", "slirp4netns", "newuidmap", "iptables"),
@@ -57,7 +78,7 @@ REQUIRED_PROGRAMS = {
 NAMESPACE_PROGRAMS = ("unshare", "nsenter", "setpriv", "mount", "ip", "nft")
 # An engine starts these on demand, and may keep them after the containers are gone.
 ENGINE_PROCESSES = ("aardvark-dns", "catatonit", "conmon", "podman", "slirp4netns")
-NAMESPACES = ("--pid", "--mount", "--net")
+CACHED_IMAGE = re.compile(r"-build:|(^|/)weaklink-helper:")
 TIMEOUT_S = 120
 TEST_TIMEOUT_S = 900
 
@@ -111,7 +132,7 @@ class EngineSession:
     """One test's use of an engine.
 
     Attributes:
-        situation: DOCKER, DOCKER_GROUP or PODMAN.
+        situation: A key of ENGINE_KINDS.
         client: A client of the engine's API.
         directory: The default working directory of commands. It belongs to their user.
     """
@@ -144,6 +165,27 @@ class EngineSession:
         self._give_to_user(self.directory)
         return self.directory / name / "plan.yaml"
 
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables with which commands run."""
+        variables = {
+            "PATH": f"{Path(sys.executable).parent}:{Path(find_compose()[0]).parent}:{SYSTEM_PATH}",
+            "HOME": "/run" if self.situation == DOCKER else USER_HOME,
+            "LANG": "C.UTF-8",
+            "TMPDIR": str(self._temporary),
+            "XDG_RUNTIME_DIR": RUNTIME_DIRECTORY,
+        }
+        if address := REMOTE_ADDRESSES.get(self.situation):
+            variables |= {"DOCKER_HOST": address, "WEAKLINK_BASE_IMAGE": "local/helper-base"}
+        return variables
+
+    @property
+    def command_prefix(self) -> list[str]:
+        """The arguments that run a command in the client's namespaces, as the situation's user."""
+        groups = [SOCKET_GROUP_ID] if self.situation == DOCKER_GROUP else []
+        switch_user = [] if self.situation == DOCKER else switch_user_command(*groups)
+        return ["nsenter", f"--target={self._init.pid}", *NAMESPACES, *switch_user]
+
     def start(
         self, *command: str | Path, cwd: Path | None = None, **variables: str
     ) -> subprocess.Popen[str]:
@@ -151,23 +193,9 @@ class EngineSession:
 
         The returned process leads a new process group, and the command is its only child.
         """
-        environment = {
-            "PATH": f"{Path(sys.executable).parent}:{Path(find_compose()[0]).parent}:{SYSTEM_PATH}",
-            "HOME": "/run" if self.situation == DOCKER else USER_HOME,
-            "LANG": "C.UTF-8",
-            "TMPDIR": str(self._temporary),
-            "XDG_RUNTIME_DIR": RUNTIME_DIRECTORY,
-            **variables,
-        }
-        switch_user = {
-            DOCKER: [],
-            DOCKER_GROUP: switch_user_command(SOCKET_GROUP_ID),
-            PODMAN: switch_user_command(),
-        }[self.situation]
-        enter = ["nsenter", f"--target={self._init.pid}", *NAMESPACES]
         process = subprocess.Popen(
-            [*enter, *switch_user, "env", f"--chdir={cwd or self.directory}", *command],
-            env=environment,
+            [*self.command_prefix, "env", f"--chdir={cwd or self.directory}", *command],
+            env=self.environment | variables,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -196,7 +224,10 @@ class EngineSession:
 
     def run_compose(self, *arguments: str, cwd: Path | None = None) -> None:
         """Run Compose directly, as a user would, and assert that it succeeds."""
-        address = f"unix://{SOCKETS[PODMAN if self.situation == PODMAN else DOCKER]}"
+        address = (
+            REMOTE_ADDRESSES.get(self.situation)
+            or f"unix://{SOCKETS[ENGINE_KINDS[self.situation]]}"
+        )
         assert self.run(*find_compose(), *arguments, cwd=cwd, DOCKER_HOST=address).returncode == 0
 
     def list_resources(self) -> set[str]:
@@ -207,7 +238,11 @@ class EngineSession:
             *(f"container {it['Names'][0]}" for it in api.containers(all=True)),
             *(f"network {it['Name']}" for it in api.networks()),
             *(f"volume {it['Name']}" for it in api.volumes()["Volumes"] or ()),
-            *(f"image {tag}" for tag in tags if "weaklink-" in tag and "-build:" not in tag),
+            *(
+                f"image {tag}"
+                for tag in tags
+                if "weaklink-" in tag and not CACHED_IMAGE.search(tag)
+            ),
             # After SIGKILL, Python's multiprocessing leaves the socket of its fork server.
             *(f"file {it}" for it in self._temporary.iterdir() if not it.match("pymp-*")),
             *self._describe_processes(),
@@ -261,6 +296,7 @@ def _connect(kind: str, process: subprocess.Popen[bytes], log: Path) -> PrivateE
     """Wait until the engine that `process` is starting responds."""
     import docker
 
+    path = SOCKETS.get(kind, REMOTE_SOCKET_PATH)
     deadline = time.monotonic() + TIMEOUT_S
     while process.poll() is None and time.monotonic() < deadline:
         with suppress(psutil.NoSuchProcess, ValueError, OSError, docker.errors.DockerException):
@@ -269,8 +305,8 @@ def _connect(kind: str, process: subprocess.Popen[bytes], log: Path) -> PrivateE
             # Until it is replaced, /run is that of the machine, where another engine may listen.
             if not os.path.samefile(f"{root}/run", "/run"):
                 with socket.socket(socket.AF_UNIX) as probe:  # The SDK leaks a refused socket.
-                    probe.connect(root + SOCKETS[kind])
-                client = docker.DockerClient(f"unix://{root}{SOCKETS[kind]}", timeout=TIMEOUT_S)
+                    probe.connect(root + path)
+                client = docker.DockerClient(f"unix://{root}{path}", timeout=TIMEOUT_S)
                 return PrivateEngine(client, init)
         time.sleep(0.1)
     lines = log.read_text(errors="replace").splitlines()
@@ -293,20 +329,16 @@ def _check_container_runs(client: docker.DockerClient) -> None:
 
 @contextmanager
 def start_engine(kind: str, directory: Path) -> Iterator[PrivateEngine]:
-    """Run DOCKER or PODMAN with the test images. Ordinary users can reach `directory`.
+    """Run one of ENGINE_KINDS with the test images. Ordinary users can reach `directory`.
 
     Raises:
         EngineUnavailableError: If the engine cannot run a container on this machine.
     """
     from tests.support.container_images import load_images
 
-    _check_prerequisites(kind)
+    _check_prerequisites(kind.removeprefix("remote-"))
     cgroup, log = f"weaklink-test-{secrets.token_hex(4)}", directory / f"{kind}.log"
-    command = [
-        *("unshare", *NAMESPACES, "--fork", "--mount-proc", "--propagation=private"),
-        *(sys.executable, "-I", container_engine_main.__file__, kind, cgroup),
-        *(directory, *_list_runtime_directories()),
-    ]
+    command = engine_command(kind, cgroup, [directory, *_list_runtime_directories()])
     with (
         log.open("wb") as output,
         # Leaving this block closes the pipe, and waits until the engine has been removed.
@@ -337,7 +369,7 @@ def open_engine_session(
     engines: dict[str, PrivateEngine | EngineUnavailableError] = {}
 
     def open_session(situation: str) -> EngineSession:
-        kind = PODMAN if situation == PODMAN else DOCKER
+        kind = ENGINE_KINDS[situation]
         if kind not in engines:
             try:
                 engines[kind] = stack.enter_context(start_engine(kind, directory))

@@ -177,7 +177,7 @@ class RootFileSystem:
 
 
 def _find_program(name: str) -> Path:
-    path = shutil.which(name)
+    path = shutil.which(name) or shutil.which(name, path=SEARCH_PATH)
     if path is None:
         raise FileNotFoundError(f"{name} is not installed; run .ci/install")
     return Path(path)
@@ -251,8 +251,8 @@ def _list_standard_library(base: Path) -> Iterable[Path]:
         )
 
 
-def _build_python(root: RootFileSystem) -> dict[str, Any]:
-    """Add this interpreter, and the packages that the shop's Dockerfile installs with pip."""
+def _add_python(root: RootFileSystem, *packages: str) -> dict[str, Any]:
+    """Add this interpreter with pip and `packages`, and return the settings of the image."""
     version = f"python{sysconfig.get_python_version()}"
     interpreter = Path(sys.executable).resolve()
     root.add_shell()
@@ -264,8 +264,7 @@ def _build_python(root: RootFileSystem) -> dict[str, Any]:
     root.add_python_files(f"/usr/local/lib/{version}", library, _list_standard_library(library))
     # Debian's interpreter looks only in dist-packages.
     root.add_link(f"/usr/local/lib/{version}/dist-packages", "site-packages")
-    redis_dependencies = ["async-timeout"] if sys.version_info < (3, 11, 3) else []
-    for name in ("asyncpg", "redis", "pip", *redis_dependencies):
+    for name in ("pip", *packages):
         distribution = importlib.metadata.distribution(name)
         base = Path(str(distribution.locate_file("")))
         files = [
@@ -285,10 +284,27 @@ def _build_python(root: RootFileSystem) -> dict[str, Any]:
     }
 
 
+def _build_python(root: RootFileSystem) -> dict[str, Any]:
+    """Add Python, and the packages that the shop's Dockerfile installs with pip."""
+    redis_dependencies = ["async-timeout"] if sys.version_info < (3, 11, 3) else []
+    return _add_python(root, "asyncpg", "redis", *redis_dependencies)
+
+
+def _build_helper_base(root: RootFileSystem) -> dict[str, Any]:
+    """Add everything that the build of Weaklink's helper image would otherwise download."""
+    root.add_binaries("/usr/sbin", map(_find_program, ("nft", "iptables", "ip6tables")))
+    for directory in Path("/usr/lib").glob("*/xtables"):
+        root.add_binaries(str(directory), sorted(directory.glob("*.so")))
+    root.add_text("/etc/protocols", "ip 0 IP\nicmp 1 ICMP\ntcp 6 TCP\nudp 17 UDP\n")
+    root.add_directory("/run")
+    return _add_python(root, "msgspec")
+
+
 # The builder, the server's user and the official name of each image.
 IMAGES = {
     "busybox": (_build_busybox, None, "busybox:latest"),
     "etcd": (_build_etcd, None, "rancher/mirrored-coreos-etcd:v3.5.12"),
+    "helper-base": (_build_helper_base, None, None),
     "postgres": (_build_postgres, "postgres", "postgres:17"),
     "python": (_build_python, None, "python:3.13-alpine"),
     "redis": (_build_redis, "redis", "redis:7"),
@@ -314,7 +330,7 @@ def build_image(name: str, archive: Path) -> None:
             "diff_ids": [f"sha256:{hashlib.sha256(layer.getvalue()).hexdigest()}"],
         },
     }
-    tags = [f"local/{name}:latest", official_name]
+    tags = [f"local/{name}:latest", *([official_name] if official_name else [])]
     manifest = [{"Config": "config.json", "Layers": ["layer.tar"], "RepoTags": tags}]
     members = {
         "manifest.json": json.dumps(manifest).encode(),
