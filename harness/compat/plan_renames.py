@@ -27,6 +27,13 @@ def _unquote_number(node: PlanNode) -> str | None:
     return f"a quoted number is deprecated; use {node.value}"
 
 
+def _drop_other_ports(service: PlanNode) -> str | None:
+    if not service.child("other_ports"):
+        return None
+    del service.value["other_ports"]
+    return "`other_ports` is deprecated, because all ports are intercepted; remove it"
+
+
 def _reject_service_name(_service: PlanNode) -> None:
     """Reject a service that has a target's old name, which the rules would replace in `targets`."""
     raise OptionError((), "this name is reserved for a fault target", OptionCode.CONFLICT)
@@ -106,6 +113,7 @@ _SYSTEMS: tuple[RenameRule, ...] = (
     RenamedKey(RenameScope.SYSTEM, "detect", "failure_timeout", only=("craq",)),
     RenamedKey(RenameScope.SYSTEM, "margin", "lease_margin", only=("craq",)),
     RenamedKey(RenameScope.SYSTEM, "session", "session_timeout", only=("craq",)),
+    RewriteRule(RenameScope.PLAN, "system.services.*", _drop_other_ports, only=("compose",)),
 )
 
 

@@ -494,7 +494,6 @@ class _SweepSource(CaseSource[SweepResult]):
             unmatched_options=self._unmatched,
             is_stopped=self.is_stopped,
             client_count=self._recording.concurrency,
-            has_containers=self._recording.system.name == COMPOSE,
             scenario_gaps=self._model.find_gaps(
                 self._options.selection.requests,
                 has_checks=self._has_data_checks or self._has_properties,

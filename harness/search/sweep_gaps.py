@@ -36,10 +36,6 @@ _FLOW_REMEDIES = {
     TrafficKind.UNIX_SOCKET: "A sweep does not intercept Unix sockets. Have `{sender}` connect to "
     "one of the plan's services over TCP.",
 }
-_CONTAINER_PORT_REMEDY = (
-    "Only declared ports are intercepted. Add `services: {{{receiver}: {{other_ports: [{port}]}}}}`"
-    " to the plan's `system`."
-)
 _UNOBSERVED_TRAFFIC = Gap(
     GapCode.TRAFFIC_NOT_OBSERVED,
     "connections that bypass the interception could not be observed",
@@ -87,7 +83,6 @@ class SweepCoverage(Struct, frozen=True, kw_only=True):
         unmatched_options: The options of that selection that match no case.
         is_stopped: Whether the user had the sweep stop at a failure.
         client_count: The plan's `concurrency`.
-        has_containers: Whether the services are containers.
         scenario_gaps: The gaps in the comparison of effects.
     """
 
@@ -100,7 +95,6 @@ class SweepCoverage(Struct, frozen=True, kw_only=True):
     unmatched_options: Sequence[str] = ()
     is_stopped: bool = False
     client_count: int
-    has_containers: bool = False
     scenario_gaps: Sequence[Gap] = ()
 
 
@@ -108,7 +102,7 @@ def find_sweep_gaps(coverage: SweepCoverage, accepted: Collection[GapCode]) -> t
     """Return the gaps of a sweep, followed by one gap of each kind that its runs have."""
     gaps = [*_find_case_gaps(coverage), *map(_make_write_gap, _find_missed_writes(coverage))]
     gaps += [
-        _make_flow_gap(flow, has_containers=coverage.has_containers)
+        _make_flow_gap(flow)
         for flow in _list_untested_flows(coverage)
         if not _is_housekeeping(flow, coverage.idle)
     ]
@@ -238,12 +232,10 @@ def _is_housekeeping(flow: TrafficFlow, idle: ObservedActivity) -> bool:
     )
 
 
-def _make_flow_gap(flow: TrafficFlow, *, has_containers: bool) -> Gap:
+def _make_flow_gap(flow: TrafficFlow) -> Gap:
     code, remedy = GapCode.TRAFFIC_NOT_INTERCEPTED, _FLOW_REMEDIES[flow.kind]
     if flow.kind is TrafficKind.AMBIGUOUS:
         code = GapCode.REQUESTS_NOT_DISTINGUISHED
-    elif flow.kind is TrafficKind.DIRECT and has_containers:
-        remedy = _CONTAINER_PORT_REMEDY
     description = _FLOW_DESCRIPTIONS[flow.kind] + (": {reason}" if flow.reason else "")
     return Gap(code, _fill_in(description, flow), _fill_in(remedy, flow))
 

@@ -54,7 +54,6 @@ class ContainerService(Options):
         depends_on: Further services that must be ready first.
         environment: Further variables. `{name}` is the URL of a service inside the project.
         port: The container's port that clients connect to, or `none`.
-        other_ports: Further ports at which request-level faults and steps apply.
         url: The URL of a node, with the placeholders `{address}` and `{client}`.
         certificate: A PEM file on this machine, with the certificate that an `https://` node must
             present to be ready, or with its authority. By default, any certificate is accepted.
@@ -75,7 +74,6 @@ class ContainerService(Options):
     depends_on: OneOrMany[str] = ()
     environment: dict[VariableName, EnvironmentValue] = field(default_factory=dict)
     port: Port | Literal["none"] | None = None
-    other_ports: OneOrMany[Port] = ()
     url: str = ""
     certificate: OsString = ""
     restart: RestartPolicy | None = None

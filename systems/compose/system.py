@@ -307,7 +307,7 @@ class _Layout:
         if additions.port == "none" or self._service_of[member] in self.jobs:
             return Endpoint()
         chosen = [additions.port] if additions.port else []
-        ports = tuple(dict.fromkeys((*chosen, *found.ports, *additions.other_ports)))
+        ports = tuple(dict.fromkeys((*chosen, *found.ports)))
         return Endpoint(ports, additions.url or found.url, found.server)
 
     def build_adapters(self) -> dict[str, ExternalSystem]:

@@ -76,3 +76,17 @@ def test_connection_to_outside_address_is_blocked_and_noted(engine: EngineSessio
     result = engine.run("weaklink", "run", "plan.yaml")
     assert result.returncode == EXIT_OK
     assert "app1 tried to connect to 192.0.2.1:5432" in result.stdout
+
+
+@on_engines(DOCKER)
+def test_all_services_that_fail_are_reported_together(engine: EngineSession) -> None:
+    services = """
+      store: {image: 'redis:7'}
+      app: {image: busybox, command: [sh, -c, 'echo no license key; exit 3'], expose: [80]}
+      console: {image: busybox, command: 'true', expose: [80]}
+      proxy: {image: busybox, depends_on: {app: {condition: service_healthy}}}
+    """
+    engine.write_files({"compose.yaml": f"services:{services}", "plan.yaml": PLAN})
+    result = engine.run("weaklink", "run", "plan.yaml", "--smoke")
+    for text in ("no license key", "console1 exited", "oneshot: true", "dependency failed: proxy1"):
+        assert text in result.stdout + result.stderr

@@ -6,8 +6,7 @@ import json
 from pathlib import Path
 
 from tests.support.container_engines import DOCKER, DOCKER_GROUP, PODMAN, EngineSession, on_engines
-from tests.support.paths import ROOT
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 
 LEDGER = {
     name: Path(__file__).with_name("ledger").joinpath(name).read_text()
@@ -124,38 +123,6 @@ def test_parallel_sweep_finds_double_charge(engine: EngineSession) -> None:
     engine.write_files({**LEDGER, "plan.yaml": PLAN_WITHOUT_FAULTS})
     result = engine.run("weaklink", "sweep", "plan.yaml", "--jobs=2", "--fail-fast", BUG="twice")
     assert result.returncode == EXIT_FAILED and "every order is charged once" in result.stdout
-
-
-UNDECLARED_PORT_PROJECT = {
-    "ledger.py": (ROOT / "tests/integration/sweep/ledger.py").read_text(),
-    "compose.yaml": """
-        x-program: &program
-          image: local/python
-          volumes: [./ledger.py:/ledger.py]
-          expose: [8000]
-        services:
-          ledger: {<<: *program, command: python3 /ledger.py ledger 8000 one-shot -}
-          api: {<<: *program, command: "python3 /ledger.py api 8000 one-shot tcp://ledger:7100"}
-    """,
-    "plan.yaml": """
-        system: {compose: compose.yaml}
-        workload: {operations: {book: {post: "/{id=unique}", service: api}}}
-        checkers: [availability]
-        accept_gaps: [cases-not-run, no-fault-injected, no-observed-effects]
-    """,
-}
-
-
-@on_engines(DOCKER, PODMAN)
-def test_undeclared_port_is_a_gap_of_a_sweep_until_it_is_declared(engine: EngineSession) -> None:
-    engine.write_files(UNDECLARED_PORT_PROJECT)
-    command = ("weaklink", "sweep", "plan.yaml", "--max-time=0s")
-    result, line = engine.run(*command), "services: {ledger: {other_ports: [7100]}}"
-    assert result.returncode == EXIT_UNKNOWN and line in result.stdout
-
-    plan = UNDECLARED_PORT_PROJECT["plan.yaml"].replace("compose.yaml", f"compose.yaml, {line}")
-    engine.write_files({"plan.yaml": plan})
-    assert engine.run(*command).returncode == EXIT_OK
 
 
 @on_engines(PODMAN)

@@ -77,7 +77,8 @@ async def _probe_delay(hosts: ContainerHosts) -> str:
 
 async def _probe_redirects(hosts: ContainerHosts) -> str:
     host = hosts.containers[_NODE]
-    table = nft_rules.format_table(None, {(host.address, 1): (host.address, 2)})
+    table = nft_rules.format_table(None, [host.controller_address])
+    table += nft_rules.format_redirects({(host.controller_address, 1): (host.address, 2)})
     await run_nft(host, loopback_nat.UPDATE_COMMAND, table)
     return ""
 

@@ -19,6 +19,7 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from ipaddress import ip_address
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
@@ -40,6 +41,7 @@ from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.node_state import NodeId
 
 PROBE_INTERVAL_RANGE_S = 0.02, 0.25
+DISCOVERY_INTERVAL_S = 0.7  # TCP repeats a SYN after 1 s.
 MAX_LISTED_ADDRESSES = 3
 DOCKER_RESOLVER = "127.0.0.11"
 
@@ -96,6 +98,10 @@ class ContainerNetwork(ExternalNetwork):
         self._direct_relays = ContainerRelays(str(config.seed), self._hosts)  # Never intercepted.
         self._relays_by_port: dict[NodeId, dict[int, list[TcpRelay]]] = {}
         self._watchers: dict[NodeId, asyncio.Future[list[None]]] = {}
+        self._relay_addresses = set[SocketAddress]()
+        self._discovery: asyncio.Task[None] | None = None
+        self._discovery_lock = asyncio.Lock()
+        self._pending_redirects: dict[NodeId, dict[SocketAddress, SocketAddress]] = {}
 
     @property
     def interception(self) -> RequestInterception:
@@ -118,14 +124,16 @@ class ContainerNetwork(ExternalNetwork):
                 run_nft(
                     host,
                     loopback_nat.UPDATE_COMMAND,
-                    nft_rules.format_table(allowed, self._create_redirects(source)),
+                    nft_rules.format_table(allowed, self._list_intercepted(source))
+                    + nft_rules.format_redirects(self._create_redirects(source)),
                 )
                 for source, host in hosts.containers.items()
             )
         )
+        self._discovery = asyncio.create_task(self._keep_discovering())
 
     async def close(self) -> None:
-        watchers = [*self._watchers.values()]
+        watchers = [it for it in (*self._watchers.values(), self._discovery) if it]
         for watcher in watchers:
             watcher.cancel()
         await asyncio.gather(*watchers, return_exceptions=True)
@@ -153,6 +161,61 @@ class ContainerNetwork(ExternalNetwork):
             node, LOOPBACK, ports, exec_prefix=prefix, uses_https=self._uses_https(node)
         )
 
+    def _list_intercepted(self, source: NodeId) -> list[str]:
+        if not self._config.intercepts_requests or source == CLIENTS:
+            return []
+        return [host.address for node, host in self._hosts.by_node.items() if node != source]
+
+    async def list_open_ports(self, node: NodeId) -> set[int]:
+        """Return the TCP ports at which other containers can reach a node's programs."""
+        holder = self._hosts.containers[node].holder
+        sockets = await run_in_thread(holder.call, helper_main.list_sockets)
+        return {
+            port
+            for address, port in sockets["listeners"]
+            if not ip_address(address.removeprefix("::ffff:")).is_loopback
+            and (address, port) not in self._relay_addresses
+        }
+
+    async def _keep_discovering(self) -> None:
+        while True:
+            await asyncio.sleep(DISCOVERY_INTERVAL_S)
+            with suppress(InfrastructureError):  # The machine is busy. The next round retries.
+                await self.relay_undeclared_ports(*self._watchers)
+
+    async def relay_undeclared_ports(self, *nodes: NodeId) -> None:
+        """Make the relays to these nodes match their open ports, or raise InfrastructureError."""
+        async with self._discovery_lock:
+            for node in filter(self._list_intercepted, nodes):
+                watcher, ports = self._watchers.get(node), await self.list_open_ports(node)
+                if watcher and watcher is self._watchers.get(node):  # It was not killed meanwhile.
+                    self._update_relays(node, ports)
+            for source, redirects in [*self._pending_redirects.items()]:
+                script = nft_rules.format_redirects(redirects)
+                await run_nft(self._hosts.containers[source], loopback_nat.UPDATE_COMMAND, script)
+                del self._pending_redirects[source]
+
+    def _update_relays(self, node: NodeId, open_ports: set[int]) -> None:
+        known = self._relays_by_port.setdefault(node, {})
+        for port in open_ports - known.keys():
+            target = self._hosts.by_node[node].address, port
+            for source in self._nodes.keys() - {node}:
+                address = self._create_relay(source, node, port)
+                self._pending_redirects.setdefault(source, {})[target] = address
+        for port in known.keys() - self._hosts.model.ports[node].values():
+            for relay in known[port]:
+                if port in open_ports:
+                    relay.listen(())
+                else:
+                    relay.refuse_connections()
+
+    def open_direct_relay(self, node: NodeId, port: int) -> SocketAddress:
+        """Return a new address at which the controller reaches any open port of a node."""
+        bind = peer_identity.bind_shared_socket
+        relay = self._direct_relays.add_relay((node, node), port, LOOPBACK, bind)
+        relay.listen(())
+        return LOOPBACK, relay.port
+
     def _create_redirects(self, source: NodeId) -> Mapping[SocketAddress, SocketAddress]:
         if not self._config.intercepts_requests or source == CLIENTS:
             return {}
@@ -178,6 +241,7 @@ class ContainerNetwork(ExternalNetwork):
             address = holder.address
             relay = relays.add_relay(link, port, address, holder.open_socket)
         self._relays_by_port.setdefault(node, {}).setdefault(port, []).append(relay)
+        self._relay_addresses.add((address, relay.port))
         return address, relay.port
 
     def open_relays(self, node: NodeId, *, for_clients: bool) -> None:

@@ -13,15 +13,17 @@ LIST_BLOCKED_COMMAND = ["nft", "--json", "list", "set", "ip", TABLE, "blocked"]
 _RESET_TABLE = f"table ip {TABLE} {{ }}\ndelete table ip {TABLE}\n"
 
 
-def format_table(
-    allowed: Collection[str] | None, redirects: Mapping[SocketAddress, SocketAddress]
-) -> str:
+def format_table(allowed: Collection[str] | None, intercepted: Collection[str]) -> str:
     """Return the script that replaces the rules of an earlier run.
+
+    A SYN to an intercepted port without a relay still arrives, so a closed port refuses it. But an
+    open port's SYN-ACK is dropped, so TCP repeats the SYN until there is a relay. The SYN is not
+    tracked, because NAT applies only to the first tracked packet of a connection.
 
     Args:
         allowed: The addresses that the node may connect to, or None for all. It may always look up
             names, and send to multicast and broadcast addresses.
-        redirects: For a destination of TCP connections, the relay that receives them instead.
+        intercepted: The addresses that the node reaches over TCP only through relays.
     """
     lines = ["set blocked { type ipv4_addr . inet_service; flags dynamic; size 256; }"]
     if allowed is not None:
@@ -36,17 +38,33 @@ def format_table(
             "reject",
             "}",
         ]
-    if redirects:
+    if intercepted:
+        handshake = f"{{ {', '.join(intercepted)} }} tcp flags & (syn | ack)"
         lines += [
+            "set relayed { type ipv4_addr . inet_service; }",
             "chain relays { type nat hook output priority -100;",
             f"meta mark {RELAY_MARK:#x} accept",
-            *(
-                f"ip daddr {address} tcp dport {port} dnat to {relay[0]}:{relay[1]}"
-                for (address, port), relay in redirects.items()
-            ),
+            "}",
+            "chain unrelayed_requests { type filter hook output priority -300;",
+            f"meta mark {RELAY_MARK:#x} accept",
+            "ip daddr . tcp dport @relayed accept",
+            f"ip daddr {handshake} == syn notrack",
+            "}",
+            "chain unrelayed_replies { type filter hook input priority 10;",
+            f"ip saddr {handshake} == syn | ack ct state invalid drop",
             "}",
         ]
     return f"{_RESET_TABLE}table ip {TABLE} {{\n" + "\n".join(lines) + "\n}\n"
+
+
+def format_redirects(redirects: Mapping[SocketAddress, SocketAddress]) -> str:
+    """Return the script that sends the connections for each intercepted port to its relay."""
+    return "".join(
+        f"add rule ip {TABLE} relays ip daddr {address} tcp dport {port} "
+        f"dnat to {relay[0]}:{relay[1]}\n"
+        f"add element ip {TABLE} relayed {{ {address} . {port} }}\n"
+        for (address, port), relay in redirects.items()
+    )
 
 
 def parse_blocked(output: bytes) -> list[str]:
