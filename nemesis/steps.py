@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Annotated, Any
@@ -149,9 +148,6 @@ class StepOptions(FaultOptions, kw_only=True):
             if getattr(self, key) is not UNSET and not applies:
                 message = f"does not apply to the effect `{self.effect}`"
                 yield OptionError((key,), message, OptionCode.CONFLICT)
-        if self.effect is StepEffect.SILENCE and sys.platform != "linux":
-            message = "only Linux can drop the packets of one connection"
-            yield OptionError(("effect",), message, OptionCode.UNSUPPORTED)
         if self.error is not UNSET:
             yield from self._check_error(str(self.error))
 

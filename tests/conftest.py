@@ -6,7 +6,7 @@ progress output in support/reporting_plugin.py, and the Chromium fixture in supp
 
 A test marked `needs("system: etcd", "hosts: namespaces")` is skipped unless `weaklink doctor`
 reports each of these capabilities as available. The skip reason says what is missing and how to
-install it.
+install it. A test marked `linux` is skipped on other systems; support/non_linux imitates one.
 """
 
 from __future__ import annotations
@@ -74,6 +74,8 @@ def pytest_collection_finish() -> None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.get_closest_marker("linux") and sys.platform != "linux":
+        pytest.skip("needs Linux")
     for mark in item.iter_markers("needs"):
         for capability in mark.args:
             row = probe_capabilities()[capability]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+NEEDS_LINUX = "needs Linux"  # The result of a probe that no installation can change.
 NETEM_HINT = "a kernel with sch_netem, ifb, cls_flower and act_mirred, and iproute2"
 NFQUEUE_HINT = "a kernel with xt_NFQUEUE, and iptables (apt-get install iptables)"
 

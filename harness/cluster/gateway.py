@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import socket
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -20,8 +21,11 @@ from weaklink.harness.cluster.protocol import (
 )
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
-from weaklink.harness.drivers.live.port_reservation import find_free_ports
+from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
+from weaklink.harness.drivers.live.port_reservation import PortPlaceholder, find_free_ports
 from weaklink.harness.history.node_state import NodeId
+
+OPEN_FILES_PER_PORT = 3
 
 
 class Gateway:
@@ -45,9 +49,11 @@ class Gateway:
         to_test: Callable[[SessionReply], None],
     ) -> None:
         """Reserve a port for each port of each node. Connections are refused until it is up."""
+        ensure_open_file_limit(OPEN_FILES_PER_PORT * sum(map(len, port_names.values())))
         self.loop = asyncio.new_event_loop()
         self._to_session, self._to_test = to_session, to_test
-        self._listeners: dict[socket.socket, tuple[NodeId, str]] = {}
+        self._targets: dict[PortPlaceholder, tuple[NodeId, str]] = {}
+        self._listeners: dict[PortPlaceholder, socket.socket] = {}
         self._ends: dict[int, TunnelEnd] = {}
         self._tunnel_ids = count()
         self._tasks: set[asyncio.Task[object]] = set()
@@ -68,8 +74,10 @@ class Gateway:
                 for port, target in targets.items():
                     self._try_bind(port, *target)
             case NodeAvailability(node, is_up):
-                for listener in [s for s, target in self._listeners.items() if target[0] == node]:
-                    self._set_listening(listener, is_up)
+                for placeholder in [
+                    it for it, target in self._targets.items() if target[0] == node
+                ]:
+                    self._set_listening(placeholder, is_up)
             case SessionReply():
                 self._to_test(message)
 
@@ -82,38 +90,36 @@ class Gateway:
 
     def _try_bind(self, port: int, node: NodeId, port_name: str) -> bool:
         """Bind `port` for a port of a node, and return whether it was free."""
-        listener = socket.socket()
         try:
-            listener.bind((LOOPBACK, port))
-        except OSError:
-            listener.close()
+            self._targets[PortPlaceholder((LOOPBACK, port))] = node, port_name
+        except OSError as error:
+            if error.errno not in (errno.EADDRINUSE, errno.EACCES):
+                raise
             return False
-        # This allows listening again while old connections exist. Before `bind`, it would also let
-        # two gateways share the port.
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listener.setblocking(False)
-        self._listeners[listener] = node, port_name
         return True
 
-    def _set_listening(self, listener: socket.socket, is_listening: bool) -> None:
-        """Accept or refuse connections to a port, which stays bound."""
-        if is_listening:
-            listener.listen(socket.SOMAXCONN)
-            self.loop.add_reader(listener, self._accept, listener)
-        elif self.loop.remove_reader(listener):
-            with suppress(OSError):  # Only Linux can do this. Elsewhere, connections time out.
+    def _set_listening(self, port: PortPlaceholder, is_listening: bool) -> None:
+        """Accept or refuse connections to a port, which stays reserved."""
+        if is_listening and port not in self._listeners:
+            self._listeners[port] = socket.create_server(port.address, backlog=socket.SOMAXCONN)
+            self._listeners[port].setblocking(False)
+            self.loop.add_reader(self._listeners[port], self._accept, port)
+        elif not is_listening and (listener := self._listeners.pop(port, None)):
+            self.loop.remove_reader(listener)
+            with listener, suppress(OSError):  # On Linux, this also ends a forked child's copy.
                 listener.shutdown(socket.SHUT_RD)
 
-    def _accept(self, listener: socket.socket) -> None:
+    def _accept(self, port: PortPlaceholder) -> None:
         """Accept one connection, and open a tunnel for it."""
         try:
-            sock, _ = listener.accept()
+            sock, _ = self._listeners[port].accept()
         except OSError:  # The client has already disconnected.
             return
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with suppress(OSError):  # On macOS, this fails if the client has reset the connection.
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         tunnel_id = next(self._tunnel_ids)
         end = TunnelEnd(tunnel_id, self._ends, self._to_session)
-        self._to_session(TunnelOpen(tunnel_id, *self._listeners[listener]))
+        self._to_session(TunnelOpen(tunnel_id, *self._targets[port]))
         task = self.loop.create_task(self.loop.connect_accepted_socket(lambda: end, sock))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 
 from weaklink.harness.base.install_hints import (
+    NEEDS_LINUX,
     NETEM_HINT,
     NFQUEUE_HINT,
     NON_ROOT_HINT,
@@ -256,6 +257,8 @@ def _evaluate_feature(
     missing = [item for item in required if not _is_present(item.name, probes)]
     relevant = missing or required
     details = dict.fromkeys(_probe_detail(item.name, probes) for item in relevant)
+    if NEEDS_LINUX in details:
+        return FeatureStatus(feature.group, feature.name, False, NEEDS_LINUX)
     return FeatureStatus(
         feature.group,
         feature.name,

@@ -98,7 +98,10 @@ class _PoolWorker(Generic[T, R]):
 
     def _start(self) -> None:
         """Start the worker's process, and open a pipe to it."""
-        context = get_context("forkserver")  # The server imports shared modules only once.
+        if sys.platform == "darwin":  # Its system libraries can crash in a forked process.
+            context = get_context("spawn")
+        else:
+            context = get_context("forkserver")  # The server imports shared modules only once.
         target = getattr(self._fn, "func", self._fn)  # Unwrap a partial.
         context.set_forkserver_preload([target.__module__])
         self.pipe, child_end = context.Pipe()

@@ -89,7 +89,8 @@ class CommandScenario:
         if self._execution:
             await self._execution.close()
         output = CommandOutput(Path(self._spec.log_path))
-        self._gate.queue = self._execution = execution = CommandExecution(self._gate, output)
+        execution = CommandExecution(self._gate, output, self._network.limitation)
+        self._gate.queue = self._execution = execution
         spec = replace(self._spec, log_path=output.pipe_path)
         try:
             execution.watch(await self._host.start(spec, thread=self._network.thread))
@@ -164,9 +165,10 @@ class CommandExecution(RequestQueue):
     client with a timeout for each read then finds the data before it notices the time.
     """
 
-    def __init__(self, gate: RequestGate, output: CommandOutput) -> None:
+    def __init__(self, gate: RequestGate, output: CommandOutput, network_limitation: str) -> None:
         super().__init__()
         self._gate, self._output, self._loop = gate, output, asyncio.get_running_loop()
+        self._network_limitation = network_limitation
         self.failure = ""
         self._process: ProcessHandle | None = None
         self._watcher: asyncio.Task[None] | None = None
@@ -240,6 +242,8 @@ class CommandExecution(RequestQueue):
                 f". Weaklink held a request for {self._longest_hold_s:.0f} s to observe its "
                 "effects; if the command gave up on it, raise its timeout"
             )
+        if self._network_limitation:
+            event += f". {self._network_limitation}"
         tail = self._output.read_tail()
         return f"the command {event}" + (f". Its output ends with:\n{tail}" if tail else "")
 

@@ -30,11 +30,13 @@ class CommandNetwork:
 
     Attributes:
         thread: Stays in the namespace, because only root could return to the machine's network.
+        limitation: What the command cannot reach without namespaces, for its failure message.
     """
 
     def __init__(self, cluster: ExternalCluster, gate: RequestGate) -> None:
         self._cluster, self._gate = cluster, gate
         self.thread = ThreadPoolExecutor(1, "command")
+        self.limitation = ""
 
     async def open(self) -> NodeAddresses:
         """Return the addresses for the command. Without namespaces, it shares the controller's.
@@ -44,8 +46,14 @@ class CommandNetwork:
         """
         direct, gate = self._cluster.network.direct_addresses, self._gate
         if not self.thread.submit(_enter_private_network).result():
-            for port in self._find_published_ports():
+            # The gate cannot take these ports, because parallel runs would reach each other.
+            for port in (published := self._find_published_ports()):
                 _require_unused(port)
+            if fixed := ", ".join(f"localhost:{port}" for port in published):
+                self.limitation = (
+                    f"This machine has no network namespaces, so the command cannot use {fixed}; "
+                    "it must read its addresses from $BASE_URL or $WEAKLINK_<SERVICE>_URL"
+                )
             return {**direct, **await gate.listen_for_programs()}
         known, chosen = self._find_known_ports(), dict[_NamedPort, int]()
         for port, target in known.items():

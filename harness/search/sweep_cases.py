@@ -18,6 +18,7 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
+from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.scenarios import RequestId
@@ -167,11 +168,13 @@ class SweepTargets(Struct, frozen=True):
         has_disks: Whether power failures can be injected.
         repeats_put_and_delete: Whether the checks allow these to take effect twice. Those of
             built-in workloads do not: a write that recurs after a later one is not linearizable.
+        can_silence: Whether the nodes run on Linux, which can drop one connection's packets.
     """
 
     spared: Mapping[str, str]
     has_disks: bool
     repeats_put_and_delete: bool = False
+    can_silence: bool = True
 
 
 def find_sweep_targets(
@@ -185,7 +188,8 @@ def find_sweep_targets(
             spared[name] = ""
         elif reason := service.capabilities.excluded_faults.get("kill"):
             spared[name] = reason
-    return SweepTargets(spared, is_simulated, has_custom_operations)
+    is_on_linux = sys.platform == "linux" or isinstance(system, SupportsContainers)
+    return SweepTargets(spared, is_simulated, has_custom_operations, can_silence=is_on_linux)
 
 
 def make_recording_plan(
@@ -446,7 +450,7 @@ def list_effects(event: StepEvent, targets: SweepTargets, depth: int) -> list[St
     effects += [StepEffect.LOSE_REPLY, StepEffect.DELAY_REPLY]
     effects += [StepEffect.ERROR, StepEffect.PERSISTENT_ERROR, StepEffect.FRAGMENT_REPLY]
     effects += [StepEffect.RESET] * (event.kind is StepKind.WRITE)
-    effects += [StepEffect.OUTAGE] + [StepEffect.SILENCE] * (sys.platform == "linux")
+    effects += [StepEffect.OUTAGE] + [StepEffect.SILENCE] * targets.can_silence
     effects += [StepEffect.HOLD] * (depth > 1 and event.kind is not StepKind.SETUP)
     return effects + [StepEffect.LONG_HOLD] * (depth > 1 and event.kind is StepKind.WRITE)
 

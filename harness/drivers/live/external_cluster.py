@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -64,6 +65,7 @@ from weaklink.harness.contracts.request_faults import BrokenConnection, Intercep
 from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.contracts.steps import (
     DISK,
+    StepEffect,
     StepEvent,
     StepFault,
     StepOrigin,
@@ -172,6 +174,8 @@ class ExternalCluster(LiveCluster):
                 "syncs and renames are observed only in simulation: use `driver: sim`",
                 code=ErrorCode.DISK_FAULTS_UNAVAILABLE,
             )
+        for fault in faults:
+            self._check_step_effect(fault)
         check_client_libraries(dict.fromkeys((system, *services.values())))
         self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
         tls_stubs = [
@@ -273,8 +277,17 @@ class ExternalCluster(LiveCluster):
 
     def add_step_fault(self, fault: StepFault, on_reached: Callable[[NodeId], None]) -> None:
         """Wait for a fault's step from now on, then call `on_reached` with the affected node."""
+        self._check_step_effect(fault)
         self._step_faults[fault.trigger], self._step_callbacks[fault.trigger] = fault, on_reached
         self.network.interception.add_rule(fault.to_rule())
+
+    def _check_step_effect(self, fault: StepFault) -> None:
+        is_from_container = self.hosts.kind == "containers" and fault.step.sender != CLIENTS
+        if fault.effect is StepEffect.SILENCE and sys.platform != "linux" and not is_from_container:
+            raise InfrastructureError(
+                "the effect `silence` needs a sender that runs on Linux or in a container",
+                code=ErrorCode.NETWORK_FAULTS_UNAVAILABLE,
+            )
 
     def _on_interception_report(self, report: InterceptionReport) -> None:
         if self._has_recorded_traffic:  # The shutdown of the nodes is not part of the test.

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -45,6 +46,8 @@ def ensure_built(source: str | Path, *, shared: bool = False, packages: Sequence
         InfrastructureError: If a dependency is missing or the compilation fails.
     """
     path = SOURCE_DIR / source
+    if sys.platform != "linux":
+        raise InfrastructureError(f"{path.name} needs Linux", code=ErrorCode.BUILD_FAILED)
     try:
         if shared and (prebuilt := c_sources.find_prebuilt_shim(path)):
             return _copy_to_cache(prebuilt, path.stem)

@@ -17,7 +17,7 @@ import random
 import socket
 import struct
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
@@ -28,6 +28,7 @@ PORT_RANGE = range(20_000, 30_000)  # Below the kernel's ephemeral port range.
 IN_USE = "in use"
 _NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST_DUMP = 4, 20, 0x301
 _DIAG_REQUEST = struct.Struct("=IHH8xBBxxI48x")  # nlmsghdr and inet_diag_req_v2.
+_NO_TIME_WAIT = struct.pack("ii", 1, 0)
 TCP_LISTEN = "0A"  # A socket state in /proc/net/tcp.
 
 
@@ -87,6 +88,31 @@ class PortReservation:
             sock.close()
 
 
+class PortPlaceholder:
+    """Occupies a port, which refuses connections unless a socket with SO_REUSEADDR listens on it.
+
+    The placeholder is one end of an idle connection. A socket that is only bound would not do on
+    macOS, which then drops connection attempts, and lets no second socket bind the port.
+    """
+
+    def __init__(self, address: tuple[str, int]) -> None:
+        """Occupy `address`, in which port 0 means any, or raise OSError if it is in use."""
+        with ExitStack() as sockets:
+            sock = sockets.enter_context(socket.socket())
+            sock.bind(address)
+            # Before `bind`, this option would let two placeholders share the port.
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_TIME_WAIT)
+            with socket.create_server((address[0], 0)) as server:
+                sock.connect(server.getsockname())
+                sockets.enter_context(server.accept()[0])
+            self.address: tuple[str, int] = sock.getsockname()
+            self._sockets = sockets.pop_all()
+
+    def close(self) -> None:
+        self._sockets.close()
+
+
 def find_free_ports(address: str, count: int) -> list[int]:
     """Return `count` random ports that are currently free, or raise InfrastructureError."""
     ports: list[int] = []
@@ -131,6 +157,8 @@ def describe_wrong_port(session_id: int, port: int) -> str:
     port_by_inode = {
         row[9]: int(row[1].rpartition(":")[2], 16) for row in table if row[3] == TCP_LISTEN
     }
+    if not port_by_inode:
+        return ""
     listening_ports = {
         port_by_inode[inode]
         for _, inode in iter_session_sockets([session_id])

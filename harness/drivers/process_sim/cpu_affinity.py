@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import socket
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
@@ -24,6 +25,9 @@ def pin_to_one_cpu() -> Iterator[None]:
     The CPU is one that no other run has claimed, preferably the current one. If all are claimed,
     the current one is shared, so that C code sees the same number of CPUs in every run.
     """
+    if sys.platform != "linux":  # The simulator then refuses to start.
+        yield
+        return
     allowed, current = os.sched_getaffinity(0), LIBC.sched_getcpu()
     candidates = sorted(allowed, key=lambda cpu: cpu != current)
     with socket.socket(socket.AF_UNIX) as claim:

@@ -8,6 +8,7 @@ import os
 import platform
 import signal
 import struct
+import sys
 import time
 from collections.abc import Container
 from typing import NamedTuple
@@ -15,7 +16,8 @@ from typing import NamedTuple
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.drivers.live.hosts.libc import LIBC
 
-WAKE_SIGNAL = signal.SIGRTMIN + 7  # Wakes a process after a timeout, or for its turn.
+# Wakes a process after a timeout, or for its turn. Other systems only import this module.
+WAKE_SIGNAL = signal.SIGRTMIN + 7 if sys.platform == "linux" else 0
 IMMEDIATELY = -1  # The time of a wakeup for a process that waits only for its turn.
 SLOT, SLOT_COUNT = struct.Struct("4q"), 1000  # A slot is pid, wake_at, alarm_at and wants_turn.
 SYS_FUTEX, FUTEX_WAIT = {"x86_64": 202, "aarch64": 98}.get(platform.machine()), 0

@@ -12,6 +12,7 @@ import heapq
 import marshal
 import os
 import re
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -87,6 +88,12 @@ class ProcessSimulator:
         run_dir: Path | None = None,
         isolates_writes: bool = False,
     ) -> None:
+        if sys.platform != "linux":
+            raise InfrastructureError(
+                "simulating programs needs Linux",
+                code=ErrorCode.SIMULATION_UNSUPPORTED,
+                hint="Use the live driver",
+            )
         ensure_open_file_limit(MIN_OPEN_FILES)
         self.seed = seed
         self.now: Nanos = 0

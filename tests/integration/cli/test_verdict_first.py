@@ -192,7 +192,7 @@ def test_small_file_that_is_stuck_in_a_c_function_does_not_affect_the_others() -
     assert reports[1]["findings"][0]["code"] == "time-limit" and reports[2]["verdict"] == "invalid"
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+@pytest.mark.linux
 def test_process_that_a_model_starts_counts_against_the_limit_and_is_killed() -> None:
     try:
         process = check_with_user_model("BusyInDaemon", "--timeout", "1s")

@@ -22,7 +22,7 @@ from weaklink.harness.drivers.live.port_reservation import (
 )
 
 pytestmark = [
-    pytest.mark.skipif(sys.platform != "linux", reason="requires Linux SO_REUSEPORT semantics"),
+    pytest.mark.linux,
     pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler: apt-get install gcc"),
 ]
 

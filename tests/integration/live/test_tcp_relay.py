@@ -133,7 +133,7 @@ def test_relay_forwards_reset() -> None:
     asyncio.run(scenario())
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="requires Linux TCP_INFO")
+@pytest.mark.linux
 @pytest.mark.parametrize("has_keepalive", [False, True])
 @pytest.mark.parametrize(("close", "duration_s"), [(reset, 0), (asyncio.StreamWriter.close, 2.1)])
 def test_partition_leaves_connection_half_open_until_peer_sends(
@@ -176,7 +176,7 @@ def test_one_way_partition_stalls_opposite_direction() -> None:
     asyncio.run(scenario())
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="requires Linux socket drop counters")
+@pytest.mark.linux
 @pytest.mark.parametrize("link", [("n1", "n2"), ("n2", "n1")])
 def test_connect_through_partition_blocks_until_heal(
     link: tuple[str, str],
@@ -295,7 +295,7 @@ def test_partition_at_shared_address_blocks_only_partitioned_peers(
     )
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="requires Linux socket owner lookup")
+@pytest.mark.linux
 @pytest.mark.parametrize("host", ["127.0.0.1", "::ffff:127.0.0.1"])
 def test_connection_owner_lookup_does_not_scan_socket_table(
     host: str, monkeypatch: pytest.MonkeyPatch
@@ -317,7 +317,7 @@ def test_connection_owner_lookup_does_not_scan_socket_table(
                 assert peer_identity.identify_by_socket_owner(connection, {1: "n1"}) == ""
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="requires Linux TCP_SAVE_SYN")
+@pytest.mark.linux
 def test_first_packet_identifies_source_node() -> None:
     addresses = {node: NodeAddress(node, LOCALHOST, {}) for node in ("n1", "n2", "n3")}
     with (

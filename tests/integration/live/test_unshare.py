@@ -9,7 +9,7 @@ import tempfile
 
 import pytest
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="requires Linux user namespaces")
+pytestmark = pytest.mark.linux
 
 ACQUIRE_CAPABILITIES_SCRIPT = """
 import ctypes, os, sys

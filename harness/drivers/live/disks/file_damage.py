@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import stat
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from fnmatch import fnmatchcase
@@ -97,6 +98,8 @@ def _locate_nonzero_bytes(fd: int, ranks: Sequence[int]) -> Iterator[int]:
 
 def _open_data_files(node_dir: str, is_fuse: bool) -> Iterator[tuple[str, int]]:
     """Yield the relative path and a temporary descriptor of each file that may be damaged."""
+    if sys.platform != "linux":
+        raise OSError("damaging a program's files needs Linux")
     with (
         suppress(FileNotFoundError, NotADirectoryError),  # It is missing, or is a symbolic link.
         _open_entry(node_dir, os.O_DIRECTORY) as parent,

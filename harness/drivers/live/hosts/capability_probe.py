@@ -20,7 +20,7 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.install_hints import NON_ROOT_HINT
+from weaklink.harness.base.install_hints import NEEDS_LINUX, NON_ROOT_HINT
 from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live import c_sources
 from weaklink.harness.drivers.live.disks import seccomp
@@ -88,6 +88,9 @@ def probe_host() -> dict[str, list[str]]:
     """
     findings: dict[str, list[str]] = {}
     for name, run_probe in PROBES.items():
+        if name in LINUX_PROBES and sys.platform != "linux":
+            findings[name] = ["no", NEEDS_LINUX]
+            continue
         try:
             is_available, detail = run_probe()
         except (OSError, subprocess.SubprocessError) as error:
@@ -374,10 +377,7 @@ def _library_probe(name: str) -> Callable[[], ProbeResult]:
     return run_probe
 
 
-PROBES: dict[str, Callable[[], ProbeResult]] = {
-    "python": _probe_python,
-    "root": _probe_root,
-    "non-root": _probe_non_root,
+LINUX_PROBES: dict[str, Callable[[], ProbeResult]] = {
     "ip": _version_probe("ip", "-V"),
     "networks": _namespaces_probe(),
     "networks-as-local": _namespaces_probe("as local"),
@@ -392,11 +392,17 @@ PROBES: dict[str, Callable[[], ProbeResult]] = {
         *IPTABLES_MANGLE, "--append", *NFQUEUE_PROBE_RULE, success_message="iptables, NFQUEUE"
     ),
     "rto-max": _network_probe("sysctl", "net.ipv4.tcp_rto_max_ms"),
-    "cc": _probe_compiler,
     "shims": _probe_shims,
     "fuse": _probe_fuse,
     "seccomp": _probe_seccomp,
     "libfuse3": _version_probe("pkg-config", "--modversion", "fuse3"),
+}
+PROBES: dict[str, Callable[[], ProbeResult]] = {
+    "python": _probe_python,
+    "root": _probe_root,
+    "non-root": _probe_non_root,
+    **LINUX_PROBES,
+    "cc": _probe_compiler,
     "sshd": _probe_sshd,
     "java": _version_probe("java", "-version"),
     "zookeeper": _probe_zookeeper,

@@ -1,4 +1,4 @@
-"""Linux system calls that some or all Python builds lack, such as pidfds in conda's build."""
+"""System calls that some or all Python builds lack, such as pidfds in conda's build."""
 
 from __future__ import annotations
 
@@ -15,6 +15,16 @@ def call_libc(name: str, *args: object) -> int:
     if result < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), name)
     return result
+
+
+def has_child_exited(pid: int) -> bool:
+    """Return whether a child has exited, without reaping it, so that its pid is not reused.
+
+    On macOS, `os.waitid` needs Python 3.13, and the call also reports a child that has stopped.
+    """
+    siginfo = (ctypes.c_int * 32)()  # Starts with si_signo, si_errno and si_code.
+    call_libc("waitid", os.P_PID, pid, siginfo, os.WEXITED | os.WNOWAIT | os.WNOHANG)
+    return siginfo[2] in (os.CLD_EXITED, os.CLD_KILLED, os.CLD_DUMPED)
 
 
 def pidfd_open(pid: int) -> int:

@@ -28,7 +28,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live import control_channel
-from weaklink.harness.drivers.live.hosts import process_tree, shared_memory, unshare
+from weaklink.harness.drivers.live.hosts import libc, process_tree, shared_memory, unshare
 from weaklink.harness.drivers.live.hosts.capability_probe import (
     check_can_drop_root,
     python_path_variables,
@@ -203,7 +203,7 @@ class LocalHost(LocalCallMixin):
             try:
                 stdout, stderr = _communicate(process, input, timeout_s, abort)
             except subprocess.TimeoutExpired:
-                os.killpg(process.pid, signal.SIGKILL)
+                _signal_group(process.pid, signal.SIGKILL)
                 text = " ".join(command)
                 raise InfrastructureError(
                     f"{self.name}: `{text}` did not finish within {timeout_s:.0f} s",
@@ -260,9 +260,14 @@ def _communicate(
         except subprocess.TimeoutExpired:
             if time.monotonic() >= deadline:
                 raise
-    with contextlib.suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGKILL)
+    _signal_group(process.pid, signal.SIGKILL)
     return b"", b""
+
+
+def _signal_group(pid: int, signum: int) -> None:
+    # macOS reports EPERM for a group in which all processes have exited, but are not yet reaped.
+    with contextlib.suppress(ProcessLookupError, PermissionError):
+        os.killpg(pid, signum)
 
 
 class LocalHosts:
@@ -332,8 +337,7 @@ class LocalProcess:
     def signal(self, signum: int) -> None:
         """Send a signal to the process group, unless the process has been reaped."""
         if self._process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(self.pid, signum)
+            _signal_group(self.pid, signum)
 
     def may_be_child(self, handle: int) -> bool:
         return process_tree.may_belong_to_child(self.pid, handle)
@@ -388,13 +392,9 @@ class LocalProcess:
 
     async def _poll_for_exit(self) -> None:
         """Poll until the process has exited, then set `exited`. For systems without pidfds."""
-        flags = os.WEXITED | os.WNOWAIT | os.WNOHANG
-        while not self._has_exited(flags):  # noqa: ASYNC110 there is no event without a pidfd
+        while not libc.has_child_exited(self.pid):  # noqa: ASYNC110 there is no event
             await asyncio.sleep(EXIT_POLL_INTERVAL_S)
         self.exited.set()
-
-    def _has_exited(self, flags: int) -> bool:
-        return os.waitid(os.P_PID, self.pid, flags) is not None
 
 
 def read_peak_memory_mb(pid: int) -> float:

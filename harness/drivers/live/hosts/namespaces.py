@@ -43,6 +43,8 @@ def select_tcp_sysctls() -> dict[str, str]:
 
 def namespaces_unavailable_reason() -> str:
     """Return why this process cannot create network namespaces, with a remedy, or "" if it can."""
+    if sys.platform != "linux":
+        return "network namespaces need Linux"
     if not unshare.has_admin_capability():
         return "only root can create network namespaces here (run `weaklink doctor` for details)"
     if which("ip") is None:

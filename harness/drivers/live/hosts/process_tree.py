@@ -8,7 +8,7 @@ A process belongs to the tree if its parent does, if another process in its sess
 has the tree's *mark*. The mark is a unique string that descendants inherit both as an environment
 variable and as the name of an open memfd. Both are needed, because a daemon leaves its parent and
 session, and some (Redis) overwrite their environment. Only a daemon that also closes all its files
-is missed.
+is missed. Without /proc, as on macOS, only the variable is visible.
 
 The reaper imports this module, so it uses only a few standard library modules.
 """
@@ -38,14 +38,18 @@ NO_PID = -1  # The pid of a root whose processes are identified only by their ma
 class ProcessTableEntry:
     """A row of the operating system's process table.
 
-    `state` is its one-letter state in /proc, where "T" and "t" mean stopped.
+    `state` is its one-letter state in /proc, where "T" and "t" mean stopped. `ps_command` is the
+    command line and the environment, if the row is from `ps`.
     """
 
-    __slots__ = ("is_stopped", "parent", "pid", "session")
+    __slots__ = ("is_stopped", "parent", "pid", "ps_command", "session")
 
-    def __init__(self, pid: int, parent: int, session: int, state: str) -> None:
+    def __init__(
+        self, pid: int, parent: int, session: int, state: str, ps_command: bytes = b""
+    ) -> None:
         self.pid, self.parent, self.session = pid, parent, session
         self.is_stopped = state in "Tt"
+        self.ps_command = ps_command
 
 
 def stop_trees(roots: Collection[TreeRoot]) -> None:
@@ -139,7 +143,7 @@ def has_marked_process(session: int, roots: Collection[TreeRoot]) -> bool:
     Each root is a `(pid, marker)` pair, where the marker is a unique string.
     """
     scanner, table = _TreeScanner(roots), _read_process_table()
-    return any(entry.session == session and scanner.is_marked(pid) for pid, entry in table.items())
+    return any(entry.session == session and scanner.is_marked(entry) for entry in table.values())
 
 
 def _stop_all(
@@ -216,7 +220,7 @@ class _TreeScanner:
             pid: entry for pid, entry in table.items() if entry.session != self._excluded_session
         }
         self._member_ids.update(
-            pid for pid in table if pid not in self._member_ids and self.is_marked(pid)
+            pid for pid in table if pid not in self._member_ids and self.is_marked(table[pid])
         )
         members: dict[int, ProcessTableEntry] = {}
         while relatives := [
@@ -230,16 +234,16 @@ class _TreeScanner:
         self._unrelated_pids |= table.keys()
         return members
 
-    def is_marked(self, pid: int) -> bool:
+    def is_marked(self, process: ProcessTableEntry) -> bool:
         """Return whether a process has inherited the unique marker of one of the root processes.
 
         The marker is looked for in its environment and in the names of its open files.
         """
         if not self._marks:
             return False
-        environ = _read_proc_file(f"/proc/{pid}/environ")
+        environ = process.ps_command or _read_proc_file(f"/proc/{process.pid}/environ")
         return any(mark in environ for mark in self._marks) or any(
-            mark in file for file in _list_open_files(pid) for mark in self._marks
+            mark in file for file in _list_open_files(process.pid) for mark in self._marks
         )
 
 
@@ -273,17 +277,20 @@ def _read_process_entry(pid: int) -> ProcessTableEntry | None:
 
 
 def _read_table_from_ps() -> dict[int, ProcessTableEntry]:
-    """Read the process table with `ps`, using process groups in place of sessions."""
     import subprocess
 
-    command = ["ps", "-A", "-o", "pid=,ppid=,pgid=,state="]
-    output = subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout.decode()
-    rows = [line.split() for line in output.splitlines()]
-    return {
-        int(pid): ProcessTableEntry(int(pid), int(parent), int(group), state[0])
-        for pid, parent, group, state in rows
-        if state[0] not in "ZX"
-    }
+    command = ["/bin/ps", "axeww", "-o", "pid=,ppid=,state=,command="]
+    table = {}
+    # Ctrl-C must not end `ps`, which the cleanup needs.
+    for line in subprocess.check_output(command, env={}, start_new_session=True).splitlines():
+        with contextlib.suppress(OSError, ValueError):  # The process has exited.
+            pid, parent, state, text = line.split(None, 3)
+            if int(pid) and state[0] not in b"ZX":
+                session = os.getsid(int(pid))  # The `ps` of macOS does not print it.
+                table[int(pid)] = ProcessTableEntry(
+                    int(pid), int(parent), session, chr(state[0]), text
+                )
+    return table
 
 
 def _read_proc_file(path: str) -> bytes:
