@@ -48,6 +48,21 @@ jobs:
       - if: failure()
         uses: actions/upload-artifact@v4
         with: {name: "results-${{ matrix.python }}", path: results/}
+  # Tests that are marked `linux` are skipped. These runners cannot run a container engine.
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.13"}
+      - run: make demo
+      - name: The checker finds the violation in a recorded history
+        run: |
+          status=0
+          .venv/bin/weaklink check docs/examples/etcd-report || status=$?
+          test "$status" = 1
+      - run: make test PYTEST_FLAGS=-rs
   # The test suite never pulls an image. This job runs the Compose examples with the official ones.
   compose:
     runs-on: ubuntu-latest

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
+NON_LINUX = ROOT / "tests/support/non_linux"  # In PYTHONPATH, it imitates a client without Linux.
 DATA = ROOT / "tests" / "data"
 
 

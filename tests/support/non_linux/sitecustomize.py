@@ -8,6 +8,7 @@ kernel, the shell's tools and the libraries are still those of Linux, so this fi
 Linux, but does not show that anything works on macOS.
 """
 
+import contextlib
 import errno
 import functools
 import os
@@ -20,6 +21,7 @@ import socket
 import subprocess
 import sys
 import types
+import weakref
 
 ROOT = os.path.realpath(os.path.join(__file__, "../../../.."))
 STDLIB = (os.path.dirname(os.__file__), "<frozen ", __file__)
@@ -37,8 +39,9 @@ LINUX_SYMBOLS = {"capset", "memfd_create", "personality", "prctl", "setns", "umo
 LINUX_PATH = re.compile(
     r"/(proc|sys|dev/shm|dev/fuse)(/.*)?|.*bin/(ip|iptables|nft|nsenter|tc|unshare)"
 )
-IP_MINTTL = 21
+IP_MINTTL, TCP_INFO, TCP_CLOSE = 21, 11, b"\x07"
 DEFAULT_OPEN_FILES, MAX_OPEN_FILES = 256, 10_240
+bound_sockets = set()
 
 
 def is_project_file(path):
@@ -74,6 +77,18 @@ def check_bind(sock, address):
         fail(errno.EADDRNOTAVAIL)
 
 
+def check_connect(_, address):
+    """Time out at a socket of this process that is bound, but neither listens nor is connected."""
+    for sock in (it() for it in list(bound_sockets)):
+        with contextlib.suppress(OSError):
+            if sock and sock.getsockname() == address:
+                if sock.getsockopt(socket.IPPROTO_TCP, TCP_INFO, 1) == TCP_CLOSE:
+                    break
+    else:
+        return
+    fail(errno.ETIMEDOUT)
+
+
 def audit(event, args):
     if event in ("open", "os.listdir", "os.scandir"):
         check_path(args[0])
@@ -85,6 +100,9 @@ def audit(event, args):
         raise AttributeError(f"dlsym({args[1]}): symbol not found")
     elif event == "socket.bind":
         check_bind(*args)
+        bound_sockets.add(weakref.ref(args[0], bound_sockets.discard))
+    elif event == "socket.connect":
+        check_connect(*args)
     elif event == "socket.__new__" and args[2] == socket.SOCK_SEQPACKET:
         fail(errno.EPROTONOSUPPORT)
     elif event == "os.killpg":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 import struct
 from collections.abc import Callable, Mapping, Sequence
@@ -31,7 +32,8 @@ def reset_connection(writer: asyncio.StreamWriter) -> None:
     """Close a connection with a reset."""
     if not writer.is_closing():
         sock = writer.get_extra_info("socket")
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
+        with contextlib.suppress(OSError):  # On macOS, this fails after the peer's reset.
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
         writer.transport.abort()
 
 

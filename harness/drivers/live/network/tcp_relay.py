@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import sys
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from functools import partial
 from random import Random
@@ -22,6 +23,7 @@ from weaklink.harness.drivers.live.network.relay_interception import (
     RelayInterception,
     reset_connection,
 )
+from weaklink.harness.drivers.live.port_reservation import PortPlaceholder
 from weaklink.harness.history.node_state import NodeId
 
 if TYPE_CHECKING:
@@ -76,13 +78,19 @@ class TcpRelay:
         self._on_accept, self._bind = on_accept, bind
         self._is_listening = self._should_listen = self._has_outage = False
         self._blocked_patterns: Collection[peer_identity.SynPattern] | None = ()
-        self._listener = bind((address, 0))
+        # Without Linux, a bound socket does not refuse connections, so `listen` binds it.
+        binds_late = sys.platform != "linux" and bind is peer_identity.bind_shared_socket
+        self._placeholder = PortPlaceholder((address, 0)) if binds_late else None
+        self._listener = socket.socket() if binds_late else bind((address, 0))
+        self._address: Address = (
+            self._placeholder.address if self._placeholder else self._listener.getsockname()
+        )
         self._blackhole = peer_identity.SynBlackhole(self._listener)
 
     @property
     def port(self) -> int:
         """The relay's port, which is bound even while it is not listening."""
-        return int(self._listener.getsockname()[1])
+        return self._address[1]
 
     @property
     def dropped(self) -> int:
@@ -100,6 +108,8 @@ class TcpRelay:
             self._stop_listening()
             return
         if not self._is_listening:
+            if self._placeholder:
+                self._replace_listener()
             self._is_listening = True
             self._listener.listen(LISTEN_BACKLOG)
             asyncio.get_running_loop().add_reader(self._listener, self._accept)
@@ -117,13 +127,23 @@ class TcpRelay:
             self.listen(self._blocked_patterns)
 
     def _stop_listening(self) -> None:
-        if self._is_listening:
-            listener = self._bind(self._listener.getsockname())
-            self.close()
-            self._listener, self._blackhole = listener, peer_identity.SynBlackhole(listener)
+        if self._placeholder:
+            self._close_listener()
+        elif self._is_listening:
+            self._replace_listener()
+
+    def _replace_listener(self) -> None:
+        listener = self._bind(self._address)
+        self._close_listener()
+        self._listener, self._blackhole = listener, peer_identity.SynBlackhole(listener)
 
     def close(self) -> None:
         """Stop listening, and release the port."""
+        self._close_listener()
+        if self._placeholder:
+            self._placeholder.close()
+
+    def _close_listener(self) -> None:
         if self._is_listening:
             self._is_listening = False
             asyncio.get_running_loop().remove_reader(self._listener)

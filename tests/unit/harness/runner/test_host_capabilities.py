@@ -135,3 +135,9 @@ def test_doctor_probes_local_host_without_leaking_namespaces(
 def list_namespaces() -> set[str]:
     directory = Path("/run/netns")
     return set(os.listdir(directory)) if directory.exists() else set()
+
+
+def test_feature_that_needs_linux_has_no_install_hint() -> None:
+    table = evaluate_features(make_probe_results(nft=host_capabilities.NEEDS_LINUX))
+    row = find_row("network isolation", table)
+    assert (row.available, row.detail, row.install_hints) == (False, "needs Linux", ())
