@@ -12,7 +12,10 @@ empty. As with Docker Desktop, only its API is forwarded: to REMOTE_SOCKET_PATH 
 
 from __future__ import annotations
 
+import json
 import os
+import re
+import shutil
 import signal
 import socket
 import stat
@@ -28,12 +31,14 @@ from pathlib import Path
 USER_ID = 4242  # Also the ID of the user's primary group.
 SOCKET_GROUP_ID = 4243
 USER_HOME = "/dev/shm/tester"  # Not in /run, which Podman hides while it sets up networks.
+ROOT_HOME = "/run"
 RUNTIME_DIRECTORY = f"/run/user/{USER_ID}"
 SOCKETS = {"docker": "/run/docker.sock", "podman": f"{RUNTIME_DIRECTORY}/podman/podman.sock"}
 REMOTE_SOCKET_PATH = "/run/remote-engine.sock"
 REMOTE_PORT = 2375
 NAMESPACES = ("--pid", "--mount", "--net")
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+NEWER_DOCKER_DIRECTORY = "/opt/docker/bin"  # See .ci/install-docker.
 CGROUP_ROOT = Path("/sys/fs/cgroup")
 CGROUP_REMOVAL_TIMEOUT_S = 30
 
@@ -54,6 +59,19 @@ def switch_user_command(*groups: int) -> list[str]:
     """Return the arguments that run a command as the ordinary user, with these further groups."""
     membership = f"--groups={','.join(map(str, groups))}" if groups else "--clear-groups"
     return ["setpriv", f"--reuid={USER_ID}", f"--regid={USER_ID}", membership]
+
+
+def get_docker_path() -> str:
+    """Return the search path for Docker's programs."""
+    if os.environ.get("WEAKLINK_TEST_DOCKER") == "system":
+        return SYSTEM_PATH
+    return f"{NEWER_DOCKER_DIRECTORY}:{SYSTEM_PATH}"
+
+
+def is_docker_current() -> bool:
+    """Return whether the selected Docker has version 26 or later."""
+    output = subprocess.check_output(["dockerd", "--version"], env={"PATH": get_docker_path()})
+    return int(re.findall(rb"\d+", output)[0]) >= 26
 
 
 def engine_command(kind: str, cgroup: str, directories: Iterable[Path]) -> list[str | Path]:
@@ -96,7 +114,7 @@ def expose_directories(directories: Iterable[Path]) -> None:
 
 def hide_directories(directories: Iterable[Path]) -> None:
     """Make these directories appear empty, except for those that contain the system's programs."""
-    programs = [Path(it) for it in SYSTEM_PATH.split(":")]
+    programs = [Path(it) for it in get_docker_path().split(":")]
     for path in sorted(directories):
         if path.exists() and not any(it.is_relative_to(path) for it in programs):
             mount_tmpfs(path, "1777")
@@ -134,14 +152,30 @@ def prepare_namespaces(directories: Iterable[Path], *, nested: bool) -> None:
     mount("--make-rshared", "/")
 
 
+def link_buildx() -> None:
+    """Make Buildx a plugin of both users. Without it, Compose uses the legacy builder."""
+    if buildx := shutil.which("docker-buildx", path=get_docker_path()):
+        for home, owner in ((ROOT_HOME, 0), (USER_HOME, USER_ID)):
+            plugins = Path(home, ".docker/cli-plugins")
+            plugins.mkdir(parents=True)
+            os.chown(plugins.parent, owner, owner)
+            (plugins / "docker-buildx").symlink_to(buildx)
+
+
 def start_docker(cgroup: str) -> subprocess.Popen[bytes]:
-    Path("/run/daemon.json").write_text("{}")
+    settings = {}
+    if is_docker_current():
+        settings["features"] = {"containerd-snapshotter": True}
+        # With hybrid cgroups, version 2 can freeze containers, but cannot limit memory or CPU time.
+        if (CGROUP_ROOT / "unified").is_mount():
+            mount("--bind", CGROUP_ROOT / "unified", CGROUP_ROOT)
+    Path("/run/daemon.json").write_text(json.dumps(settings))
     command = [
         *("dockerd", "--config-file=/run/daemon.json", "--data-root=/run/docker-data"),
         *(f"--group={SOCKET_GROUP_ID}", f"--cgroup-parent=/{cgroup}"),
         "--exec-opt=native.cgroupdriver=cgroupfs",
     ]
-    return subprocess.Popen(command, stdin=subprocess.DEVNULL, env={"PATH": SYSTEM_PATH})
+    return subprocess.Popen(command, stdin=subprocess.DEVNULL, env={"PATH": get_docker_path()})
 
 
 def start_podman() -> subprocess.Popen[bytes]:
@@ -219,6 +253,8 @@ def main(kind: str, cgroup: str, directories: Sequence[Path]) -> None:
         sys.exit("this program must be the first process of new namespaces")
     location, _, kind = kind.rpartition("-")
     prepare_namespaces(directories, nested=location == "nested")
+    if kind == "docker":
+        link_buildx()
     if location == "remote":
         engine = start_remote(kind, cgroup, directories)
     else:

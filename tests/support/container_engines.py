@@ -8,6 +8,9 @@
 Each engine starts once for all tests, in namespaces that have no route to any other network (see
 container_engine_main.py). A test fails if it leaves anything on the engine. It is skipped if the
 engine cannot run a container on this machine.
+
+The Docker from .ci/install-docker is preferred. Set WEAKLINK_TEST_DOCKER=system to use the
+distribution's instead. Version 26 or later runs with cgroup v2 and the containerd image store.
 """
 
 from __future__ import annotations
@@ -34,6 +37,7 @@ from tests.support.container_engine_main import (
     NAMESPACES,
     REMOTE_PORT,
     REMOTE_SOCKET_PATH,
+    ROOT_HOME,
     RUNTIME_DIRECTORY,
     SOCKET_GROUP_ID,
     SOCKETS,
@@ -41,6 +45,7 @@ from tests.support.container_engine_main import (
     USER_HOME,
     USER_ID,
     engine_command,
+    get_docker_path,
     switch_user_command,
 )
 from tests.support.paths import ROOT
@@ -168,9 +173,10 @@ class EngineSession:
     @property
     def environment(self) -> dict[str, str]:
         """The variables with which commands run."""
+        python, compose = [os.path.dirname(it) for it in (sys.executable, find_compose()[0])]
         variables = {
-            "PATH": f"{Path(sys.executable).parent}:{Path(find_compose()[0]).parent}:{SYSTEM_PATH}",
-            "HOME": "/run" if self.situation == DOCKER else USER_HOME,
+            "PATH": f"{python}:{get_docker_path()}:{compose}",
+            "HOME": ROOT_HOME if self.situation == DOCKER else USER_HOME,
             "LANG": "C.UTF-8",
             "TMPDIR": str(self._temporary),
             "XDG_RUNTIME_DIR": RUNTIME_DIRECTORY,

@@ -119,7 +119,7 @@ def test_killing_the_controller_cancels_a_build(engine: EngineSession) -> None:
     engine.write_files({"compose.yaml": compose_file, "plan.yaml": PLAN, "Dockerfile": dockerfile})
     resources = engine.list_resources()
     process = engine.start("weaklink", "run", "plan.yaml")
-    while not engine.client.containers.list(sparse=True):
+    while not any(it.endswith(" sleep 3600") for it in engine.list_resources()):
         assert process.poll() is None
         time.sleep(0.1)
     assert kill_during_run(process, 0)

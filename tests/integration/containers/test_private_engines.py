@@ -6,8 +6,9 @@ import os
 
 import pytest
 
-from tests.support.container_engine_main import USER_HOME
+from tests.support.container_engine_main import USER_HOME, is_docker_current
 from tests.support.container_engines import (
+    DOCKER_GROUP,
     REMOTE_PODMAN,
     REMOTE_SOCKET,
     REMOTE_TCP,
@@ -67,3 +68,17 @@ def test_base_image_can_filter_packets(engine: EngineSession) -> None:
         engine.run_compose("run", "--rm", "helper")
     finally:
         engine.run_compose("down")
+
+
+@on_engines(DOCKER_GROUP, REMOTE_TCP)
+def test_current_docker_uses_buildkit_containerd_and_cgroup_v2(engine: EngineSession) -> None:
+    if not is_docker_current():
+        pytest.skip("Docker is older than version 26; run .ci/install")
+    info = engine.client.info()
+    assert int(info["ServerVersion"].split(".")[0]) >= 26
+    assert info["CgroupVersion"] == "2"
+    assert ["driver-type", "io.containerd.snapshotter.v1"] in info["DriverStatus"]
+    # The legacy builder rejects --mount.
+    dockerfile = "FROM local/busybox\nRUN --mount=type=cache,target=/cache test -d /cache\n"
+    engine.write_files({"compose.yaml": "services: {app: {build: .}}", "Dockerfile": dockerfile})
+    engine.run_compose("build")
