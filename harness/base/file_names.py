@@ -1,8 +1,9 @@
-"""Names of files and directories in a run directory that several layers use."""
+"""Names of files and directories that several layers use."""
 
 from __future__ import annotations
 
 RUN_LOG_FILE = "weaklink.log"
+ACCEPTED_SUFFIX = ".accepted.yaml"  # The accepted differences of a sweep, next to its plan.
 
 # The subdirectories of a node's directory that hold its disk.
 WORK_DIR, SYNCED_DIR, DATA_DIR = "work", "safe", "data"

@@ -16,6 +16,7 @@ from weaklink.harness.base.errors import (
     ValidationIssue,
     suggest_spelling,
 )
+from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, Options, convert_fields
 from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.plan.schema import Plan
@@ -32,7 +33,6 @@ USER_PLANS_DIR = Path("plans")
 # The same relative path works in a checkout and in an installed package.
 BUNDLED_PLANS_DIR = Path(__file__).resolve().parents[2] / "plans"
 PLAN_SUFFIXES = (".yaml", ".yml")
-ACCEPTED_SUFFIX = ".accepted.yaml"  # The accepted differences of a sweep, next to its plan.
 
 
 class PlanOverrides(Struct, frozen=True):

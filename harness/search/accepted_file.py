@@ -8,9 +8,9 @@ from pathlib import Path
 import yaml
 
 from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
+from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, convert_options, dump_options
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
-from weaklink.harness.runner.plan_loader import ACCEPTED_SUFFIX
 from weaklink.harness.search.acceptance import AcceptedFindings
 from weaklink.harness.store.run_directory import write_atomic
 

@@ -10,11 +10,12 @@ import errno
 import os
 import re
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.file_names import ACCEPTED_SUFFIX, RUN_LOG_FILE
 
 HEAD_BYTES = 1024
 RUN_DIRECTORY_NAME = re.compile(r"\d{8}T\d{6}\.\d{3}[-+\d]*")
@@ -28,6 +29,7 @@ _RESULTS_FILES = {
     "runs.html": INDEX_PAGE,
     "failures.json": FAILURE_DATABASE,
 }
+_RESULTS_ENTRIES = (*_RESULTS_FILES, RUN_LOG_FILE, "latest", "current", "sessions", "sweeps")
 _MANIFEST = ".weaklink"
 
 # A report's signatures come after its summary, which may be long.
@@ -66,6 +68,41 @@ def check_results_directory(results_dir: Path) -> None:
         check_replaceable(results_dir / name, signature)
     for name in ("latest", "current"):
         check_run_link(results_dir / name)
+
+
+def list_outputs(directory: Path) -> set[str]:
+    """Return the names of the results, JUnit reports and accepted differences in a directory.
+
+    Raises:
+        OSError: If the directory cannot be listed.
+    """
+    has_results = _is_results_directory(directory)
+    names = set(_RESULTS_ENTRIES if has_results else ())
+    for entry in [*os.scandir(directory)]:
+        with suppress(OSError):
+            if entry.is_dir(follow_symlinks=False):
+                runs = filter(
+                    RUN_DIRECTORY_NAME.fullmatch, os.listdir(entry) if has_results else ()
+                )
+                is_output = any(runs) or _is_results_directory(Path(entry))
+            elif entry.name.endswith(".xml") and entry.is_file():
+                with open(entry, "rb") as file:
+                    is_output = bool(JUNIT_REPORT.search(file.read(HEAD_BYTES)))
+            else:
+                is_output = entry.name.endswith(ACCEPTED_SUFFIX)
+            if is_output:
+                names.add(entry.name)
+    return names
+
+
+def _is_results_directory(directory: Path) -> bool:
+    for name in ("current", "latest"):
+        with suppress(OSError):
+            if RUN_DIRECTORY_NAME.fullmatch(os.readlink(directory / name).partition("/")[2]):
+                return True
+    with suppress(OSError), open(directory / "index.html", "rb") as file:
+        return bool(INDEX_PAGE.search(file.read(HEAD_BYTES)))
+    return False
 
 
 def check_report_files(run_dir: Path) -> None:

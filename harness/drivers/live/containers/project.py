@@ -42,6 +42,7 @@ from weaklink.harness.contracts.containers import (
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.certificates import RunAuthority, add_trust_variables
 from weaklink.harness.drivers.live.containers import helper_main
+from weaklink.harness.drivers.live.containers.build_context import exclude_results
 from weaklink.harness.drivers.live.containers.cleanup import ProjectReaper, remove_containers
 from weaklink.harness.drivers.live.containers.compose_command import (
     compose_environment,
@@ -220,11 +221,12 @@ class EngineProject:
                 it.service for it in self._model.containers.values() if it.image == image
             )
             LOGGER.info("building the image of %s", service)
-            document = {
-                "services": {service: {"image": image, "build": build}},
-                "secrets": self._model.build_secrets,
-            }
-            self._run_compose(document, ["build"], f"build the image of {service}")
+            with exclude_results(build, self._directory) as staged:
+                document = {
+                    "services": {service: {"image": image, "build": staged}},
+                    "secrets": self._model.build_secrets,
+                }
+                self._run_compose(document, ["build"], f"build the image of {service}")
 
     def _start_holder(self, node: NodeId, identity: NetworkIdentity) -> HelperContainer:
         sysctls = {f"net.ipv4.{name}": value for name, value in select_tcp_sysctls().items()}
