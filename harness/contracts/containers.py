@@ -45,6 +45,13 @@ class NetworkIdentity(Struct, frozen=True, kw_only=True):
     sysctls: Mapping[str, str] = {}
 
 
+class StubHosts(Struct, frozen=True):
+    """The names of the outside hosts that the stub `service` stands in for."""
+
+    service: str
+    names: tuple[str, ...]
+
+
 class RestartLimits(Struct, frozen=True, kw_only=True):
     """The cases in which a node with a restart policy stays down.
 
@@ -107,6 +114,7 @@ class ContainerProject(Struct, frozen=True, kw_only=True):
         memory_volumes: The driver options of each volume that is a tmpfs. Such a volume loses its
             files whenever no running container uses it.
         volume_size: The size of each volume in bytes, in a run that can fill disks.
+        stub_hosts: The host names of each stub's node that has any. They are among its aliases.
         has_external_network: Whether containers may connect to addresses outside the project.
         ignored_variables: The variables of the user's shell that the file uses but did not get.
     """
@@ -122,6 +130,7 @@ class ContainerProject(Struct, frozen=True, kw_only=True):
     restart_limits: Mapping[NodeId, RestartLimits] = {}
     memory_volumes: Mapping[str, Mapping[str, str]] = {}
     volume_size: int = 0
+    stub_hosts: Mapping[NodeId, StubHosts] = {}
     has_external_network: bool = False
     ignored_variables: tuple[str, ...] = ()
 

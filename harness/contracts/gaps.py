@@ -43,6 +43,7 @@ class GapCode(StrEnum):
     NO_FAULT_INJECTED = "no-fault-injected"
     WRITE_NOT_REACHED = "write-not-reached"
     COMMITS_NOT_SEPARATED = "commits-not-separated"
+    CALL_BLOCKED = "call-blocked"
     TRAFFIC_NOT_INTERCEPTED = "traffic-not-intercepted"
     TRAFFIC_NOT_OBSERVED = "traffic-not-observed"
     REQUESTS_NOT_DISTINGUISHED = "requests-not-distinguished"

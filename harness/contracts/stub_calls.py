@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import re
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, Protocol, runtime_checkable
 
 from msgspec import Struct, ValidationError, convert
@@ -13,8 +14,12 @@ from weaklink.harness.history.op import STUB_CALL_F, Op, observation
 
 MAIL_METHOD = "MAIL"
 CA_FILE = "ca.pem"  # The certificate of the run's authority, in a directory that the driver fills.
-CERTIFIABLE_HOST = r"(?i)(?=.{1,63}$)[a-z\d]+([.-][a-z\d]+)*"
+CERTIFIABLE_HOST = r"(?i)(?=.{1,253}$)(?!.*[^.]{64})[a-z\d]+([.-][a-z\d]+)*"
 StubTls = bool | Literal["starttls"]
+PortTls = StubTls | Literal["optional"]  # With `optional`, the client's first byte decides.
+# The standard ports, by the value of `tls`.
+HTTP_STUB_PORTS: Mapping[StubTls, int] = {False: 80, True: 443}
+SMTP_STUB_PORTS: Mapping[StubTls, int] = {False: 25, True: 465, "starttls": 587}
 
 
 class StubCall(Struct, frozen=True, kw_only=True):
@@ -106,10 +111,13 @@ class RunCertificate(Struct, frozen=True):
     Attributes:
         pem: The private key and the certificate.
         stubs: The nodes that present it.
+        on_failed_handshake: Called with such a node and the reason, if a handshake fails before it
+            reaches the node.
     """
 
     pem: bytes
     stubs: frozenset[str]
+    on_failed_handshake: Callable[[str, str], None] | None = None
 
 
 class StubResponse(Struct, frozen=True):
@@ -122,10 +130,16 @@ class StubResponse(Struct, frozen=True):
 
 @runtime_checkable
 class SupportsStubCalls(Protocol):
-    """The adapter of a stub service. The driver serves its requests, and starts no process."""
+    """The adapter of a stub service. The driver serves its requests, and starts no process.
+
+    Attributes:
+        hosts: The names of the outside hosts that the stub stands in for.
+        port_tls: How each of its named ports uses TLS.
+    """
 
     is_smtp: bool
-    tls: StubTls
+    hosts: tuple[str, ...]
+    port_tls: Mapping[str, PortTls]
 
     @property
     def name(self) -> str:
@@ -144,6 +158,33 @@ class SupportsStubCalls(Protocol):
     def accept_mail(self, mail: StubMail, /) -> StubCall:
         """Handle a mail, and return the call to record."""
         ...
+
+
+def is_stub_host(name: str) -> bool:
+    """Return whether a stub can take a host name. It cannot take an IP address."""
+    last_label = name.rpartition(".")[2].lower()
+    is_address = last_label.isdigit() or last_label == "localhost"
+    return bool(re.fullmatch(CERTIFIABLE_HOST, name)) and not is_address
+
+
+def suggest_stub(host: str, port: int, existing_stub: str = "") -> str:
+    """Return the change to a plan that answers a blocked call. `port` is 0 if it is unknown."""
+    if existing_stub:
+        return f'Add "{host}:{port}" to the `hosts` of the stub {existing_stub}.'
+    if not is_stub_host(host):
+        return (
+            "Point the application at a service or a stub of the project, or add "
+            "`external_network: true` to `system`."
+        )
+    is_smtp = port in SMTP_STUB_PORTS.values()
+    is_standard = is_smtp or port in (0, *HTTP_STUB_PORTS.values())
+    entry = host if is_standard else f'"{host}:{port}"'
+    name = host.replace(".", "-") if host[0].isalpha() else "external"
+    stub = f"`{name}: {{hosts: [{entry}], stub: {'smtp' if is_smtp else '{POST /: {}}'}}}`"
+    return (
+        f"{'Add' if port and is_standard else 'If it is an HTTP API, add'} the stub {stub} to the "
+        f"plan's `services`{'' if is_smtp else '; the next run lists the routes that it lacks'}."
+    )
 
 
 def encode_stub_call(call: StubCall) -> Op:

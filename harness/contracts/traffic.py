@@ -21,6 +21,7 @@ class TrafficKind(StrEnum):
     AMBIGUOUS = "ambiguous"  # The protocol is unknown or encrypted, and positions identify nothing.
     DIRECT = "direct"  # TCP to another node, past the relays.
     EXTERNAL = "external"  # TCP to a server outside the system.
+    BLOCKED = "blocked"  # Attempts to reach a host outside a Compose project.
     DATAGRAM = "datagram"
     UNIX_SOCKET = "unix-socket"
 
@@ -30,11 +31,12 @@ class TrafficFlow(Struct, frozen=True):
 
     Attributes:
         sender: The service, or "clients".
-        receiver: A service, an IP address outside the system, or the path of a Unix socket.
+        receiver: A service, a host outside the system, or the path of a Unix socket.
         port: The receiver's port, or 0 for intercepted traffic and Unix sockets.
         message_count: The number of messages, or 0 if they cannot be observed.
         message_sizes: Their distinct sizes in bytes.
         reason: Why a decoder gave up, or "".
+        stub: For a blocked flow, the stub that has the host name but not the port, or "".
     """
 
     kind: TrafficKind
@@ -44,6 +46,7 @@ class TrafficFlow(Struct, frozen=True):
     message_count: int = 0
     message_sizes: tuple[int, ...] = ()
     reason: str = ""
+    stub: str = ""
 
     def with_messages(self, counts_by_size: Mapping[int, int]) -> TrafficFlow:
         """Return this flow with the given messages."""

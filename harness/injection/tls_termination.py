@@ -6,7 +6,8 @@ those of Weaklink's own clients. All other TLS connections pass unchanged.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from ssl import SSLContext
 
 from weaklink.harness.base.tls_contexts import (
@@ -25,13 +26,17 @@ class TlsTerminator:
 
     def __init__(self, certificate: RunCertificate) -> None:
         self._stubs = certificate.stubs
+        self._on_failure = certificate.on_failed_handshake
         self._context = create_server_context(certificate.pem)
 
     def accept(self, server: NodeId, data: bytes) -> TlsBridge | None:
         """Return a bridge if a client's `data` begins a handshake that can be answered."""
         is_trusted = server in self._stubs or OWN_CLIENT_PROTOCOL.encode() in data
         is_handshake = data.startswith(HANDSHAKE_RECORD)
-        return TlsBridge(self._context) if is_handshake and is_trusted else None
+        if not (is_handshake and is_trusted):
+            return None
+        report = self._on_failure if server in self._stubs else None
+        return TlsBridge(self._context, partial(report, server) if report else None)
 
 
 class EncryptedCopy:
@@ -60,7 +65,10 @@ class EncryptedCopy:
 class TlsBridge:
     """Two TLS sessions: one with a connection's client, and one with its server."""
 
-    def __init__(self, context: SSLContext) -> None:
+    def __init__(
+        self, context: SSLContext, on_failed_handshake: Callable[[str], None] | None = None
+    ) -> None:
+        self._on_failed_handshake = on_failed_handshake
         self._client = TlsEndpoint(context, is_server=True)
         self._server = TlsEndpoint(get_client_context(), is_server=False)
 
@@ -71,6 +79,9 @@ class TlsBridge:
             return
         if plaintext := sender.receive(data):
             yield plaintext
+        has_failed = is_from_client and sender.error and not sender.is_established
+        if has_failed and self._on_failed_handshake:
+            self._on_failed_handshake(sender.error)
         if sender.has_ended:
             yield b""
 

@@ -20,6 +20,7 @@ from weaklink.checker.effects.reference import (
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.effects import ChangeKind, Effects, TableChange, TableKey
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.scenarios import (
@@ -137,9 +138,12 @@ class ScenarioModel:
 
     def require_working_command(self) -> None:
         """Raise UserError if the command failed without a fault, or sent no request."""
-        for survey in _list_surveys(self._runs[0]):
+        run, stub_codes = self._runs[0], (GapCode.STUB_REQUEST_INVALID, GapCode.STUB_ROUTE_MISSING)
+        causes = [it.message for it in run.notes if it.code == NoteCode.SERVICE_UNREACHABLE]
+        causes += [f"{it.message}. {it.remedy}" for it in run.gaps if it.code in stub_codes]
+        for survey in _list_surveys(run):
             for failure in survey.failures.values():
-                raise UserError(f"without any fault, {failure}")
+                raise UserError("\n".join([f"without any fault, {failure}", *causes]))
 
     def summarize_requests(self) -> list[RequestSummary]:
         """Describe the references of the targets."""

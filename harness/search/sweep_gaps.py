@@ -11,6 +11,7 @@ from msgspec.structs import asdict
 from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.contracts.steps import Step, StepEvent, StepKind
+from weaklink.harness.contracts.stub_calls import suggest_stub
 from weaklink.harness.contracts.traffic import TrafficFlow, TrafficKind, UndecodedTraffic
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.protocols.registry import DECODERS
@@ -21,6 +22,7 @@ _FLOW_DESCRIPTIONS = {
     TrafficKind.AMBIGUOUS: "the requests from {sender} to {receiver} could not be told apart",
     TrafficKind.DIRECT: "the requests from {sender} to port {port} of {receiver} got no faults",
     TrafficKind.EXTERNAL: "the requests from {sender} to {receiver}:{port} got no faults",
+    TrafficKind.BLOCKED: "the calls from {sender} to {receiver}, outside the project, were blocked",
     TrafficKind.DATAGRAM: "the datagrams from {sender} to port {port} of {receiver} got no faults",
     TrafficKind.UNIX_SOCKET: "the requests from {sender} to the socket {receiver} got no faults",
 }
@@ -233,6 +235,9 @@ def _is_housekeeping(flow: TrafficFlow, idle: ObservedActivity) -> bool:
 
 
 def _make_flow_gap(flow: TrafficFlow) -> Gap:
+    if flow.kind is TrafficKind.BLOCKED:
+        remedy = suggest_stub(flow.receiver, flow.port, flow.stub)
+        return Gap(GapCode.CALL_BLOCKED, _fill_in(_FLOW_DESCRIPTIONS[flow.kind], flow), remedy)
     code, remedy = GapCode.TRAFFIC_NOT_INTERCEPTED, _FLOW_REMEDIES[flow.kind]
     if flow.kind is TrafficKind.AMBIGUOUS:
         code = GapCode.REQUESTS_NOT_DISTINGUISHED

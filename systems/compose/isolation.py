@@ -155,7 +155,8 @@ def check_variables(
                 message = (
                     f"{variable} of the service {name} points at {host}, a server outside the "
                     f"project that the test could damage. Override it in `services: {{{name}: "
-                    f"{{environment: ...}}}}`, or allow it with `allow_external: [{variable}]`"
+                    f"{{environment: ...}}}}`, or allow it with `allow_external: [{variable}]`. "
+                    f"A mail server can be replaced with `{{stub: smtp, hosts: [{host}]}}`"
                 )
                 yield OptionError(("compose",), message, OptionCode.EXTERNAL_REFERENCE)
                 break

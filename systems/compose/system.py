@@ -29,6 +29,7 @@ from weaklink.harness.contracts.containers import (
     NetworkIdentity,
     RestartLimits,
     StartCondition,
+    StubHosts,
 )
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
@@ -51,7 +52,12 @@ from weaklink.harness.contracts.nemesis import (
     SlowDisk,
     StrobeClock,
 )
-from weaklink.harness.contracts.stub_calls import CA_FILE, CERTIFIABLE_HOST, StubTls
+from weaklink.harness.contracts.stub_calls import (
+    CA_FILE,
+    CERTIFIABLE_HOST,
+    HTTP_STUB_PORTS,
+    SMTP_STUB_PORTS,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.compose import isolation
 from weaklink.systems.compose.loader import (
@@ -73,9 +79,6 @@ from weaklink.systems.services.program_options import CLIENT_PORT, ProgramOption
 from weaklink.systems.services.service_options import OneshotRequest, StubService
 from weaklink.systems.services.stub import StubSystem
 
-# By the value of `tls`.
-HTTP_STUB_PORTS: Mapping[StubTls, int] = {False: 80, True: 443}
-SMTP_STUB_PORTS: Mapping[StubTls, int] = {False: 25, True: 465, "starttls": 587}
 COMMON_SMTP_PORTS = (25, 465, 587, 1025, 2525)
 MIN_STARTUP_TIMEOUT = 60 * SECOND
 _NO_CLOCK = "the clock of a container cannot be changed"
@@ -270,13 +273,34 @@ class _Layout:
             members = " and ".join(name for name, nodes in self._nodes.items() if node in nodes)
             message = f"the services {members} would both have a node named {node}; rename one"
             yield OptionError(("compose",), message, OptionCode.CONFLICT)
+        yield from self._check_stub_hosts()
         hosts = isolation.list_host_names(self.model)
+        hosts |= {host for stub in self._stubs.values() for host in stub.host_names}
         for name, config in self._configs.items():
             yield from isolation.check_isolation(name, config, self.model)
             allowed = [*options.allow_external, *self._get_additions(name).environment]
             yield from isolation.check_variables(
                 name, get_environment(config), {*hosts, *known, *counts}, allowed
             )
+
+    def _check_stub_hosts(self) -> Iterator[OptionError]:
+        """Yield an error for each host name of a stub that would also lead somewhere else."""
+        earlier: set[str] = set()
+        for name, stub in self._stubs.items():
+            for host in (it for it in stub.host_names if it not in earlier):
+                if conflict := next(self._describe_other_uses(host, name), ""):
+                    message = f"{host} is also {conflict}; remove it from one of them"
+                    yield OptionError(("services", name, "hosts"), message, OptionCode.CONFLICT)
+            earlier.update(stub.host_names)
+
+    def _describe_other_uses(self, host: str, stub: str) -> Iterator[str]:
+        for member in (it for it in (*self._configs, *self._stubs) if it != stub):
+            for replica, node in enumerate(self._nodes[member], 1):
+                identity = self._derive_identity(member, node, replica)
+                if host in map(str.lower, identity.aliases):
+                    yield f"a name of the service {member}"
+                if any(it.lower().startswith(f"{host}:") for it in identity.extra_hosts):
+                    yield f"in the `extra_hosts` of the service {member}"
 
     def _find_plan_key(self, member: str) -> str:
         """Return the key in the plan's `services` that applies to a member, if any does."""
@@ -299,11 +323,7 @@ class _Layout:
         config, additions = self.model.services.get(member, {}), self._get_additions(member)
         found = find_endpoint(_add_environment(config, additions.environment), self.model)
         if stub := self._stubs.get(member):
-            if stub.stub != "smtp":
-                return Endpoint(found.ports[:1] or (HTTP_STUB_PORTS[stub.tls],))
-            # A mail catcher has a web interface too, and often publishes only that.
-            mail_ports = [port for port in found.ports if port in COMMON_SMTP_PORTS]
-            return Endpoint((*mail_ports, SMTP_STUB_PORTS[stub.tls])[:1])
+            return Endpoint(_list_stub_ports(stub, found.ports))
         if additions.port == "none" or self._service_of[member] in self.jobs:
             return Endpoint()
         chosen = [additions.port] if additions.port else []
@@ -317,7 +337,7 @@ class _Layout:
             nodes.setdefault(service, []).extend(self._nodes[member])
         placeholders = empty_placeholders(
             {k: v for k, v in nodes.items() if k not in self.jobs},
-            has_tls_stub=any(it.tls for it in self._stubs.values()),
+            has_tls_stub=any(it.tls or it.hosts for it in self._stubs.values()),
         )
         adapters: dict[str, ExternalSystem] = {}
         errors: list[OptionError] = []
@@ -341,8 +361,7 @@ class _Layout:
         if stub.tls and not re.fullmatch(CERTIFIABLE_HOST, stub.nodes[0]):
             message = f"a certificate cannot have the host name {stub.nodes[0]}; rename the service"
             raise OptionError(("tls",), message, OptionCode.UNSUPPORTED)
-        ports = _name_ports(self._find_endpoint(member).ports)
-        stub.node_settings = replace(stub.node_settings, ports=ports)
+        stub.assign_ports(_name_ports(self._find_endpoint(member).ports))
         return stub
 
     def _build_program(
@@ -474,6 +493,11 @@ class _Layout:
             },
             memory_volumes=isolation.list_memory_volumes(self.model),
             volume_size=self._options.volume_size_mb * 1_000_000,
+            stub_hosts={
+                self._nodes[name][0]: StubHosts(name, stub.host_names)
+                for name, stub in self._stubs.items()
+                if stub.hosts
+            },
             has_external_network=self._options.external_network,
             ignored_variables=self.model.ignored_variables,
         )
@@ -488,8 +512,11 @@ class _Layout:
 
     def _derive_identity(self, member: str, node: NodeId, replica: int) -> NetworkIdentity:
         if member in self.model.services:
-            return isolation.derive_identity(member, node, replica, self.model)
-        return NetworkIdentity(hostname=node.replace("_", "-"), aliases=(member, node))
+            identity = isolation.derive_identity(member, node, replica, self.model)
+        else:
+            identity = NetworkIdentity(hostname=node.replace("_", "-"), aliases=(member, node))
+        hosts = self._stubs[member].host_names if member in self._stubs else ()
+        return replace(identity, aliases=tuple(dict.fromkeys((*identity.aliases, *hosts))))
 
 
 def _unknown_service_error(path: OptionPath, name: str, known: set[str]) -> OptionError:
@@ -497,6 +524,20 @@ def _unknown_service_error(path: OptionPath, name: str, known: set[str]) -> Opti
         f"there is no service {name!r} in the enabled profiles: {suggest_spelling(name, known)}"
     )
     return OptionError(path, message, OptionCode.UNKNOWN_NAME)
+
+
+def _list_stub_ports(stub: StubService, declared: Sequence[int]) -> tuple[int, ...]:
+    """Return the ports of a stub that replaces a service with the `declared` ports."""
+    if (
+        stub.stub == "smtp"
+    ):  # A mail catcher has a web interface too, and often publishes only that.
+        candidates = [
+            *(it for it in declared if it in COMMON_SMTP_PORTS),
+            SMTP_STUB_PORTS[stub.tls],
+        ]
+    else:
+        candidates = [*declared, HTTP_STUB_PORTS[stub.tls]]
+    return tuple(dict.fromkeys((candidates[0], *stub.host_ports)))
 
 
 def _name_ports(ports: Sequence[int]) -> dict[str, int]:

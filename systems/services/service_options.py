@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, Literal, get_args, get_type_hints
 
 from msgspec import Meta, field
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.options import OptionError, Options, Period
+from weaklink.harness.base.options import OneOrMany, OptionError, Options, Period
 from weaklink.harness.client.requests import ServiceRequest
-from weaklink.harness.contracts.stub_calls import StubTls
+from weaklink.harness.contracts.stub_calls import (
+    HTTP_STUB_PORTS,
+    SMTP_STUB_PORTS,
+    StubTls,
+    is_stub_host,
+)
 from weaklink.harness.contracts.system import MAX_NODES
 from weaklink.harness.plan.schema import LogRules
 from weaklink.systems.databases.database_options import (
@@ -78,13 +84,35 @@ class StubService(Options):
             `smtp`, the stub is a mail server.
         tls: Whether connections use TLS, with a certificate that the run's nodes trust. With
             `starttls`, a mail server offers to upgrade a plain connection.
+        hosts: The host names that lead to the stub inside a Compose project, such as
+            `api.stripe.com`. Write `name:port` for a port that is not standard.
     """
 
     stub: Annotated[Mapping[RouteName, StubRoute | None], Meta(min_length=1)] | Literal["smtp"]
     tls: StubTls = False
+    hosts: OneOrMany[str] = ()
+
+    @property
+    def host_names(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(it.partition(":")[0].lower() for it in self.hosts))
+
+    @property
+    def host_ports(self) -> tuple[int, ...]:
+        """The standard ports and those in `hosts`, or none if the stub has no host name."""
+        standard = SMTP_STUB_PORTS if self.stub == "smtp" else HTTP_STUB_PORTS
+        named = (int(it.partition(":")[2]) for it in self.hosts if ":" in it)
+        return (*standard.values(), *named) if self.hosts else ()
 
     def find_errors(self) -> Iterator[OptionError]:
-        """Yield an error if an HTTP stub has `tls: starttls`."""
+        """Yield an error for each invalid host, and if an HTTP stub has `tls: starttls`."""
+        for host in self.hosts:
+            match = re.fullmatch(r"([^:]+)(?::([1-9][0-9]{0,4}))?", host)
+            if not (match and is_stub_host(match[1]) and int(match[2] or 0) < 1 << 16):
+                message = (
+                    f"expected a name such as api.example.com or api.example.com:8443, but got "
+                    f"{host!r}; a stub cannot take a URL, a wildcard, an IP address or localhost"
+                )
+                yield OptionError(("hosts",), message)
         if self.tls == "starttls" and self.stub != "smtp":
             yield OptionError(("tls",), "only `stub: smtp` has STARTTLS; for HTTPS, write `true`")
 

@@ -37,6 +37,8 @@ from weaklink.harness.contracts.external_system import (
     SimulationSupport,
 )
 from weaklink.harness.contracts.stub_calls import (
+    SMTP_STUB_PORTS,
+    PortTls,
     StubCall,
     StubMail,
     StubRequest,
@@ -81,6 +83,8 @@ class StubSystem(ExternalSystem):
         """Validate the routes of the service `name`. Raise OptionErrors relative to them."""
         self.name, self.nodes = name, node_names(1, name)
         self.is_smtp, self.tls = service.stub == "smtp", service.tls
+        self.hosts = service.host_names
+        self.port_tls: Mapping[str, PortTls] = {"client": self.tls}
         uses_https = bool(self.tls) and not self.is_smtp
         self.node_settings = replace(self.node_settings, uses_https=uses_https)
         routes = {} if isinstance(service.stub, str) else service.stub
@@ -91,6 +95,19 @@ class StubSystem(ExternalSystem):
         self._patterns = {route: _compile_route(route) for route in by_precedence}
         self._unique = count(FIRST_UNIQUE)
         self._replies: dict[tuple[str, str], _Reply] = {}  # By route and idempotency key.
+
+    def assign_ports(self, ports: Mapping[str, int]) -> None:
+        """Listen on fixed ports. With host names, offer TLS as the real server would."""
+        self.node_settings = replace(self.node_settings, ports=ports)
+        if self.hosts:
+            self.port_tls = {name: self._choose_tls(name, port) for name, port in ports.items()}
+
+    def _choose_tls(self, name: str, port: int) -> PortTls:
+        if not self.is_smtp:
+            return "optional"
+        if name == "client" or port not in SMTP_STUB_PORTS.values():
+            return self.tls or "starttls"
+        return port == SMTP_STUB_PORTS[True] or "starttls"
 
     def url(self, node: NodeAddress) -> str:
         """Return the base URL of the stub."""

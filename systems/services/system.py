@@ -129,6 +129,14 @@ def _build_services(
             with collect_errors(errors, "services", name):
                 adapters[name] = ProgramSystem(nodes.get(name, (name,)), service, placeholders)
         elif isinstance(service, StubService):
+            if service.hosts:
+                message = (
+                    "a stub can take host names only in a Compose project; remove `hosts`, and "
+                    f"pass `{{{name.replace('-', '_')}}}` to the application as the URL"
+                )
+                errors.append(
+                    OptionError(("services", name, "hosts"), message, OptionCode.UNSUPPORTED)
+                )
             with collect_errors(errors, "services", name, "stub"):
                 adapters[name] = StubSystem(name, service)
         elif isinstance(service, DatabaseService):

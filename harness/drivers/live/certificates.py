@@ -41,6 +41,11 @@ class RunAuthority:
         if time.time() < (start := self._certificate.not_valid_before_utc).timestamp():
             raise UserError(f"with TLS, `start_time` must be in {start.year} or later")
 
+    @property
+    def pem(self) -> bytes:
+        """The authority's certificate."""
+        return self._authority.cert_pem.bytes()
+
     def issue(self, hosts: Iterable[str]) -> bytes:
         """Return a private key and a certificate for host names and addresses, in PEM format."""
         import trustme
@@ -56,7 +61,7 @@ class RunAuthority:
 
         entry = pkcs12.PKCS12Certificate(self._certificate, b"weaklink")
         files = {
-            CA_FILE: self._authority.cert_pem.bytes(),
+            CA_FILE: self.pem,
             JAVA_TRUST_STORE: pkcs12.serialize_java_truststore([entry], NoEncryption()),
         }
         directory.mkdir(parents=True, exist_ok=True)

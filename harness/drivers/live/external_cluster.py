@@ -72,7 +72,7 @@ from weaklink.harness.contracts.steps import (
     StepReached,
 )
 from weaklink.harness.contracts.stub_calls import CA_FILE, RunCertificate, SupportsStubCalls
-from weaklink.harness.contracts.traffic import UndecodedTraffic
+from weaklink.harness.contracts.traffic import TrafficFlow, UndecodedTraffic
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
 from weaklink.harness.drivers.live.backend_selection import select_fabric, select_network_class
@@ -179,11 +179,13 @@ class ExternalCluster(LiveCluster):
         check_client_libraries(dict.fromkeys((system, *services.values())))
         self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
         tls_stubs = [
-            node for node, it in services.items() if isinstance(it, SupportsStubCalls) and it.tls
+            node
+            for node, it in services.items()
+            if isinstance(it, SupportsStubCalls) and any(it.port_tls.values())
         ]
         if tls_stubs:
             self._install_authority(self.authority)
-        await self.hosts.open()
+        await self._open_hosts()
         await check_programs(
             self.hosts, services, with_tools=Backup in config.nemesis.required_actions
         )
@@ -225,6 +227,9 @@ class ExternalCluster(LiveCluster):
                 )
             )
 
+    async def _open_hosts(self) -> None:
+        await self.hosts.open()
+
     @cached_property
     def authority(self) -> RunAuthority:
         return RunAuthority()
@@ -238,7 +243,8 @@ class ExternalCluster(LiveCluster):
 
     def _issue_certificate(self, stubs: Sequence[NodeId]) -> RunCertificate:
         hosts = (host for node in stubs for host in self.network.list_host_names(node))
-        return RunCertificate(self.authority.issue(["localhost", *hosts]), frozenset(stubs))
+        pem = self.authority.issue(["localhost", *hosts])
+        return RunCertificate(pem, frozenset(stubs), self.stubs.record_failed_handshake)
 
     @property
     def _job_host(self) -> Host:
@@ -272,8 +278,12 @@ class ExternalCluster(LiveCluster):
         if self._config.records_steps and not self._step_faults:
             flows = self.network.interception.list_undecoded_flows()
             flows += await monitor.list_flows() if monitor else []
+            flows += await self._list_blocked_flows()
             is_complete = bool(monitor) or not self.network.can_be_bypassed
             self.roles.on_observation(UndecodedTraffic(tuple(flows), is_complete).to_op())
+
+    async def _list_blocked_flows(self) -> list[TrafficFlow]:
+        return []
 
     def add_step_fault(self, fault: StepFault, on_reached: Callable[[NodeId], None]) -> None:
         """Wait for a fault's step from now on, then call `on_reached` with the affected node."""

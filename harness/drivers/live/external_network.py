@@ -152,13 +152,13 @@ class ExternalNetwork:
 
     # Stubs
 
-    def bind_in_node(self, node: NodeId) -> socket.socket:
+    def bind_in_node(self, node: NodeId, port_name: str) -> socket.socket:
         """Return a socket of the controller that is bound to a node's port, in the node's network.
 
         Raises:
             InfrastructureError: If the port is in use.
         """
-        port = self.addresses[node].ports["client"]
+        port = self.addresses[node].ports[port_name]
         sock, host = self._create_stub_socket(node)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)

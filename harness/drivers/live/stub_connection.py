@@ -6,7 +6,7 @@ import asyncio
 from ssl import SSLContext
 
 from weaklink.harness.drivers.live.network.connections import SocketAddress
-from weaklink.harness.protocols.tls import TlsEndpoint
+from weaklink.harness.protocols.tls import HANDSHAKE_RECORD, TlsEndpoint
 
 READ_BYTES = 1 << 16
 
@@ -30,6 +30,11 @@ class StubConnection:
         self._reader, self._writer, self._is_running = reader, writer, is_running
         self.peer: SocketAddress | None = writer.get_extra_info("peername")
         self.tls: TlsEndpoint | None = None
+        self._optional_tls: SSLContext | None = None
+
+    def allow_tls(self, context: SSLContext) -> None:
+        """Use TLS if the caller begins with a handshake."""
+        self._optional_tls = context
 
     def start_tls(self, context: SSLContext) -> None:
         """Expect a handshake, and encrypt everything that is written from now on."""
@@ -46,6 +51,9 @@ class StubConnection:
                 await self._writer.drain()
             data = await self._reader.read(READ_BYTES)
             await self._is_running.wait()
+            if self._optional_tls and data.startswith(HANDSHAKE_RECORD[:1]):
+                self.start_tls(self._optional_tls)
+            self._optional_tls = None
             if self.tls is None:
                 return data
             plaintext = self.tls.receive(data)

@@ -24,6 +24,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.tls_contexts import create_server_context
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.stub_calls import (
+    PortTls,
     RunCertificate,
     StubCall,
     StubMail,
@@ -51,9 +52,10 @@ MAX_LISTED_REQUESTS = 3  # In the note about requests without a route.
 _PLAIN_REMEDY = "Have the application use HTTP/1.1. For HTTPS, add `tls: true` next to `stub`."
 _TLS_REMEDY = (
     "The stub uses TLS: if the application's SDK has its own list of certificate authorities, "
-    "pass it the file `{ca_file}`."
+    'pass it the file `{ca_file}`, as in `environment: {CA_FILE: "{ca_file}"}`.'
 )
 _REASONS = {status.value: status.phrase for status in HTTPStatus}
+ConnectionHandler = Callable[[StubConnection], Awaitable[None]]
 
 
 class StubServers:
@@ -67,6 +69,8 @@ class StubServers:
     def __init__(self, network: ExternalNetwork, triggers: TriggerSet) -> None:
         self._network, self._triggers = network, triggers
         self._stubs: dict[NodeId, SupportsStubCalls] = {}
+        self._members: dict[NodeId, ClusterMember] = {}
+        self._handshake_errors: dict[NodeId, str] = {}
         self._servers: list[StubServer] = []
         self._malformed_requests = Counter[NodeId]()
         self._early_events: list[Op] = []
@@ -89,15 +93,23 @@ class StubServers:
         self._stubs[member.name] = stub
         await member.host.call(host_files.make_directory, member.directory)
         self._log(member, "started")
-        tls = create_server_context(self.certificate.pem) if stub.tls and self.certificate else None
-        server = StubServer(partial(self._serve, member, tls))
-        await server.open(self._network.bind_in_node(member.name))
+        self._members[member.name] = member
+        certificate = self.certificate if any(stub.port_tls.values()) else None
+        tls = create_server_context(certificate.pem) if certificate else None
+        server = StubServer()
         self._servers.append(server)
+        for port_name, mode in stub.port_tls.items():
+            listener = self._network.bind_in_node(member.name, port_name)
+            await server.open(listener, partial(self._serve, member, tls, mode))
         member.attach(server)
         return server
 
     async def _serve(
-        self, member: ClusterMember, tls: SSLContext | None, connection: StubConnection
+        self,
+        member: ClusterMember,
+        tls: SSLContext | None,
+        mode: PortTls,
+        connection: StubConnection,
     ) -> None:
         stub = self._stubs[member.name]
 
@@ -112,8 +124,10 @@ class StubServers:
         def deliver(mail: StubMail) -> None:
             self._record_call(member, stub.accept_mail(replace(mail, caller=find_caller())))
 
-        if tls and stub.tls is True:
+        if tls and mode is True:
             connection.start_tls(tls)
+        elif tls and mode == "optional":
+            connection.allow_tls(tls)
         if stub.is_smtp:
             from weaklink.harness.drivers.live.stub_smtp import serve_smtp  # Slow to import.
 
@@ -121,7 +135,11 @@ class StubServers:
         else:
             await serve_http(connection, respond, partial(self._reject, member))
         if connection.tls and connection.tls.error and not connection.tls.is_established:
-            self._reject(member, f"the TLS handshake failed: {connection.tls.error}")
+            self.record_failed_handshake(member.name, connection.tls.error)
+
+    def record_failed_handshake(self, node: NodeId, reason: str) -> None:
+        self._handshake_errors[node] = reason
+        self._reject(self._members[node], f"the TLS handshake failed: {reason}")
 
     def _record_call(self, member: ClusterMember, call: StubCall) -> None:
         self.calls.append(replace(call, time=self._now()))
@@ -140,6 +158,7 @@ class StubServers:
     def find_gaps(self) -> Iterator[Gap]:
         """Yield a gap for each stub that received no call, or calls that it could not match."""
         for node, stub in self._stubs.items():
+            has_tls = any(stub.port_tls.values())
             unmatched = [f"{call.method} {call.path}" for call in stub.calls if call.route is None]
             if unmatched:
                 listed = join_truncated([*dict.fromkeys(unmatched)], MAX_LISTED_REQUESTS)
@@ -152,17 +171,22 @@ class StubServers:
             if count := self._malformed_requests[node]:
                 message = (
                     f"the stub {stub.name} received {pluralize(count, 'request')} that it could "
-                    f"not {'decrypt or parse' if stub.tls else 'parse'}"
+                    f"not {'decrypt or parse' if has_tls else 'parse'}"
                 )
-                remedy = _TLS_REMEDY if stub.tls else _PLAIN_REMEDY
+                if reason := self._handshake_errors.get(node):
+                    message += f": the TLS handshake failed with {reason}"
+                remedy = _TLS_REMEDY if has_tls else _PLAIN_REMEDY
                 yield Gap(GapCode.STUB_REQUEST_INVALID, message, remedy)
             elif not stub.calls:
                 placeholder = stub.name.replace("-", "_")
+                advice = f"Pass `{{{placeholder}}}` to the application as the URL of this service"
+                if stub.hosts:
+                    advice = f"Check that the application uses {' or '.join(stub.hosts)}"
                 yield Gap(
                     GapCode.STUB_NOT_CALLED,
                     f"the stub {stub.name} received no calls",
-                    f"Pass `{{{placeholder}}}` to the application as the URL of this service, "
-                    "and add an operation that causes a call." + f" {_TLS_REMEDY}" * bool(stub.tls),
+                    f"{advice}, and add an operation that causes a call."
+                    + f" {_TLS_REMEDY}" * has_tls,
                 )
 
     def _log(self, member: ClusterMember, line: str) -> None:
@@ -184,18 +208,18 @@ class StubServer:
 
     pid = 0  # No process has this ID.
 
-    def __init__(self, handle: Callable[[StubConnection], Awaitable[None]]) -> None:
-        self._handle = handle
+    def __init__(self) -> None:
+        self._listeners: list[asyncio.Server] = []
         self.exited, self._is_running = asyncio.Event(), asyncio.Event()
         self._is_running.set()
         self._exit_code = 0
         self._connections: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
 
-    async def open(self, listener: socket.socket) -> None:
+    async def open(self, listener: socket.socket, handle: ConnectionHandler) -> None:
         """Accept connections on a bound socket, which the server then owns."""
-        self._server = await asyncio.start_server(
-            self._on_connection, sock=listener, backlog=LISTEN_BACKLOG
-        )
+        accept = partial(self._on_connection, handle)
+        server = await asyncio.start_server(accept, sock=listener, backlog=LISTEN_BACKLOG)
+        self._listeners.append(server)
 
     @property
     def channel(self) -> ControlChannel:
@@ -207,7 +231,8 @@ class StubServer:
         if not self.exited.is_set():
             self._exit_code = -signum
             self.exited.set()
-            self._server.close()
+            for listener in self._listeners:
+                listener.close()
             for task, writer in self._connections.items():
                 task.cancel()
                 writer.transport.abort()
@@ -231,11 +256,13 @@ class StubServer:
         """Return 0, because the server's memory is the controller's."""
         return 0.0
 
-    def _on_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def _on_connection(
+        self, handle: ConnectionHandler, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
         if self.exited.is_set():  # The connection was accepted just before the kill.
             writer.transport.abort()
             return
-        task = asyncio.create_task(self._serve(reader, writer))
+        task = asyncio.create_task(self._serve(handle, reader, writer))
         self._connections[task] = writer
         task.add_done_callback(self._forget_connection)
 
@@ -244,10 +271,12 @@ class StubServer:
         if not task.cancelled():
             task.result()  # An exception reaches the loop's handler, which ends the run.
 
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve(
+        self, handle: ConnectionHandler, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
         connection = StubConnection(reader, writer, self._is_running)
         with contextlib.closing(connection), contextlib.suppress(OSError):
-            await self._handle(connection)
+            await handle(connection)
 
 
 async def serve_http(

@@ -6,11 +6,13 @@ import os
 import re
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.containers import RestartLimits
+from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     DISK_FULL,
@@ -22,13 +24,16 @@ from weaklink.harness.contracts.nemesis import (
     HealDisk,
     StartNode,
 )
+from weaklink.harness.contracts.traffic import TrafficFlow, TrafficKind
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.certificates import RunAuthority
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.containers import helper_main
+from weaklink.harness.drivers.live.containers.ca_bundles import extend_bundles
 from weaklink.harness.drivers.live.containers.engine import run_in_thread
 from weaklink.harness.drivers.live.containers.hosts import ContainerHosts
 from weaklink.harness.drivers.live.containers.network import ContainerNetwork
+from weaklink.harness.drivers.live.containers.outside_calls import OutsideCall, OutsideCallMonitor
 from weaklink.harness.drivers.live.containers.startup import ONESHOT_HINT, ContainerStartup
 from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
@@ -63,7 +68,42 @@ class ContainerCluster(ExternalCluster):
         """Create the project's containers, and start them."""
         self._log_sizes: dict[NodeId, int] = {}  # Of the nodes with full disks, when those filled.
         self._restarts = Counter[NodeId]()
-        await super().open()
+        self._outside = OutsideCallMonitor(self.hosts)
+        self._startup_calls = Counter[OutsideCall]()
+        try:
+            await super().open()
+        except InfrastructureError as error:
+            raise await self._add_call_hints(error) from None
+        if self._config.records_steps and not self._config.step_faults:
+            self._startup_calls = await self._outside.count_calls()
+
+    async def _add_call_hints(self, error: InfrastructureError) -> InfrastructureError:
+        """Add the blocked calls, and those that a stub rejected, to a start-up error."""
+        gaps = (it for it in self.stubs.find_gaps() if it.code != GapCode.STUB_NOT_CALLED)
+        hints = [error.info.fields.get("hint"), *(f"{it.message}. {it.remedy}" for it in gaps)]
+        with suppress(InfrastructureError):
+            hints += await self._outside.describe_calls()
+        return error.with_context(hint="\n".join(filter(None, hints))) if any(hints) else error
+
+    async def _open_hosts(self) -> None:
+        await super()._open_hosts()
+        await self._outside.open()
+        await self._extend_ca_bundles(*self.hosts.model.containers)
+
+    async def _extend_ca_bundles(self, *nodes: NodeId) -> None:
+        if self.hosts.model.stub_hosts:
+            project = self.hosts.project
+            containers = [project.containers[node] for node in nodes]
+            await run_in_thread(extend_bundles, project.api, containers, self.authority.pem)
+
+    async def _list_blocked_flows(self) -> list[TrafficFlow]:
+        services = {node: name for name, nodes in self.system.services.items() for node in nodes}
+        flows = Counter[TrafficFlow]()
+        for call, count in (await self._outside.count_calls() - self._startup_calls).items():
+            sender = services.get(call.node, call.node)
+            flow = TrafficFlow(TrafficKind.BLOCKED, sender, call.host, call.port, stub=call.stub)
+            flows[flow] += count
+        return [flow.with_messages({0: count}) for flow, count in flows.items()]
 
     def _install_authority(self, authority: RunAuthority) -> None:
         self.hosts.authority = authority
@@ -103,7 +143,9 @@ class ContainerCluster(ExternalCluster):
         """Replace the container of a node that is down, and empty the volumes that only it uses."""
         if self.is_stub(node):
             return ActionResult(False, f"{node} is a stub, which has no disk")
-        return ActionResult(True, "", {"files": await run_in_thread(self.hosts.project.wipe, node)})
+        count = await run_in_thread(self.hosts.project.wipe, node)
+        await self._extend_ca_bundles(node)
+        return ActionResult(True, "", {"files": count})
 
     async def crash(self, node: NodeId, *, torn: bool) -> ActionResult:
         """Do nothing, and say why."""
@@ -147,8 +189,10 @@ class ContainerCluster(ExternalCluster):
         return {**await super().collect_metrics(), "passed": self.network.forwarded_chunks}
 
     async def collect_notes(self) -> Sequence[RunNote]:
-        """Return the usual notes, and one about variables that the Compose file did not get."""
+        """Return the usual notes, and those about blocked calls and ignored variables."""
         notes = [*await super().collect_notes()]
+        hints = await self._outside.describe_calls()
+        notes += [RunNote(NoteCode.SERVICE_UNREACHABLE, hint) for hint in hints]
         if names := self.hosts.model.ignored_variables:
             example = f'{names[0]}: "${{{names[0]}}}"'
             message = (

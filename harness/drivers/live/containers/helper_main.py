@@ -9,6 +9,7 @@ request is a JSON list of a function's name and its arguments. The response is `
 
 from __future__ import annotations
 
+import functools
 import io
 import json
 import os
@@ -29,6 +30,8 @@ MAX_DESCRIPTORS = 4
 POLL_INTERVAL_S = 0.02
 SIGNAL_TIMEOUT_S = 10.0
 TCP_LISTEN = "0A"
+LOOKUP_TIMEOUT_S = 30.0
+MAX_DATAGRAM_BYTES = 1 << 16
 
 _ballast: dict[str, threading.Event] = {}  # By directory. Setting the event releases the space.
 _sqlite_finders: dict[str, Any] = {}  # By their first root.
@@ -211,11 +214,104 @@ def copy_sqlite_file(path: str, target: str) -> None:
     copy_database(path, target)
 
 
+class NameServer:
+    """Answers DNS queries for names outside the project, and passes the others to the engine.
+
+    Args:
+        own_names: The host names of the project.
+        domains: The domains in which the engine may know further names.
+
+    Attributes:
+        names: The name behind each address that has been given out.
+        counts: The number of lookups of each outside name.
+    """
+
+    MAX_NAMES = 200
+    TYPE_A, TYPE_AAAA = b"\0\x01", b"\0\x1c"
+    current: NameServer
+
+    def __init__(self, own_names: Sequence[str], domains: Sequence[str]) -> None:
+        self._own_names = {name.lower() for name in own_names}
+        self._suffixes = tuple(
+            f".{it.lower().strip('.')}" for it in (*domains, "arpa", "localhost")
+        )
+        self.names: dict[str, str] = {}
+        self.counts: dict[str, int] = {}
+
+    def answer(self, query: bytes) -> bytes | None:
+        """Return the response to a query (RFC 1035), or None if the engine must respond."""
+        labels, end = [], 12
+        while end < len(query) and (size := query[end]):
+            labels.append(query[end + 1 : end + 1 + size].decode(errors="replace"))
+            end += 1 + size
+        name, kind = ".".join(labels).lower(), query[end + 1 : end + 3]
+        is_own = "." not in name or name in self._own_names or name.endswith(self._suffixes)
+        is_full = name not in self.counts and len(self.counts) >= self.MAX_NAMES
+        if is_own or is_full or len(query) < end + 5:
+            return None
+        record = b""
+        if kind != self.TYPE_AAAA:  # It accompanies an A query, or an entry of /etc/hosts.
+            self.counts[name] = self.counts.get(name, 0) + 1
+        if kind == self.TYPE_A:
+            address = f"198.18.0.{[*self.counts].index(name) + 1}"  # Reserved by RFC 2544.
+            self.names[address] = name
+            # The question's name, type A, class IN, a lifetime of 0, and four bytes.
+            record = bytes.fromhex("c00c 0001 0001 00000000 0004") + socket.inet_aton(address)
+        header = bytes.fromhex(f"8180 0001 {bool(record):04x} 0000 0000")
+        return query[:2] + header + query[12 : end + 5] + record
+
+
+@functools.cache
+def _start_name_server(resolver: str, mark: int) -> int:
+    listener = socket.socket(type=socket.SOCK_DGRAM)
+    listener.bind(("127.0.0.1", 0))
+
+    def forward(query: bytes, client: tuple[str, int]) -> None:
+        with suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as upstream:
+            upstream.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, mark)
+            upstream.settimeout(LOOKUP_TIMEOUT_S)
+            upstream.connect((resolver, 53))
+            upstream.send(query)
+            listener.sendto(upstream.recv(MAX_DATAGRAM_BYTES), client)
+
+    def serve_queries() -> None:
+        while True:
+            with suppress(OSError):
+                query, client = listener.recvfrom(MAX_DATAGRAM_BYTES)
+                if response := NameServer.current.answer(query):
+                    listener.sendto(response, client)
+                else:
+                    threading.Thread(target=forward, args=(query, client), daemon=True).start()
+
+    threading.Thread(target=serve_queries, daemon=True).start()
+    return int(listener.getsockname()[1])
+
+
+def watch_lookups(own_names: list[str], network: str, mark: int) -> tuple[str, int]:
+    """Start a new `NameServer`. Return the address of the engine's resolver, and the server's port.
+
+    The queries that the server passes on have the packet mark `mark`.
+    """
+    with open("/etc/resolv.conf") as file:
+        settings = [(line[0], value) for line in map(str.split, file) for value in line[1:]]
+    resolvers = (it for key, it in settings if key == "nameserver" and ":" not in it)
+    domains = [it for key, it in settings if key in ("search", "domain")]
+    NameServer.current = NameServer(own_names, [network, *domains])
+    resolver = next(resolvers, "127.0.0.1")
+    return resolver, _start_name_server(resolver, mark)
+
+
+def list_lookups() -> dict[str, Any]:
+    """Return the attributes of the `NameServer`."""
+    return {"names": {**NameServer.current.names}, "counts": {**NameServer.current.counts}}
+
+
 FUNCTIONS: dict[str, Callable[..., Any]] = {
     function.__name__: function
     for function in (
         *(open_socket, open_unix_table, list_sockets, signal_group, signal_others, kill_sender),
         *(mirror, ensure_exists, clear, fill, release, find_sqlite_files, copy_sqlite_file),
+        *(watch_lookups, list_lookups),
     )
 }
 

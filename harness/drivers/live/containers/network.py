@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from ipaddress import ip_address
@@ -31,18 +31,16 @@ from weaklink.harness.drivers.live.containers import helper_main, nft_rules
 from weaklink.harness.drivers.live.containers.engine import run_in_thread
 from weaklink.harness.drivers.live.containers.hosts import ContainerHost, ContainerHosts
 from weaklink.harness.drivers.live.external_network import ExternalNetwork, run_nft
-from weaklink.harness.drivers.live.hosts.host import Host, HostGroup
+from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.network import loopback_nat, peer_identity
 from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor, MonitoredNode
 from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric, RequestInterception
 from weaklink.harness.drivers.live.network.tcp_relay import RelayGroup, Streams, TcpRelay
-from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.node_state import NodeId
 
 PROBE_INTERVAL_RANGE_S = 0.02, 0.25
 DISCOVERY_INTERVAL_S = 0.7  # TCP repeats a SYN after 1 s.
-MAX_LISTED_ADDRESSES = 3
 DOCKER_RESOLVER = "127.0.0.11"
 
 
@@ -299,9 +297,9 @@ class ContainerNetwork(ExternalNetwork):
             return f"it listens on port {others} instead of {port}; {remedy}"
         return f"it does not listen on port {port}; {remedy} to `none`"
 
-    def bind_in_node(self, node: NodeId) -> socket.socket:
+    def bind_in_node(self, node: NodeId, port_name: str) -> socket.socket:
         """Return a socket that is bound to a stub's port in its holder."""
-        port = self._hosts.model.ports[node]["client"]
+        port = self._hosts.model.ports[node][port_name]
         try:
             return self._hosts.containers[node].holder.open_socket(("", port))
         except OSError as error:
@@ -314,16 +312,3 @@ class ContainerNetwork(ExternalNetwork):
         """Return the node or CLIENTS that has connected from `peer` to a stub, or None."""
         hosts = self._hosts.containers.items()
         return next((name for name, host in hosts if host.address == peer[0]), None)
-
-    async def unreachable_service_hints(self, *hosts: Host) -> Sequence[str]:
-        """Return a hint for each container that tried to connect to an outside address."""
-        containers = [host for host in hosts if isinstance(host, ContainerHost)]
-        listings = await asyncio.gather(
-            *(it.run(nft_rules.LIST_BLOCKED_COMMAND) for it in containers)
-        )
-        return [
-            f"{host.name} tried to connect to {join_truncated(blocked, MAX_LISTED_ADDRESSES)}, "
-            "outside the project; to allow that, add `external_network: true` to `system`"
-            for host, listing in zip(containers, listings, strict=True)
-            if not listing.exit_code and (blocked := nft_rules.parse_blocked(listing.stdout))
-        ]

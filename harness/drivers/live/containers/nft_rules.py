@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Mapping
 
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 
 TABLE = "weaklink_container"
 RELAY_MARK = 0x10000000  # The packets of a relay's own connections, which are not redirected.
-LIST_BLOCKED_COMMAND = ["nft", "--json", "list", "set", "ip", TABLE, "blocked"]
 _RESET_TABLE = f"table ip {TABLE} {{ }}\ndelete table ip {TABLE}\n"
 
 
@@ -25,15 +23,14 @@ def format_table(allowed: Collection[str] | None, intercepted: Collection[str]) 
             names, and send to multicast and broadcast addresses.
         intercepted: The addresses that the node reaches over TCP only through relays.
     """
-    lines = ["set blocked { type ipv4_addr . inet_service; flags dynamic; size 256; }"]
+    lines = []
     if allowed is not None:
         lines += [
             "chain egress { type filter hook output priority 10;",
             "oifname lo accept",
-            f"ip daddr {{ {', '.join(allowed)}, 224.0.0.0/4 }} accept",
+            f"ip daddr {{ {', '.join(allowed)}, 127.0.0.0/8, 224.0.0.0/4 }} accept",
             "meta l4proto { tcp, udp } th dport 53 accept",
             "fib daddr type broadcast accept",
-            "meta l4proto tcp add @blocked { ip daddr . tcp dport }",
             "meta l4proto tcp reject with tcp reset",
             "reject",
             "}",
@@ -65,9 +62,3 @@ def format_redirects(redirects: Mapping[SocketAddress, SocketAddress]) -> str:
         f"add element ip {TABLE} relayed {{ {address} . {port} }}\n"
         for (address, port), relay in redirects.items()
     )
-
-
-def parse_blocked(output: bytes) -> list[str]:
-    """Return each "address:port" in the output of LIST_BLOCKED_COMMAND."""
-    (listing,) = [item["set"] for item in json.loads(output)["nftables"] if "set" in item]
-    return ["{}:{}".format(*element["concat"]) for element in listing.get("elem", ())]

@@ -102,7 +102,9 @@ class SimulatedInterception:
         call_simulator("intercept", dict(services), tracks_code)
 
     def terminate_tls(self, certificate: RunCertificate) -> None:
-        call_simulator("terminate tls", pickle.dumps(certificate))
+        call_simulator(
+            "terminate tls", pickle.dumps(RunCertificate(certificate.pem, certificate.stubs))
+        )
 
     def start_recording(self, rules: Sequence[RequestRule]) -> None:
         call_simulator("record steps", pickle.dumps(rules))

@@ -175,3 +175,26 @@ def test_only_interchangeable_services_are_grouped(
 def test_outside_mail_server_is_rejected(variable: str) -> None:
     services = {"api": {"environment": {variable: "smtp.example.com", "EMAIL_HOST_USER": "me"}}}
     assert option_errors(build, services) == [("compose", "external-reference")]
+
+
+def test_variable_may_point_at_the_host_of_a_stub() -> None:
+    api = {"expose": [80], "environment": {"SMTP_URL": "smtp://smtp.mailer.io:2525"}}
+    stub = {"stub": "smtp", "hosts": "SMTP.mailer.io:2525"}
+    project = build({"api": api}, services={"mail": stub}).container_project
+    assert "smtp.mailer.io" in project.identities["mail1"].aliases
+    assert [*project.ports["mail1"].values()] == [25, 465, 587, 2525]
+
+
+@pytest.mark.parametrize(
+    ("host", "code"),
+    [
+        *((it, "conflict") for it in ("api", "taken.io", "fixed.io")),
+        *((it, "invalid-value") for it in ("https://a.io", "*.a.io", "10.0.0.1", "a.io:70000")),
+    ],
+)
+def test_unusable_host_of_a_stub_gives_one_error(host: str, code: str) -> None:
+    api = {"expose": [80], "extra_hosts": ["fixed.io:192.0.2.1"]}
+    stubs = {"a": {"stub": "smtp", "hosts": host}, "b": {"stub": "smtp", "hosts": "taken.io"}}
+    assert option_errors(lambda: build({"api": api}, services=stubs)) == [
+        ("services.a.hosts", code)
+    ]

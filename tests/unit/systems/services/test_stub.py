@@ -11,14 +11,16 @@ from typing import Any
 
 import pytest
 
+from tests.support.options import option_errors
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.client.requests import StubQuery
 from weaklink.harness.contracts.stub_calls import StubCall, StubRequest
 from weaklink.harness.drivers.live.stub_server import StubServer, serve_http
 from weaklink.harness.runner.build import load_plan
-from weaklink.systems.services.service_options import StubService
+from weaklink.systems.services.service_options import ServicesOptions, StubService
 from weaklink.systems.services.stub import StubSystem
+from weaklink.systems.services.system import ServicesSystem
 
 FORM = {"content-type": "application/x-www-form-urlencoded"}
 
@@ -176,13 +178,13 @@ def exchange(data: bytes) -> tuple[bytes, list[StubCall], list[str]]:
     stub, rejected = make_stub({"POST /c": {"text": "done"}}), list[str]()
 
     async def run() -> bytes:
-        server = StubServer(
+        server, listener = StubServer(), socket.create_server(("127.0.0.1", 0))
+        await server.open(
+            listener,
             lambda connection: serve_http(
                 connection, lambda it: stub.respond(it)[1], rejected.append
-            )
+            ),
         )
-        listener = socket.create_server(("127.0.0.1", 0))
-        await server.open(listener)
         try:
             reader, writer = await asyncio.open_connection(*listener.getsockname())
             writer.write(data)
@@ -211,3 +213,9 @@ def test_server_handles_each_complete_request_of_a_connection() -> None:
 def test_server_rejects_a_tls_handshake() -> None:
     output, calls, rejected = exchange(b"\x16\x03\x01\x02\x00\x01")
     assert (output[:12], calls, len(rejected)) == (b"HTTP/1.1 400", [], 1)
+
+
+def test_hosts_are_rejected_outside_compose() -> None:
+    services = {"mail": {"stub": "smtp", "hosts": "mail.example"}}
+    options = convert_options(ServicesOptions, {"services": services})
+    assert option_errors(ServicesSystem, 1, options) == [("services.mail.hosts", "unsupported")]

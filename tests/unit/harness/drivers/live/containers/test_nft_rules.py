@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-import json
-
-import pytest
-
-from weaklink.harness.drivers.live.containers.nft_rules import format_table, parse_blocked
+from weaklink.harness.drivers.live.containers.nft_rules import format_table
 
 
 def test_only_allowed_addresses_are_accepted_before_the_rejection() -> None:
     script = format_table(["10.0.0.2", "10.0.0.3"], {})
-    assert script.index("daddr { 10.0.0.2, 10.0.0.3,") < script.index("add @blocked")
-    assert script.index("add @blocked") < script.index("reject")
+    assert script.index("daddr { 10.0.0.2, 10.0.0.3,") < script.index("reject")
 
 
 def test_external_network_removes_the_rules_of_an_earlier_run() -> None:
@@ -25,11 +20,3 @@ def test_connections_of_a_relay_are_not_redirected_again() -> None:
     script = format_table(None, {("10.0.0.2", 80): ("127.0.0.1", 4000)})
     redirect = script.index("ip daddr 10.0.0.2 tcp dport 80 dnat to 127.0.0.1:4000")
     assert script.index("meta mark") < redirect
-
-
-@pytest.mark.parametrize(
-    ("listing", "blocked"), [({}, []), ({"elem": [{"concat": ["10.0.0.9", 25]}]}, ["10.0.0.9:25"])]
-)
-def test_blocked_destinations_are_parsed(listing: dict[str, object], blocked: list[str]) -> None:
-    output = {"nftables": [{"metainfo": {}}, {"set": {"name": "blocked", **listing}}]}
-    assert parse_blocked(json.dumps(output).encode()) == blocked

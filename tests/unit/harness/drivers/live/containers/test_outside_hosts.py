@@ -1,0 +1,41 @@
+"""Which names count as outside a project, and which files count as CA bundles."""
+
+from __future__ import annotations
+
+import socket
+
+import pytest
+
+from weaklink.harness.drivers.live.certificates import RunAuthority
+from weaklink.harness.drivers.live.containers.ca_bundles import is_ca_bundle
+from weaklink.harness.drivers.live.containers.helper_main import NameServer
+
+
+def encode_query(name: str) -> bytes:
+    labels = b"".join(bytes([len(it)]) + it.encode() for it in name.split("."))
+    return bytes(12) + labels + b"\0\0\x01\0\x01"
+
+
+@pytest.mark.parametrize("name", ["db", "API.pay.example", "db.dns.podman", "1.in-addr.arpa"])
+def test_engine_resolves_the_names_that_it_may_know(name: str) -> None:
+    assert NameServer(["api.pay.example"], ["dns.podman"]).answer(encode_query(name)) is None
+
+
+def test_address_identifies_the_outside_name() -> None:
+    server, names = NameServer([], []), ["a.example", "b.example", "a.example"]
+    responses = [server.answer(encode_query(name)) or b"" for name in names]
+    assert [server.names[socket.inet_ntoa(it[-4:])] for it in responses] == names
+
+
+def test_truncated_query_is_left_to_the_engine() -> None:
+    query = encode_query("a.example")
+    assert not any(NameServer([], []).answer(query[:end]) for end in range(len(query)))
+
+
+def test_chains_keys_and_source_code_are_not_bundles() -> None:
+    authority = RunAuthority()
+    roots, issued = authority.pem + RunAuthority().pem, authority.issue(["a.example"])
+    assert is_ca_bundle(b"# Roots\n" + roots)
+    assert not is_ca_bundle(issued[issued.index(b"-----BEGIN CERT") :] + authority.pem)
+    assert not is_ca_bundle(issued + roots)
+    assert not is_ca_bundle(b"const roots = `" + roots + b"`")
