@@ -956,14 +956,23 @@ def shell(system: str, nodes: int | None, set_: tuple[str, ...], hosts: str | No
     metavar="KEY=VALUE",
     help="Set an SSH option, such as driver_options.identity=FILE. Repeatable.",
 )
+@click.option(
+    "--clean",
+    is_flag=True,
+    help="Only remove the containers, networks and volumes that killed runs have left.",
+)
 @json_option
-def doctor(hosts: tuple[str, ...], set_: tuple[str, ...], json: bool) -> int:
+def doctor(hosts: tuple[str, ...], set_: tuple[str, ...], clean: bool, json: bool) -> int:
     """Show which hosts, faults and databases a machine supports.
 
     For each missing capability, explain how to install or enable it.
     """
     from weaklink.harness.cli.commands import doctor as commands
 
+    if clean and hosts:
+        raise click.UsageError("--clean applies to the container engine, and takes no HOST")
+    if clean:
+        return commands.remove_leftovers(as_json=json)
     return commands.report_host_capabilities(hosts, set_options=set_, as_json=json)
 
 

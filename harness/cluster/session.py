@@ -25,8 +25,6 @@ from weaklink.harness.cluster.protocol import (
     SessionInput,
     SessionOutput,
     SessionReply,
-    TunnelData,
-    TunnelEnd,
     TunnelOpen,
 )
 from weaklink.harness.contracts.driver import DriverConfig
@@ -53,6 +51,7 @@ from weaklink.harness.contracts.traffic import TrafficFlow
 from weaklink.harness.drivers.live.backend_selection import replicas_share_addresses
 from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.drivers.live.network.tunnel_end import TunnelData, TunnelEnd
 from weaklink.harness.drivers.live.options import NetworkBackend
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.manual import DEGRADED_READY_TIMEOUT_S

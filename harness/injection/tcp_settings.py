@@ -7,6 +7,8 @@ peer. Partitions in tests last only seconds, so nodes give up sooner. Weaklink's
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.nemesis import CLIENTS
 
@@ -21,6 +23,11 @@ ORPHAN_SYSCTLS = {"tcp_orphan_retries": "2"}
 # after 7 s and `send` after 15 s, which would rescue programs that set no timeout. These numbers
 # are the largest that Linux accepts, and give two and four minutes.
 BACKOFF_SYSCTLS = {"tcp_rto_max_ms": "1000", "tcp_syn_retries": "127", "tcp_retries2": "255"}
+
+
+def select_tcp_sysctls(supported: Collection[str]) -> dict[str, str]:
+    """Return the TCP settings of a node, given the names in its kernel's net.ipv4."""
+    return ORPHAN_SYSCTLS | (BACKOFF_SYSCTLS if BACKOFF_SYSCTLS.keys() <= {*supported} else {})
 
 
 def get_orphan_timeout(host: str) -> Nanos:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from weaklink.harness.base import kernels
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
+from weaklink.harness.drivers.live.containers import leftovers
 from weaklink.harness.drivers.live.containers.capabilities import probe_containers
 from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
 from weaklink.harness.drivers.live.hosts.local import RunReaper
@@ -36,6 +38,21 @@ def examine_host(host: str, ssh_options: SshOptions) -> tuple[ProbeResults, list
         probes = probe_host() | loop.run_until_complete(probe_containers(scratch_dir))
     features = host_capabilities.evaluate_features(probes)
     return probes, [*features, *host_capabilities.evaluate_containers(probes), _describe_kernels()]
+
+
+def list_leftovers() -> list[leftovers.DeadProject]:
+    """Return what dead runs have left on the engine. `examine_host` reports an unusable engine."""
+    try:
+        return leftovers.find_dead_projects()
+    except InfrastructureError:
+        return []
+
+
+def remove_dead_projects() -> Iterator[leftovers.DeadProject]:
+    """Remove what dead runs have left, and yield each project. Raises InfrastructureError."""
+    for project in leftovers.find_dead_projects():
+        leftovers.remove_dead_project(project)
+        yield project
 
 
 def _describe_kernels() -> FeatureStatus:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.conformance import echo_containers
-from tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
+from tests.support.container_engines import DOCKER, PODMAN, REMOTE_TCP, EngineSession, on_engines
 from tests.support.paths import ROOT
 from weaklink.harness.contracts.nemesis import ALL_ACTIONS
 from weaklink.harness.drivers.live.driver import LiveDriver
@@ -68,7 +68,7 @@ def test_process_simulator_passes_conformance_suite(group: str, tmp_path: Path) 
         run_conformance_checks(ProcessSimDriver, tmp_path, *scenarios, **PROGRAM_OPTIONS)
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_TCP)
 @pytest.mark.parametrize("group", echo_containers.CONTAINER_CHECKS)
 def test_containers_pass_conformance_suite(engine: EngineSession, group: str) -> None:
     command = (sys.executable, "-m", echo_containers.__name__, group, engine.directory)

@@ -7,10 +7,16 @@ from collections.abc import Sequence
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK
 from weaklink.harness.base.options import convert_options
+from weaklink.harness.cli.layout import format_block
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.plan.ssh_target import SshOptions
 from weaklink.harness.runner import host_capabilities, plan_loader
-from weaklink.harness.runner.host_probes import LOCAL_HOST, examine_host
+from weaklink.harness.runner.host_probes import (
+    LOCAL_HOST,
+    examine_host,
+    list_leftovers,
+    remove_dead_projects,
+)
 
 
 def report_host_capabilities(
@@ -36,11 +42,28 @@ def report_host_capabilities(
             else:
                 echo(str(error), err=True)
             continue
+        leftovers = list_leftovers() if host == LOCAL_HOST else []
         if as_json:
-            echo_json({"host": host, "features": features, "probes": probes})
-        else:
-            echo(
-                ("\n" if index else "")
-                + host_capabilities.format_feature_table(host, probes, features)
+            echo_json(
+                {"host": host, "features": features, "probes": probes, "leftovers": leftovers}
             )
+            continue
+        echo("\n" * bool(index) + host_capabilities.format_feature_table(host, probes, features))
+        if leftovers:
+            lines = [*map(str, leftovers), "To remove them, run `weaklink doctor --clean`."]
+            echo(format_block("\nKilled runs have left these on the container engine:", lines))
     return exit_code
+
+
+def remove_leftovers(*, as_json: bool) -> int:
+    """Remove the projects of dead runs from the container engine, and print each."""
+    removed = []
+    for project in remove_dead_projects():
+        removed.append(project)
+        if not as_json:
+            echo(f"removed {project}")
+    if as_json:
+        echo_json({"removed": removed})
+    elif not removed:
+        echo("no killed run has left anything on the container engine")
+    return EXIT_OK

@@ -209,7 +209,7 @@ class StubServer:
     pid = 0  # No process has this ID.
 
     def __init__(self) -> None:
-        self._listeners: list[asyncio.Server] = []
+        self._listeners: list[asyncio.Server | socket.socket] = []
         self.exited, self._is_running = asyncio.Event(), asyncio.Event()
         self._is_running.set()
         self._exit_code = 0
@@ -218,8 +218,9 @@ class StubServer:
     async def open(self, listener: socket.socket, handle: ConnectionHandler) -> None:
         """Accept connections on a bound socket, which the server then owns."""
         accept = partial(self._on_connection, handle)
+        listener.listen(LISTEN_BACKLOG)  # uvloop would bypass the methods of a tunneled socket.
         server = await asyncio.start_server(accept, sock=listener, backlog=LISTEN_BACKLOG)
-        self._listeners.append(server)
+        self._listeners += server, listener
 
     @property
     def channel(self) -> ControlChannel:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.engine import run_in_thread
@@ -24,18 +23,24 @@ class VolumeSqliteSource:
         self._project, self._roots, self._excluded = project, roots, excluded
 
     async def find_versions(self) -> Mapping[str, str]:
-        return dict(await self._call(helper_main.find_sqlite_files, self._roots, self._excluded))
+        helper = await run_in_thread(self._project.get_storage_helper)
+        find = helper_main.find_sqlite_files
+        return dict(await helper.call_async(find, self._roots, self._excluded))
 
     @asynccontextmanager
     async def copy(self, path: str) -> AsyncIterator[str]:
-        with tempfile.TemporaryDirectory(dir=self._project.shared_directory) as directory:
-            for suffix in FILE_SUFFIXES:  # Otherwise they would belong to the helper's user.
-                Path(directory, f"copy{suffix}").touch()  # noqa: ASYNC240
-            await self._call(helper_main.copy_sqlite_file, path, f"{directory}/copy")
+        with tempfile.TemporaryDirectory(dir=self._project.directory) as directory:
+            await run_in_thread(self._download, path, f"{directory}/copy")
             yield f"{directory}/copy"
 
-    async def _call(self, function: Callable[..., Any], *args: Any) -> Any:
-        return await run_in_thread(lambda: self._project.get_storage_helper().call(function, *args))
+    def _download(self, path: str, target: str) -> None:
+        helper = self._project.get_storage_helper()
+        with helper.converting_errors():
+            stream, done = helper.connection.open_stream(helper_main.send_sqlite_file, path)
+            with stream, stream.makefile("rb") as file:
+                for suffix in FILE_SUFFIXES:
+                    Path(target + suffix).write_bytes(file.read(int(file.readline() or 0)))
+            done.result()
 
 
 def list_volume_sources(

@@ -27,6 +27,7 @@ from weaklink.harness.drivers.live.containers.compose_command import (
     compose_environment,
     find_compose,
 )
+from weaklink.harness.drivers.live.containers.engine_address import EngineAddress
 from weaklink.harness.drivers.live.containers.project import EngineProject
 
 CORPUS = DATA / "compose"
@@ -113,14 +114,16 @@ def derive(
             assert Path(secret["file"]).is_file()
 
     def derive(model: ContainerProject) -> list[Document]:
-        projects.append(project := EngineProject("unix:///fake", model))
+        projects.append(project := EngineProject(EngineAddress("unix:///fake"), model))
         project.api.inspect_image.return_value = {"Config": {"Volumes": {"/declared": {}}}}
-        project.helpers.start.return_value.id = "holder"
+        workspace = MagicMock(path=str(project.directory), locate=str)
+        workspace.helpers.start.return_value.id = "holder"
+        monkeypatch.setattr(project_module, "open_workspace", lambda *_: workspace)
         project.open()
         project.create_containers(tmp_path / "results", limits_volumes=False)
         return documents
 
-    for name in ("connect", "ProjectReaper", "HelperFactory"):
+    for name in ("connect", "ProjectReaper"):
         monkeypatch.setattr(project_module, name, MagicMock())
     monkeypatch.setattr(EngineProject, "_run_compose", record)
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))

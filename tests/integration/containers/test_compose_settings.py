@@ -8,7 +8,7 @@ import stat
 
 import pytest
 
-from tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
+from tests.support.container_engines import DOCKER, PODMAN, REMOTE_TCP, EngineSession, on_engines
 from weaklink.harness.base.exit_codes import EXIT_OK
 
 PLAN = """
@@ -29,7 +29,7 @@ def assert_script_succeeds(engine: EngineSession, script: str, **settings: objec
     assert engine.run("weaklink", "run", "plan.yaml").returncode == EXIT_OK
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_TCP)
 def test_null_device_and_shared_memory_can_be_mounted(engine: EngineSession) -> None:
     volumes = ["/dev/null:/masked", "/dev/shm:/dev/shm"]
     assert_script_succeeds(
@@ -85,7 +85,7 @@ def test_restart_policy_has_the_same_effect_as_in_docker(
     assert (result.exit_code == EXIT_OK) == (starts == 3)
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_TCP)
 @pytest.mark.parametrize("is_tmpfs", [False, True])
 def test_only_a_tmpfs_volume_loses_its_files_at_a_kill(
     engine: EngineSession, is_tmpfs: bool
@@ -105,7 +105,7 @@ def test_only_a_tmpfs_volume_loses_its_files_at_a_kill(
     assert ("survivor" in log) != is_tmpfs
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_TCP)
 def test_service_is_found_by_its_name_and_network(engine: EngineSession) -> None:
     script = "wget -O- web.work_default/hostname"
     assert_script_succeeds(engine, script, depends_on=["web"])
@@ -128,7 +128,7 @@ def test_volume_is_filled_while_the_node_keeps_writing(engine: EngineSession) ->
     assert engine.run_plan("plan.yaml").evidence["faults"]
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_TCP)
 def test_socket_in_a_read_only_directory_is_out_of_reach(engine: EngineSession) -> None:
     engine.write_files({"shared/run/notes": ""})
     os.mknod(engine.directory / "shared/run/db", stat.S_IFSOCK | 0o666)
@@ -136,7 +136,7 @@ def test_socket_in_a_read_only_directory_is_out_of_reach(engine: EngineSession) 
     assert_script_succeeds(engine, script, volumes=["./shared:/shared:ro"])
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_TCP)
 def test_server_can_listen_at_its_host_name(engine: EngineSession) -> None:
     script = "[ $$(hostname) = shop ] && exec python -m http.server -d /etc --bind shop 80"
     web = {"image": "local/python", "command": ["sh", "-c", script], "hostname": "shop"}

@@ -17,7 +17,7 @@ import trustme
 import yaml
 
 import weaklink
-from tests.support.container_engines import DOCKER_GROUP, EngineSession, on_engines
+from tests.support.container_engines import DOCKER_GROUP, REMOTE_TCP, EngineSession, on_engines
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
@@ -210,7 +210,7 @@ def test_other_clients_see_the_certificate_of_the_service(tmp_path: Path) -> Non
         assert httpx.get(cluster.url("api"), verify=trust).status_code == 200
 
 
-@on_engines(DOCKER_GROUP)
+@on_engines(DOCKER_GROUP, REMOTE_TCP)
 @pytest.mark.parametrize(
     ("stub", "url"), [("https", "https://mail"), ("starttls", "smtp://mail:587")]
 )

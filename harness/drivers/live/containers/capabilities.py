@@ -31,7 +31,7 @@ _PROJECT = ContainerProject(
 async def probe_containers(directory: Path) -> dict[str, list[str]]:
     """Return `["yes" or "no", detail]` for each probe, as `probe_host` does.
 
-    No image is needed. If the probe "containers" fails, it is the only one in the result.
+    If the probe "containers" fails, it is the only one in the result.
     """
     reaper = RunReaper()
     hosts = ContainerHosts(_PROJECT, directory, reaper, fills_disks=False)
@@ -61,7 +61,8 @@ async def _probe_engine(hosts: ContainerHosts) -> str:
     await run_nft(host, loopback_nat.UPDATE_COMMAND, NFT_PARTITION_RULES)
     with engine_errors("read the engine's version"):
         version = await run_in_thread(hosts.project.api.version)
-    return f"{'Podman' if hosts.project.is_podman else 'Docker'} {version['Version']}"
+    mode = "" if hosts.project.helpers.image.mounted_paths else ", through its API alone"
+    return f"{'Podman' if hosts.project.is_podman else 'Docker'} {version['Version']}{mode}"
 
 
 async def _probe_loss(hosts: ContainerHosts) -> str:

@@ -11,11 +11,13 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 import time
-from concurrent.futures import wait
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
+
+from msgspec import json
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.containers import helper_main
@@ -24,12 +26,13 @@ from weaklink.harness.drivers.live.containers.engine import (
     PROJECT_LABEL,
     connect,
     engine_errors,
-    start_thread,
+    remove_containers,
 )
-from weaklink.harness.drivers.live.containers.helper import HelperFactory
+from weaklink.harness.drivers.live.containers.engine_address import EngineAddress
 
 NO_PENDING_REQUESTS = b"."  # The controller sends this if it has awaited all of its requests.
 SETTLE_TIME_S = 2.0  # The engine completes a request even if its sender has died.
+SSH_VARIABLES = ("PATH", "HOME", "SSH_AUTH_SOCK", "TMPDIR")
 MAX_ATTEMPTS = 10
 EXIT_TIMEOUT_S = 120.0
 
@@ -41,50 +44,43 @@ class ProjectReaper:
         pipe: A child process that inherits this descriptor delays the removal until it exits.
     """
 
-    def __init__(self, address: str, project: str, directory: Path) -> None:
-        """Start the process for the engine at `address`."""
+    def __init__(self, address: EngineAddress, directory: Path) -> None:
+        """Start the process for the project that is named like its `directory`."""
         read_fd, self.pipe = os.pipe()
+        self._lock, self._is_closed = threading.Lock(), False
+        ssh = {name: os.environ[name] for name in SSH_VARIABLES if name in os.environ}
         self._process = subprocess.Popen(
-            [sys.executable, "-P", "-m", __name__, address, project, directory],
+            [sys.executable, "-P", "-m", __name__, json.encode(address), directory],
             stdin=read_fd,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             cwd="/",
             # Without the run's mark, because the run's own reaper must not kill this one.
-            env={"PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))},
+            env={**ssh, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))},
             start_new_session=True,
         )
         os.close(read_fd)
 
+    def report_build(self, group: int) -> None:
+        """Name the process group of a build that must be canceled first, or 0 once it has ended."""
+        with self._lock, suppress(BrokenPipeError):
+            if not self._is_closed:
+                os.write(self.pipe, b"%d\n" % group)
+
     def close(self, *, has_pending_requests: bool) -> None:
         """Remove the project now, and wait until that is done."""
-        with suppress(BrokenPipeError):
+        with self._lock, suppress(BrokenPipeError):
+            self._is_closed = True
             os.write(self.pipe, b"" if has_pending_requests else NO_PENDING_REQUESTS)
         os.close(self.pipe)
         with suppress(subprocess.TimeoutExpired):
             self._process.wait(EXIT_TIMEOUT_S)
 
 
-def remove_containers(api: Any, containers: list[str]) -> None:
-    """Kill and remove containers in parallel, or raise InfrastructureError."""
-
-    def remove(container: str) -> None:
-        # Podman would ask the container to stop first, and wait for ten seconds.
-        with suppress(OSError):
-            api.kill(container)
-        api.remove_container(container, force=True, v=True)
-
-    removals = [start_thread(remove, container) for container in containers]
-    wait(removals)
-    with engine_errors("remove a container"):
-        for removal in removals:
-            removal.result()
-
-
-def _remove_project(api: Any, project: str, directory: Path) -> bool:
+def remove_project(address: EngineAddress, project: str, directory: Path | None) -> bool:
     """Remove what has the project's label, and its directory. Return whether there was anything."""
     filters = {"label": f"{PROJECT_LABEL}={project}"}
-    with engine_errors("remove the project"):
+    with closing(connect(address)) as api, engine_errors("remove the project"):
         containers = api.containers(all=True, filters=filters)
         # A node uses the network of a helper, which Podman does not remove before it.
         for is_node in (True, False):
@@ -97,35 +93,39 @@ def _remove_project(api: Any, project: str, directory: Path) -> bool:
         for volume in volumes:
             api.remove_volume(volume["Name"])
         images = api.images(filters=filters)
-        shutil.rmtree(directory, ignore_errors=True)
-        helpers = HelperFactory(api, project, directory)
-        if directory.exists() and images:  # The remaining files belong to the containers' users.
-            helpers.call_once(helper_main.clear, str(directory))
-            directory.rmdir()
-        for _ in images:
-            api.remove_image(helpers.image, force=True)
+        if directory:
+            shutil.rmtree(directory, ignore_errors=True)
+            if directory.exists() and images:
+                _remove_foreign_files(api, address, directory)
+        for image in images:
+            api.remove_image(image["Id"], force=True)
     return bool(containers or networks or volumes or images)
 
 
-def _cancel_builds(project: str) -> None:
-    """Interrupt the project's Compose commands. The engine then cancels their builds."""
-    for pid in filter(str.isdigit, os.listdir("/proc")):
-        with suppress(OSError):
-            arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
-            if f"--project-name={project}".encode() in arguments:
-                os.kill(int(pid), signal.SIGTERM)
+def _remove_foreign_files(api: Any, address: EngineAddress, directory: Path) -> None:
+    """Remove a directory whose files belong to the users of containers."""
+    from weaklink.harness.drivers.live.containers.helper import HelperFactory
+    from weaklink.harness.drivers.live.containers.helper_image import describe_empty_image
+
+    with closing(
+        HelperFactory(api, address, describe_empty_image(directory), directory)
+    ) as helpers:
+        helpers.call_once(helper_main.clear, str(directory))
+    directory.rmdir()
 
 
-def main(address: str, project: str, directory: str) -> None:
+def main(address: EngineAddress, directory: Path) -> None:
     """Wait for the end of the input, and then remove the project."""
     for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(signum, signal.SIG_IGN)
-    is_settled = sys.stdin.buffer.read() == NO_PENDING_REQUESTS
-    if not is_settled:
-        _cancel_builds(project)
+    *builds, last_line = sys.stdin.buffer.read().split(b"\n")
+    is_settled = last_line == NO_PENDING_REQUESTS
+    if builds and (group := int(builds[-1])):
+        with suppress(OSError):  # The engine cancels the build when Compose disconnects.
+            os.killpg(group, signal.SIGTERM)
     for attempt in range(MAX_ATTEMPTS):
         with suppress(InfrastructureError):
-            found = _remove_project(connect(address), project, Path(directory))
+            found = remove_project(address, directory.name, directory)
             if is_settled or (attempt and not found):
                 return
         time.sleep(SETTLE_TIME_S)
@@ -133,4 +133,4 @@ def main(address: str, project: str, directory: str) -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main(json.decode(sys.argv[1], type=EngineAddress), Path(sys.argv[2]))

@@ -68,6 +68,7 @@ class ContainerCluster(ExternalCluster):
         """Create the project's containers, and start them."""
         self._log_sizes: dict[NodeId, int] = {}  # Of the nodes with full disks, when those filled.
         self._restarts = Counter[NodeId]()
+        self.hosts.on_loss = self._abort
         self._outside = OutsideCallMonitor(self.hosts)
         self._startup_calls = Counter[OutsideCall]()
         try:
@@ -104,6 +105,11 @@ class ContainerCluster(ExternalCluster):
             flow = TrafficFlow(TrafficKind.BLOCKED, sender, call.host, call.port, stub=call.stub)
             flows[flow] += count
         return [flow.with_messages({0: count}) for flow, count in flows.items()]
+
+    def _abort(self, error: InfrastructureError) -> None:
+        if not self.failed.done():
+            self.failed.set_exception(error)
+            self.failed.exception()  # Prevents asyncio's "never retrieved" warning.
 
     def _install_authority(self, authority: RunAuthority) -> None:
         self.hosts.authority = authority

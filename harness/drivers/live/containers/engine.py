@@ -1,77 +1,51 @@
-"""Find the container engine, and call its API. Docker and Podman serve the same one."""
+"""Call the API of the container engine. Docker and Podman serve the same one."""
 
 from __future__ import annotations
 
 import asyncio
-import hashlib
-import json
 import os
+import ssl
+import struct
 import threading
+import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
-from contextlib import contextmanager, suppress
+from concurrent.futures import Future, wait
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeVar
+from urllib.parse import quote, urlsplit
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import pip_install_command
+from weaklink.harness.drivers.live.containers.engine_address import (
+    START_HINT,
+    UNIX_SCHEME,
+    EngineAddress,
+    make_unavailable_error,
+)
 
 T = TypeVar("T")
 
 PROJECT_LABEL = "weaklink.project"  # Everything that a project creates has its name in this label.
 NODE_LABEL = "weaklink.node"  # On the containers of nodes and jobs, but not on helpers.
-UNIX_SCHEME = "unix://"
+DIRECTORY_LABEL, CREATED_LABEL = "weaklink.directory", "weaklink.created"
 API_TIMEOUT_S = 180
 MAX_CONNECTIONS = 256
-START_HINT = (
-    "start Docker, or Podman's API with `systemctl --user start podman.socket`, or set DOCKER_HOST"
-)
+STANDARD_OUTPUT = 1
+_FRAME_HEADER = struct.Struct(">BxxxI")  # The number of the stream, and the size.
 
 
-def find_engine_address() -> str:
-    """Return the address of the engine that the `docker` command would use, or else of Podman.
-
-    Raises:
-        InfrastructureError: If there is no engine, or it is on another machine.
-    """
-    runtime = os.environ.get("XDG_RUNTIME_DIR", f"/run/user/{os.getuid()}")
-    sockets = (
-        "/var/run/docker.sock",
-        f"{runtime}/docker.sock",
-        f"{runtime}/podman/podman.sock",
-        "/run/podman/podman.sock",
-    )
-    present = sorted(filter(os.path.exists, sockets), key=lambda it: not os.access(it, os.W_OK))
-    address = os.environ.get("DOCKER_HOST") or _read_context_address()
-    if not (address or present):
-        raise _make_unavailable_error(f"no container engine is running: {START_HINT}")
-    if address and not address.startswith(UNIX_SCHEME):
-        raise _make_unavailable_error(
-            f"the container engine must run on this machine, at a {UNIX_SCHEME} address, but it is "
-            f"at {address}"
-        )
-    return address or UNIX_SCHEME + present[0]
+def make_labels(directory: Path) -> dict[str, str]:
+    """Return the labels for a new part of the project that has this temporary directory."""
+    return {
+        PROJECT_LABEL: directory.name,
+        DIRECTORY_LABEL: quote(str(directory)),
+        CREATED_LABEL: str(int(time.time())),
+    }
 
 
-def _read_context_address() -> str:
-    """Return the address in the Docker context that the user has selected, or ""."""
-    with suppress(OSError, ValueError, KeyError, RuntimeError):
-        directory = Path(os.environ.get("DOCKER_CONFIG") or Path.home() / ".docker")
-        name = (
-            os.environ.get("DOCKER_CONTEXT")
-            or json.loads((directory / "config.json").read_bytes())["currentContext"]
-        )
-        file = directory / "contexts/meta" / hashlib.sha256(name.encode()).hexdigest() / "meta.json"
-        return str(json.loads(file.read_bytes())["Endpoints"]["docker"]["Host"])
-    return ""
-
-
-def _make_unavailable_error(message: str) -> InfrastructureError:
-    return InfrastructureError(message, code=ErrorCode.ENGINE_UNAVAILABLE)
-
-
-def connect(address: str) -> Any:
+def connect(address: EngineAddress) -> Any:
     """Return a low-level client of the Docker SDK, or raise InfrastructureError."""
     try:
         import docker
@@ -81,20 +55,93 @@ def connect(address: str) -> Any:
             code=ErrorCode.DEPENDENCY_MISSING,
             program="docker",
         ) from None
-    path = address.removeprefix(UNIX_SCHEME)
+    tls = None
+    if address.tls_directory:
+        authority, certificate, key = map(address.find_tls_file, ("ca", "cert", "key"))
+        identity = (certificate, key) if certificate and key else None
+        tls = docker.TLSConfig(identity, authority, address.verifies_tls)
+
+    class DirectClient(docker.APIClient):
+        """Ignores the shell's proxies and certificates, which would replace the engine's."""
+
+        trust_env: Any = property(lambda _: False, lambda *_: None)
+
     try:
-        return docker.APIClient(
-            address, version="auto", timeout=API_TIMEOUT_S, max_pool_size=MAX_CONNECTIONS
+        return DirectClient(
+            address.open_url(), "auto", API_TIMEOUT_S, tls or False, max_pool_size=MAX_CONNECTIONS
         )
-    except docker.errors.DockerException:
-        is_denied = os.path.exists(path) and not os.access(path, os.W_OK)
-        problem = (
-            "you may not open its socket; join the group `docker`, or use rootless Podman"
-            if is_denied
-            else f"it does not respond; {START_HINT}"
-        )
-        message = f"cannot use the container engine at {address}: {problem}"
-        raise _make_unavailable_error(message) from None
+    except docker.errors.DockerException as error:
+        path = address.url.removeprefix(UNIX_SCHEME)
+        if path == address.url:
+            problem = str(_find_first_error(error))
+        elif os.path.exists(path) and not os.access(path, os.W_OK):
+            problem = "you may not open its socket; join the group `docker`, or use rootless Podman"
+        else:
+            problem = f"it does not respond; {START_HINT}"
+        message = f"cannot use the container engine at {address.url}: {problem}"
+        raise make_unavailable_error(message) from None
+
+
+def _find_first_error(error: BaseException) -> BaseException:
+    return _find_first_error(error.__context__) if error.__context__ else error
+
+
+async def attach_container(
+    address: EngineAddress, container: str, *, has_input: bool = False
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Connect to the standard streams of a container, or raise OSError.
+
+    With TLS, the SDK's socket withholds output, and cannot be read and written at once.
+    """
+    if (url := address.open_url()).startswith(UNIX_SCHEME):
+        reader, writer = await asyncio.open_unix_connection(url.removeprefix(UNIX_SCHEME))
+    else:
+        parts, tls = urlsplit(url), _create_tls_context(address) if address.tls_directory else None
+        reader, writer = await asyncio.open_connection(parts.hostname, parts.port, ssl=tls)
+    target = f"/containers/{container}/attach?stream=1&stdout=1&stderr=1&stdin={has_input:d}"
+    headers = "Host: docker\r\nContent-Length: 0\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"
+    writer.write(f"POST {target} HTTP/1.1\r\n{headers}\r\n".encode())
+    with ExitStack() as on_error:
+        on_error.callback(writer.close)
+        async with asyncio.timeout(API_TIMEOUT_S):
+            status = (await reader.readline()).decode(errors="replace").partition(" ")[2].strip()
+            if not status.startswith(("101", "200")):
+                raise OSError(f"the engine refused to attach: {status or 'no response'}")
+            while (await reader.readline()).strip():
+                pass
+        on_error.pop_all()
+    return reader, writer
+
+
+def _create_tls_context(address: EngineAddress) -> ssl.SSLContext:
+    context = ssl.create_default_context(cafile=address.find_tls_file("ca"))
+    if not address.verifies_tls:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    if certificate := address.find_tls_file("cert"):
+        context.load_cert_chain(certificate, address.find_tls_file("key"))
+    return context
+
+
+async def read_output_frame(reader: asyncio.StreamReader) -> tuple[int, bytes]:
+    """Return a stream's number and data from a container without a terminal, or raise EOFError."""
+    stream, size = _FRAME_HEADER.unpack(await reader.readexactly(_FRAME_HEADER.size))
+    return stream, await reader.readexactly(size)
+
+
+def remove_containers(api: Any, containers: list[str]) -> None:
+    """Kill and remove containers in parallel, or raise InfrastructureError."""
+
+    def remove(container: str) -> None:
+        # Podman would ask the container to stop first, and wait for ten seconds.
+        with suppress(OSError):
+            api.kill(container)
+        api.remove_container(container, force=True, v=True)
+
+    removals = [start_thread(remove, container) for container in containers]
+    wait(removals)
+    with engine_errors("remove a container"):
+        for removal in removals:
+            removal.result()
 
 
 @contextmanager

@@ -1,16 +1,8 @@
-"""The program of Weaklink's helper containers. It uses no third-party library.
-
-`helper_main.py serve PATH` executes the controller's requests, which arrive at a Unix socket. A
-request is a JSON list of a function's name and its arguments. The response is `{"result": ...}` or
-`{"errno": ..., "error": ...}`. Either may carry file descriptors.
-
-`helper_main.py call NAME ARGUMENT...` calls one function, and prints its result.
-"""
+"""The functions that the controller calls in helper containers; see helper_server.py."""
 
 from __future__ import annotations
 
 import functools
-import io
 import json
 import os
 import shutil
@@ -25,8 +17,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
-MAX_MESSAGE_BYTES = 1 << 17
-MAX_DESCRIPTORS = 4
+MAX_MESSAGE_BYTES = 1024
 POLL_INTERVAL_S = 0.02
 SIGNAL_TIMEOUT_S = 10.0
 TCP_LISTEN = "0A"
@@ -39,9 +30,11 @@ _fillers: dict[str, threading.Thread] = {}
 
 
 def open_socket(bind_to: list[Any] | None, mark: int) -> socket.socket:
-    """Return a TCP socket in this container's network, with a packet mark and an address."""
+    """Return a non-blocking TCP socket in this network, with a packet mark and an address."""
     sock = socket.socket()
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, mark)
+    sock.setblocking(False)
+    if mark:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, mark)
     if bind_to:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
@@ -49,9 +42,39 @@ def open_socket(bind_to: list[Any] | None, mark: int) -> socket.socket:
     return sock
 
 
-def open_unix_table() -> io.FileIO:
-    """Open the table of the Unix sockets in this container's network."""
-    return io.FileIO("/proc/net/unix")
+def serve_sockets(path: str) -> None:
+    """Listen at a Unix socket, and pass the results of `open_socket` to its first client."""
+    os.chdir(os.path.dirname(path))  # The path of a socket must be short.
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    listener.bind(os.path.basename(path))
+    os.chmod(path, 0o666)  # Only the user can enter the directory.
+    listener.listen()
+
+    def serve() -> None:
+        with listener, listener.accept()[0] as connection:
+            while request := connection.recv(MAX_MESSAGE_BYTES):
+                try:
+                    with open_socket(*json.loads(request)) as sock:
+                        socket.send_fds(connection, [b"."], [sock.fileno()])
+                except OSError as error:
+                    connection.send(str(error).encode())
+
+    threading.Thread(target=serve, daemon=True).start()
+
+
+def identify_files(paths: list[str]) -> list[list[int]]:
+    """Return the device and the inode of each file."""
+    return [[status.st_dev, status.st_ino] for status in map(os.stat, paths)]
+
+
+def read_page_size() -> int:
+    """Return the size of the kernel's memory pages, in bytes."""
+    return os.sysconf("SC_PAGE_SIZE")
+
+
+def list_ipv4_sysctls() -> list[str]:
+    """Return the names of the kernel's parameters in net.ipv4."""
+    return os.listdir("/proc/sys/net/ipv4")
 
 
 def list_sockets() -> dict[str, Any]:
@@ -69,10 +92,24 @@ def list_sockets() -> dict[str, Any]:
     return {"listeners": listeners, "has_connection": has_connection}
 
 
-def signal_group(pid: int, signum: int) -> None:
-    """Send a signal to the process group of a command that `spawn` has started."""
-    with suppress(ProcessLookupError):
-        os.killpg(pid, signum)
+def run_command(argv: list[str], input: bytes, timeout_s: float) -> tuple[int, bytes, bytes]:
+    """Return the exit code and the two outputs of a command."""
+    result = subprocess.run(argv, input=input, capture_output=True, timeout=timeout_s)
+    return result.returncode, result.stdout, result.stderr
+
+
+def run_with_control_pipe(
+    pipe: socket.socket, argv: list[str], environment: dict[str, str]
+) -> tuple[int, bytes]:
+    """Run a command whose last argument is the pipe's descriptor. Return its code and output."""
+    result = subprocess.run(
+        [*argv, str(pipe.fileno())],
+        input=b"",
+        capture_output=True,
+        pass_fds=[pipe.fileno()],
+        env=os.environ | environment,
+    )
+    return result.returncode, result.stdout + result.stderr
 
 
 def kill_sender(port: str) -> int | None:
@@ -148,6 +185,18 @@ def _remove(path: str) -> None:
         os.unlink(path)
 
 
+def extract(stream: socket.socket, directory: str, stale: list[str]) -> None:
+    """Remove the `stale` paths below a directory, and unpack the controller's tar archive there."""
+    import tarfile
+
+    for path in stale:
+        _remove(directory + path)
+    with stream.makefile("rb") as file, tarfile.open(fileobj=file, mode="r|") as archive:
+        # Keep the owners, modes and links. Each entry follows its parent, which is a directory.
+        archive.extraction_filter = lambda member, _: member
+        archive.extractall(directory, numeric_owner=True)
+
+
 def ensure_exists(path: str) -> None:
     """Create a directory at `path` unless something is there, as an engine does for a mount."""
     if not os.path.lexists(path):
@@ -208,10 +257,18 @@ def find_sqlite_files(roots: list[str], excluded: list[str]) -> dict[str, str]:
     return finder.find_versions()
 
 
-def copy_sqlite_file(path: str, target: str) -> None:
-    from weaklink.harness.drivers.live.sqlite_files import copy_database
+def send_sqlite_file(stream: socket.socket, path: str) -> None:
+    """Send a consistent copy of a database's files. Each follows a line with its size."""
+    import tempfile
 
-    copy_database(path, target)
+    from weaklink.harness.drivers.live.sqlite_files import FILE_SUFFIXES, copy_database
+
+    with tempfile.TemporaryDirectory(dir="/run") as directory:
+        copy_database(path, f"{directory}/copy")
+        for suffix in FILE_SUFFIXES:
+            with open(f"{directory}/copy{suffix}", "rb") as file:
+                stream.sendall(b"%d\n" % os.path.getsize(file.name))
+                stream.sendfile(file)
 
 
 class NameServer:
@@ -309,74 +366,9 @@ def list_lookups() -> dict[str, Any]:
 FUNCTIONS: dict[str, Callable[..., Any]] = {
     function.__name__: function
     for function in (
-        *(open_socket, open_unix_table, list_sockets, signal_group, signal_others, kill_sender),
-        *(mirror, ensure_exists, clear, fill, release, find_sqlite_files, copy_sqlite_file),
+        *(serve_sockets, identify_files, read_page_size, list_ipv4_sysctls, list_sockets),
+        *(run_command, run_with_control_pipe, signal_others, kill_sender, extract),
+        *(mirror, ensure_exists, clear, fill, release, find_sqlite_files, send_sqlite_file),
         *(watch_lookups, list_lookups),
     )
 }
-
-
-def spawn(
-    connection: socket.socket, fds: Sequence[int], argv: list[str], environment: dict[str, str]
-) -> int:
-    """Run a command, respond with its pid, and return its exit code.
-
-    `fds` are its standard streams, and optionally a descriptor whose number is its last argument.
-    """
-    process = subprocess.Popen(
-        [*argv, *map(str, fds[3:])],
-        stdin=fds[0],
-        stdout=fds[1],
-        stderr=fds[2],
-        pass_fds=fds[3:],
-        env=os.environ | environment,
-        start_new_session=True,
-    )
-    for fd in fds:
-        os.close(fd)
-    connection.send(json.dumps({"result": process.pid}).encode())
-    return process.wait()
-
-
-def handle_requests(connection: socket.socket) -> None:
-    """Execute the requests of one connection, until the controller closes it."""
-    with connection, suppress(ConnectionError):
-        while True:
-            data, fds, _, _ = socket.recv_fds(connection, MAX_MESSAGE_BYTES, MAX_DESCRIPTORS)
-            if not data:
-                return
-            name, *arguments = json.loads(data)
-            try:
-                if name == spawn.__name__:
-                    result = spawn(connection, fds, *arguments)
-                else:
-                    result = FUNCTIONS[name](*arguments)
-            except OSError as error:
-                connection.send(json.dumps({"errno": error.errno, "error": str(error)}).encode())
-                continue
-            if isinstance(result, socket.socket | io.FileIO):
-                with result:
-                    socket.send_fds(connection, [b'{"result": null}'], [result.fileno()])
-            else:
-                connection.send(json.dumps({"result": result}).encode())
-
-
-def serve(path: str) -> None:
-    """Accept the controller's connections at the Unix socket `path`, forever."""
-    os.chdir(os.path.dirname(path))  # The path of a socket must be short.
-    name = os.path.basename(path)
-    listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    listener.bind(f"{name}.new")
-    os.chmod(f"{name}.new", 0o666)  # Only the user can enter the directory.
-    listener.listen(socket.SOMAXCONN)
-    os.rename(f"{name}.new", name)
-    while True:
-        threading.Thread(target=handle_requests, args=(listener.accept()[0],), daemon=True).start()
-
-
-if __name__ == "__main__":
-    sys.path += os.environ.get("PYTHONPATH", "").split(os.pathsep)  # `python -I` ignores it.
-    if sys.argv[1] == "serve":
-        serve(sys.argv[2])
-    else:
-        sys.stdout.write(json.dumps(FUNCTIONS[sys.argv[2]](*sys.argv[3:])))

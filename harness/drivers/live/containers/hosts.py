@@ -4,27 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.install_hints import apt_install_command
 from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.containers import ContainerProject
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.certificates import RunAuthority
+from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.engine import run_in_thread
-from weaklink.harness.drivers.live.containers.helper import PYTHON, HelperContainer
+from weaklink.harness.drivers.live.containers.helper import HelperContainer
+from weaklink.harness.drivers.live.containers.helper_server import HelperServer
 from weaklink.harness.drivers.live.containers.processes import ContainerProcess, HolderProcess
 from weaklink.harness.drivers.live.containers.project import (
     EngineProject,
     acquire_project,
     release_project,
 )
-from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.hosts.host import (
     CommandResult,
     ControlPipe,
@@ -34,11 +35,8 @@ from weaklink.harness.drivers.live.hosts.host import (
     ProcessHandle,
     ProcessSpec,
 )
-from weaklink.harness.drivers.live.hosts.libc import call_libc
 from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
 from weaklink.harness.history.node_state import NodeId
-
-MFD_CLOEXEC = 1
 
 
 class ContainerHost(LocalCallMixin):
@@ -72,36 +70,27 @@ class ContainerHost(LocalCallMixin):
             container = ContainerProcess(self._project, spec.name)
             await container.start(spec.log_path)
             return container
-        argv = (PYTHON, "-S", "-m", spec.module, spec.name)
-        with open(os.devnull, "rb") as null, open(spec.log_path, "ab") as log:  # noqa: ASYNC230
-            stdio = (null.fileno(), log.fileno(), log.fileno())
-            return await self._spawn(argv, spec.environment, stdio, pipe)
-
-    async def _spawn(
-        self,
-        argv: Sequence[str],
-        environment: Mapping[str, str],
-        stdio: Sequence[int],
-        pipe: ControlPipe | None = None,
-    ) -> HolderProcess:
+        assert pipe is not None
+        argv = (*self._project.helpers.image.python, "-m", spec.module, spec.name)
         log_command(self.name, argv)
-        process = HolderProcess(self.holder)
-        await process.start(argv, environment, stdio, pipe)
-        self._processes = [*(it for it in self._processes if not it.exited.is_set()), process]
+        process = HolderProcess(pipe)
+        await process.start(self.holder, argv, spec)
+        self._processes.append(process)
         return process
 
     async def run(
         self, command: Sequence[str], *, input: bytes = b"", timeout_s: float = 30.0
     ) -> CommandResult:
-        """Run one of this machine's programs in the holder; see `Host.run`."""
-        stdio = [call_libc("memfd_create", b"stdio", MFD_CLOEXEC) for _ in range(3)]
+        """Run a program in the holder; see `Host.run`."""
+        log_command(self.name, command)
         try:
-            os.pwrite(stdio[0], input, 0)
-            process = await self._spawn(command, {}, stdio)
-            async with asyncio.timeout(timeout_s):
-                await process.exited.wait()
-            stdout, stderr = (os.pread(fd, os.fstat(fd).st_size, 0) for fd in stdio[1:])
-            return CommandResult(await process.reap(), stdout, stderr)
+            call = self.holder.call_async(helper_main.run_command, command, input, timeout_s)
+            return CommandResult(*await asyncio.wait_for(call, timeout_s))
+        except InfrastructureError as error:
+            if error.info.fields.get("errno") != errno.ENOENT:
+                raise
+            message, code = f"program {command[0]!r} was not found", ErrorCode.DEPENDENCY_MISSING
+            raise InfrastructureError(message, code=code, program=command[0]) from None
         except TimeoutError:
             raise InfrastructureError(
                 f"{self.name}: `{' '.join(command)}` did not finish within {timeout_s:.0f} s",
@@ -109,9 +98,6 @@ class ContainerHost(LocalCallMixin):
                 host=self.name,
                 program=command[0],
             ) from None
-        finally:
-            for fd in stdio:
-                os.close(fd)
 
     def register_cleanup(self, command: Sequence[str]) -> None:
         """Register a command that prepares the holder for the next run."""
@@ -124,16 +110,18 @@ class ContainerHost(LocalCallMixin):
         while self._cleanup_commands:
             with contextlib.suppress(InfrastructureError):
                 await self.run(self._cleanup_commands.pop())
+        await run_in_thread(self.holder.call, HelperServer.reset_connections)
 
 
 class ContainerHosts:
-    """A host group on the local container engine.
+    """A host group on the container engine.
 
     `fills_disks` says whether the volumes must be small enough to be filled.
 
     Attributes:
         containers: The host of each node, and of CLIENTS, on which the jobs run too.
         authority: The certificate authority that the containers trust. Set it before `open`.
+        on_loss: Receives an error if the connection to a holder ends during the run.
     """
 
     kind = "containers"
@@ -150,6 +138,7 @@ class ContainerHosts:
         self._project: EngineProject | None = None
         self._is_open = False
         self.authority: RunAuthority | None = None
+        self.on_loss: Callable[[InfrastructureError], None] = lambda _: None
 
     @property
     def project(self) -> EngineProject:
@@ -160,18 +149,21 @@ class ContainerHosts:
     async def open(self) -> None:
         """Create the containers without starting them, or raise InfrastructureError."""
         self._project = project = await run_in_thread(acquire_project, self.model)
-        if which("nft") is None:
-            raise InfrastructureError(
-                f"containers need the program nft: {apt_install_command('nftables')}",
-                code=ErrorCode.DEPENDENCY_MISSING,
-                program="nft",
-            )
         await run_in_thread(project.open)
         create = partial(project.create_containers, limits_volumes=self.fills_disks)
         await run_in_thread(create, self._directory.parent, self.authority)
+        loop = asyncio.get_running_loop()
         for host in self.containers.values():
             host.bind(project)
+            host.holder.connection.on_loss = partial(self._report_loss, loop, host)
         self._is_open = True
+
+    def _report_loss(self, loop: asyncio.AbstractEventLoop, host: ContainerHost) -> None:
+        message = f"{host.name}: {host.holder.connection.loss}"
+        error = InfrastructureError(message, code=ErrorCode.ENGINE_UNAVAILABLE)
+        if self._project:
+            with contextlib.suppress(RuntimeError):  # The run has just ended.
+                loop.call_soon_threadsafe(self.on_loss, error)
 
     async def close(self, *, keep_project: bool = True) -> None:
         """Remove the containers. Keep the project for the next run, if it is in a known state."""

@@ -1,6 +1,6 @@
 """How the controller reaches containers, and where it intercepts their requests.
 
-Each TCP relay here listens in one network and connects from another (see `HelperContainer`):
+Each TCP relay here listens in one network and connects from another (see holder_sockets.py):
 
 | Used by | Listens at | Connects from |
 |---|---|---|
@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
 from ipaddress import ip_address
@@ -29,6 +29,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.containers import helper_main, nft_rules
 from weaklink.harness.drivers.live.containers.engine import run_in_thread
+from weaklink.harness.drivers.live.containers.helper_server import HelperServer
 from weaklink.harness.drivers.live.containers.hosts import ContainerHost, ContainerHosts
 from weaklink.harness.drivers.live.external_network import ExternalNetwork, run_nft
 from weaklink.harness.drivers.live.hosts.host import HostGroup
@@ -36,7 +37,12 @@ from weaklink.harness.drivers.live.network import loopback_nat, peer_identity
 from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor, MonitoredNode
 from weaklink.harness.drivers.live.network.connections import LOOPBACK, SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric, RequestInterception
-from weaklink.harness.drivers.live.network.tcp_relay import RelayGroup, Streams, TcpRelay
+from weaklink.harness.drivers.live.network.tcp_relay import (
+    DROP_PACKETS_OPTION,
+    RelayGroup,
+    Streams,
+    TcpRelay,
+)
 from weaklink.harness.history.node_state import NodeId
 
 PROBE_INTERVAL_RANGE_S = 0.02, 0.25
@@ -67,6 +73,15 @@ class ContainerRelays(RelayGroup):
         self._relays.append(TcpRelay(link[1], link[:1], address, on_accept, bind))
         return self._relays[-1]
 
+    def find_real_peer(self, peer: SocketAddress) -> SocketAddress:
+        found = (it.holder.sockets.find_real_peer(peer) for it in self._hosts.containers.values())
+        return next(filter(None, found), peer)
+
+    def _drop_incoming_packets(self, writer: asyncio.StreamWriter) -> None:
+        peer, hosts = writer.get_extra_info("peername"), self._hosts.containers.values()
+        if not any(it.holder.sockets.set_remote_option(peer, *DROP_PACKETS_OPTION) for it in hosts):
+            super()._drop_incoming_packets(writer)
+
     async def _connect(self, link: DirectedLink, target: SocketAddress) -> Streams:
         sock = await connect_from(self._hosts.containers[link[0]], target)
         return await asyncio.open_connection(sock=sock)
@@ -74,13 +89,18 @@ class ContainerRelays(RelayGroup):
 
 async def connect_from(host: ContainerHost, target: SocketAddress) -> socket.socket:
     """Connect to `target` from a holder's network, past any relay there, or raise OSError."""
-    sock = host.holder.open_socket(mark=nft_rules.RELAY_MARK)
-    try:
-        await asyncio.get_running_loop().sock_connect(sock, target)
-    except BaseException:
-        sock.close()
-        raise
-    return sock
+    return await host.holder.sockets.connect(target, nft_rules.RELAY_MARK)
+
+
+class _HolderUnixTable:
+    def __init__(self, host: ContainerHost) -> None:
+        self._holder = host.holder
+
+    async def wait_for_peers(self, known: Collection[str]) -> list[str]:
+        return [*await self._holder.call_async(HelperServer.wait_for_unix_peers, known)]
+
+    def close(self) -> None:
+        """Do nothing, because the holder closes the table after each call."""
 
 
 class ContainerNetwork(ExternalNetwork):
@@ -139,7 +159,7 @@ class ContainerNetwork(ExternalNetwork):
 
     def create_bypass_monitor(self, services: Mapping[NodeId, str]) -> BypassMonitor:
         nodes = [
-            MonitoredNode(services.get(node, node), host, host.holder.open_unix_table())
+            MonitoredNode(services.get(node, node), host, _HolderUnixTable(host))
             for node, host in self._hosts.containers.items()
             if node != CLIENTS
         ]
@@ -237,7 +257,7 @@ class ContainerNetwork(ExternalNetwork):
         else:
             holder = self._hosts.containers[source].holder
             address = holder.address
-            relay = relays.add_relay(link, port, address, holder.open_socket)
+            relay = relays.add_relay(link, port, address, holder.sockets.bind)
         self._relays_by_port.setdefault(node, {}).setdefault(port, []).append(relay)
         self._relay_addresses.add((address, relay.port))
         return address, relay.port
@@ -301,7 +321,7 @@ class ContainerNetwork(ExternalNetwork):
         """Return a socket that is bound to a stub's port in its holder."""
         port = self._hosts.model.ports[node][port_name]
         try:
-            return self._hosts.containers[node].holder.open_socket(("", port))
+            return self._hosts.containers[node].holder.sockets.bind(("", port))
         except OSError as error:
             message = f"cannot listen on port {port} for node {node}: {error}"
             raise InfrastructureError(
@@ -310,5 +330,5 @@ class ContainerNetwork(ExternalNetwork):
 
     def identify_peer(self, peer: SocketAddress) -> NodeId | None:
         """Return the node or CLIENTS that has connected from `peer` to a stub, or None."""
-        hosts = self._hosts.containers.items()
+        hosts, peer = self._hosts.containers.items(), self._link_relays.find_real_peer(peer)
         return next((name for name, host in hosts if host.address == peer[0]), None)

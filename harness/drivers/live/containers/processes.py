@@ -4,31 +4,37 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import signal
-import socket
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from concurrent.futures import Future
 from functools import partial
-from typing import Any
+from pathlib import Path
 
-from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.engine import (
+    attach_container,
     engine_errors,
+    read_output_frame,
     run_in_thread,
     start_thread,
 )
-from weaklink.harness.drivers.live.containers.helper import HelperContainer, receive, request
+from weaklink.harness.drivers.live.containers.helper import HelperContainer
 from weaklink.harness.drivers.live.containers.project import EngineProject
 from weaklink.harness.drivers.live.control_channel import ControlChannel
-from weaklink.harness.drivers.live.hosts.host import KILLED, RUNNING, STOPPED, ControlPipe
+from weaklink.harness.drivers.live.hosts.host import (
+    KILLED,
+    STOPPED,
+    ControlPipe,
+    ProcessSpec,
+)
 from weaklink.harness.history.node_state import NodeId
 
 EXIT_TIMEOUT_S = 60.0  # A busy engine takes seconds to report an exit.
 SIGNAL_EXIT_BASE = 128  # Engines report a signal as this plus its number, as shells do.
+MAX_LINUX_SIGNAL = 64
+READ_BYTES = 1 << 16
 HEALTH_INTERVAL_RANGE_S = 0.2, 1.0  # Each check starts a process in the container.
 
 
@@ -39,7 +45,7 @@ class ContainerProcess:
 
     def __init__(self, project: EngineProject, node: NodeId) -> None:
         self._project, self._api, self._node = project, project.api, node
-        self._id = project.containers[node]
+        self._id, self._has_terminal = project.containers[node], project.has_terminal(node)
         self.exited = asyncio.Event()
         self._exit_code = -signal.SIGKILL.value
         self._is_frozen = False
@@ -49,33 +55,29 @@ class ContainerProcess:
 
     async def start(self, log_path: str) -> None:
         """Start the container and append its output to a file, or raise InfrastructureError."""
-        loop = asyncio.get_running_loop()
-
-        def on_exit(_: object) -> None:
-            with contextlib.suppress(RuntimeError):  # The run has ended.
-                loop.call_soon_threadsafe(self.exited.set)
-
-        output = await run_in_thread(self._attach_and_start)
-        start_thread(self._follow, output, log_path).add_done_callback(on_exit)
-
-    def _attach_and_start(self) -> Any:
         with engine_errors(f"start the container of {self._node}"):
-            output = self._api.attach(self._id, stream=True)
+            reader, writer = await attach_container(self._project.address, self._id)
             try:
-                self._api.start(self._id)
+                await run_in_thread(self._api.start, self._id)
             except BaseException:
-                output.close()
+                writer.close()
                 raise
-        return output
+        self._follower = asyncio.create_task(self._follow(reader, log_path))
+        self._follower.add_done_callback(lambda _: writer.close())
 
-    def _follow(self, output: Any, log_path: str) -> None:
+    async def _follow(self, output: asyncio.StreamReader, log_path: str) -> None:
         """Copy the container's output to a file until it exits, and record its exit code."""
-        with open(log_path, "ab", buffering=0) as log, contextlib.closing(output):
-            for chunk in output:
-                log.write(chunk)
-        code = self._api.wait(self._id, timeout=None)["StatusCode"]
-        is_signal = SIGNAL_EXIT_BASE < code <= SIGNAL_EXIT_BASE + signal.SIGRTMAX
-        self._exit_code = SIGNAL_EXIT_BASE - code if is_signal else code
+        with contextlib.suppress(OSError, EOFError), open(log_path, "ab", buffering=0) as log:  # noqa: ASYNC230
+            while not output.at_eof():
+                if self._has_terminal:
+                    log.write(await output.read(READ_BYTES))
+                else:
+                    log.write((await read_output_frame(output))[1])
+        with contextlib.suppress(OSError):  # The loss of the engine ends the run.
+            code = (await run_in_thread(self._api.wait, self._id))["StatusCode"]
+            is_signal = SIGNAL_EXIT_BASE < code <= SIGNAL_EXIT_BASE + MAX_LINUX_SIGNAL
+            self._exit_code = SIGNAL_EXIT_BASE - code if is_signal else code
+        self.exited.set()
 
     @property
     def channel(self) -> ControlChannel:
@@ -87,7 +89,8 @@ class ContainerProcess:
 
         def send() -> None:
             configured = self._api.inspect_container(self._id)["Config"].get("StopSignal")
-            self._api.kill(self._id, (signum == signal.SIGTERM and configured) or int(signum))
+            name = signal.Signals(signum).name  # The numbers differ between systems.
+            self._api.kill(self._id, (signum == signal.SIGTERM and configured) or name)
 
         start_thread(send)  # It fails only if the container has exited.
 
@@ -183,77 +186,44 @@ class ContainerProcess:
 
 
 class HolderProcess:
-    """A command that runs in a holder, such as nft."""
+    """One of Weaklink's modules in a holder. It can only be stopped, by closing its pipe."""
 
-    def __init__(self, holder: HelperContainer) -> None:
-        self._holder = holder
-        self._channel: ControlChannel | None = None
-        self._exit_code = -signal.SIGKILL.value
-        self.exited, self.pid = asyncio.Event(), 0
+    pid = 0
 
-    async def start(
-        self,
-        argv: Sequence[str],
-        environment: Mapping[str, str],
-        stdio: Sequence[int],
-        pipe: ControlPipe | None = None,
-    ) -> None:
-        """Start the command with these standard streams, or raise InfrastructureError."""
-        loop = asyncio.get_running_loop()
-        ends = [*socket.socketpair()] if pipe else []
-        try:
-            connection = self._holder.connect()
-            fds = [*stdio, *(end.fileno() for end in ends[1:])]
-            arguments = (argv, dict(environment))
-            self.pid, _ = await run_in_thread(
-                request, connection, helper_main.spawn, arguments, fds
+    def __init__(self, pipe: ControlPipe) -> None:
+        self.channel = ControlChannel(pipe.message_type, pipe.on_message, lambda: None)
+        self.exited, self._exit_code = asyncio.Event(), -signal.SIGKILL.value
+
+    async def start(self, holder: HelperContainer, argv: Sequence[str], spec: ProcessSpec) -> None:
+        """Start the process, or raise InfrastructureError. Its log is written when it exits."""
+
+        def on_exit(result: asyncio.Future[tuple[int, bytes]]) -> None:
+            with contextlib.suppress(OSError, asyncio.CancelledError):
+                self._exit_code, output = result.result()
+                Path(spec.log_path).write_bytes(output)
+            self.exited.set()
+
+        with holder.converting_errors():
+            stream, done = holder.connection.open_stream(
+                helper_main.run_with_control_pipe, argv, dict(spec.environment)
             )
-        except OSError as error:
-            is_missing = error.errno == errno.ENOENT
-            raise InfrastructureError(
-                f"program {argv[0]!r} was not found"
-                if is_missing
-                else f"cannot run {argv[0]}: {error}",
-                code=ErrorCode.DEPENDENCY_MISSING if is_missing else ErrorCode.SPAWN_FAILED,
-                program=argv[0],
-            ) from None
-        loop.add_reader(connection, self._on_exit, connection)
-        if pipe:
-            ends[1].close()
-            channel = self._channel = ControlChannel(
-                pipe.message_type, pipe.on_message, lambda: None
-            )
-            await loop.create_unix_connection(lambda: channel, sock=ends[0])
-
-    def _on_exit(self, connection: socket.socket) -> None:
-        asyncio.get_running_loop().remove_reader(connection)
-        with connection, contextlib.suppress(OSError):
-            self._exit_code, _ = receive(connection)
-        self.exited.set()
-
-    @property
-    def channel(self) -> ControlChannel:
-        """The controller's end of the process's control pipe."""
-        assert self._channel is not None, "the process has no control pipe"
-        return self._channel
+        asyncio.wrap_future(done).add_done_callback(on_exit)
+        await asyncio.get_running_loop().create_unix_connection(lambda: self.channel, sock=stream)
 
     def signal(self, signum: int) -> None:
-        """Send a signal to the process group, unless the process has exited."""
-        if not self.exited.is_set():
-            with contextlib.suppress(InfrastructureError):  # The holder is gone.
-                self._holder.call(helper_main.signal_group, self.pid, signum)
+        """Make the process exit."""
+        self.channel.close()
 
     async def set_state(self, state: str) -> None:
-        """Pause (STOPPED), resume (RUNNING) or kill (KILLED) the process group."""
-        self.signal({STOPPED: signal.SIGSTOP, RUNNING: signal.SIGCONT}.get(state, signal.SIGKILL))
-        if state == KILLED:
-            await self.exited.wait()
+        """Stop the process. `state` must be KILLED."""
+        assert state == KILLED
+        await self.reap()
 
     async def reap(self) -> int:
-        """Kill the process if it is running, and return its exit code."""
-        await self.set_state(KILLED)
-        if self._channel:
-            self._channel.close()
+        """Stop the process if it is running, and return its exit code."""
+        self.channel.close()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self.exited.wait(), EXIT_TIMEOUT_S)
         return self._exit_code
 
     async def peak_memory_mb(self) -> float:

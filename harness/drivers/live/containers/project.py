@@ -9,7 +9,6 @@ containers and volumes, and the copies of bind mounts are restored. All methods 
 
 from __future__ import annotations
 
-import mmap
 import os
 import re
 import secrets
@@ -43,7 +42,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.certificates import RunAuthority, add_trust_variables
 from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.build_context import exclude_results
-from weaklink.harness.drivers.live.containers.cleanup import ProjectReaper, remove_containers
+from weaklink.harness.drivers.live.containers.cleanup import ProjectReaper
 from weaklink.harness.drivers.live.containers.compose_command import (
     compose_environment,
     find_compose,
@@ -53,16 +52,27 @@ from weaklink.harness.drivers.live.containers.engine import (
     PROJECT_LABEL,
     connect,
     engine_errors,
-    find_engine_address,
+    make_labels,
+    remove_containers,
     start_thread,
+)
+from weaklink.harness.drivers.live.containers.engine_address import (
+    EngineAddress,
+    find_engine_address,
 )
 from weaklink.harness.drivers.live.containers.helper import (
     HelperContainer,
     HelperFactory,
-    make_bind,
+    make_volume_mount,
 )
-from weaklink.harness.drivers.live.hosts.namespaces import select_tcp_sysctls
+from weaklink.harness.drivers.live.containers.helper_image import drop_nested_paths
+from weaklink.harness.drivers.live.containers.workspace import (
+    SharedWorkspace,
+    VolumeWorkspace,
+    open_workspace,
+)
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.injection.tcp_settings import select_tcp_sysctls
 
 OUTPUT_TAIL_LINES = 15
 DEFAULT_HEALTH_TIMEOUT_S = 30.0  # As in Docker.
@@ -105,13 +115,28 @@ def _find_copy_roots(model: ContainerProject) -> list[str]:
         for mount in container.copies
         if mount["source"] not in model.files
     }
-    return sorted(it for it in sources if not any(it.startswith(f"{root}/") for root in sources))
+    return drop_nested_paths(sources)
 
 
-def _describe_shared_parts(address: str, model: ContainerProject) -> object:
+def _find_bind_source(mount: Mapping[str, Any]) -> str:
+    """Return the path that a mount needs from this machine, or "". Devices are the engine's."""
+    source: str = mount["source"].replace("$$", "$") if mount["type"] == "bind" else ""
+    is_virtual = f"{source}/".startswith(("/dev/", "/proc/", "/sys/"))
+    return "" if is_virtual and not source.startswith("/dev/shm/") else source
+
+
+def _list_sources(model: ContainerProject, specs: Iterable[ContainerSpec]) -> list[str]:
+    """Return the files and trees that are copied, or that these containers mount read-only."""
+    shared = (_find_bind_source(it) for spec in specs for it in spec.config.get("volumes", ()))
+    paths = {*map(os.path.realpath, filter(None, shared)), *_find_copy_roots(model)}
+    return drop_nested_paths(paths)
+
+
+def _describe_shared_parts(address: EngineAddress, model: ContainerProject) -> object:
     """Return what two runs must have in common to use the same project."""
-    roots = [(it, os.path.exists(it) and os.stat(it).st_ino) for it in _find_copy_roots(model)]
-    return address, model.identities, model.builds, roots
+    sources = _list_sources(model, model.containers.values())
+    inodes = {it: os.path.exists(it) and os.stat(it).st_ino for it in sources}
+    return address, model.identities, model.builds, _find_copy_roots(model), inodes
 
 
 class EngineProject:
@@ -120,30 +145,44 @@ class EngineProject:
     Attributes:
         name: The unique prefix of the names of its containers and volumes.
         api: The client of the Docker SDK.
-        helpers: Creates further helper containers.
+        directory: Its temporary directory on this machine.
         holders: The holder of each node. That of CLIENTS serves the clients and the jobs.
         containers: The ID of the current run's container of each node and job.
     """
 
-    def __init__(self, address: str, model: ContainerProject) -> None:
+    def __init__(self, address: EngineAddress, model: ContainerProject) -> None:
         """Connect to the engine at `address`, or raise InfrastructureError."""
-        self.api, self._address, self._model = connect(address), address, model
+        self.api, self.address, self._model = connect(address), address, model
         self._compose = find_compose()
         self._shared_parts = _describe_shared_parts(address, model)
         self.name = f"weaklink-{secrets.token_hex(6)}"
-        self._labels = {PROJECT_LABEL: self.name}
-        self._directory = Path(tempfile.gettempdir()).resolve() / self.name
-        self._reaper = ProjectReaper(address, self.name, self._directory)
-        self._directory.mkdir(0o700)
+        self.directory = Path(tempfile.gettempdir()).resolve() / self.name
+        self._reaper = ProjectReaper(address, self.directory)
+        self.directory.mkdir(0o700)
         self._copy_roots = _find_copy_roots(model)
         self._is_idle = False
         # Unlike `atexit`, this also runs at the end of a worker process.
         self.close = Finalize(None, self._remove, exitpriority=0)
-        self.helpers = HelperFactory(self.api, self.name, self._directory)
+        self._workspace: SharedWorkspace | VolumeWorkspace | None = None
         self.holders: dict[NodeId, HelperContainer] = {}
         self.containers: dict[NodeId, str] = {}
         self._specs: dict[NodeId, ContainerSpec] = {}
         self._storage_helper: HelperContainer | None = None
+
+    @property
+    def workspace(self) -> SharedWorkspace | VolumeWorkspace:
+        """The project's files on the engine, once it is open."""
+        assert self._workspace is not None
+        return self._workspace
+
+    @property
+    def helpers(self) -> HelperFactory:
+        """Creates further helper containers."""
+        return self.workspace.helpers
+
+    @property
+    def _labels(self) -> dict[str, str]:
+        return make_labels(self.directory)
 
     @cached_property
     def is_podman(self) -> bool:
@@ -151,22 +190,19 @@ class EngineProject:
         with engine_errors("read the engine's version"):
             return "Podman" in str(self.api.version())
 
-    def adopt(self, address: str, model: ContainerProject) -> bool:
+    def adopt(self, address: EngineAddress, model: ContainerProject) -> bool:
         """Use this idle project for `model` if possible, and return whether it is."""
         if _describe_shared_parts(address, model) != self._shared_parts:
             return False
-        try:
-            for holder in self.holders.values():
-                holder.connect().close()
-        except OSError:
+        if any(it.connection.loss for it in (self.workspace.helper, *self.holders.values())):
             return False
         self._model, self._is_idle = model, False
         return True
 
     def _remove(self) -> None:
-        for holder in self.holders.values():
-            holder.disconnect()
         self._reaper.close(has_pending_requests=not self._is_idle)
+        if self._workspace:
+            self.helpers.close()
         self.api.close()
 
     # Parts that all runs share
@@ -183,7 +219,10 @@ class EngineProject:
             if container.image not in self._model.builds:
                 self._inspect_image(container)
         self._build_images()
-        self.helpers.import_image()
+        sources = _list_sources(self._model, self._model.containers.values())
+        self._workspace = open_workspace(
+            self.api, self.address, self.directory, sources, self._build_helper_image
+        )
         with engine_errors("create the network"):
             self.api.create_network(self.name, driver="bridge", labels=self._labels)
         identities = {**self._model.identities, CLIENTS: JOB_IDENTITY}
@@ -211,8 +250,8 @@ class EngineProject:
 
     def _write_files(self) -> None:
         for name, text in self._model.files.items():
-            (self._directory / name).write_text(text)
-            (self._directory / name).chmod(0o644)
+            (self.directory / name).write_text(text)
+            (self.directory / name).chmod(0o644)
 
     def _build_images(self) -> None:
         self._write_files()
@@ -221,23 +260,22 @@ class EngineProject:
                 it.service for it in self._model.containers.values() if it.image == image
             )
             LOGGER.info("building the image of %s", service)
-            with exclude_results(build, self._directory) as staged:
+            with exclude_results(build, self.directory) as staged:
                 document = {
                     "services": {service: {"image": image, "build": staged}},
                     "secrets": self._model.build_secrets,
                 }
                 self._run_compose(document, ["build"], f"build the image of {service}")
 
+    def _build_helper_image(self, image: str, build: Mapping[str, Any]) -> None:
+        document = {"services": {"helper": {"image": image, "build": build}}}
+        self._run_compose(document, ["build"], "build Weaklink's helper image")
+
     def _start_holder(self, node: NodeId, identity: NetworkIdentity) -> HelperContainer:
-        sysctls = {f"net.ipv4.{name}": value for name, value in select_tcp_sysctls().items()}
-        sources = [
-            make_bind(root, f"/sources/{index}")
-            for index, root in enumerate(self._copy_roots)
-            if node == CLIENTS and os.path.exists(root)
-        ]
+        supported = select_tcp_sysctls(self.workspace.helper.call(helper_main.list_ipv4_sysctls))
+        sysctls = {f"net.ipv4.{name}": value for name, value in supported.items()}
         holder = self.helpers.start(
             node,
-            sources,
             Hostname=identity.hostname,
             HostConfig={
                 "NetworkMode": self.name,
@@ -254,20 +292,23 @@ class EngineProject:
 
     def _run_compose(self, document: Mapping[str, Any], arguments: list[str], action: str) -> None:
         """Save a Compose file and run a command on it, or raise InfrastructureError."""
-        (self._directory / "compose.json").write_bytes(json.encode(document))
+        (self.directory / "compose.json").write_bytes(json.encode(document))
         command = [*self._compose_prefix, *arguments]
         log_command("local", command)
         is_build = arguments == ["build"]  # The reaper cancels a build instead of waiting for it.
-        result = subprocess.run(
+        with subprocess.Popen(
             command,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             env=self._compose_variables,
             pass_fds=() if is_build else (self._reaper.pipe,),
-        )
-        if result.returncode:
-            output = result.stdout.decode(errors="replace")
+            start_new_session=is_build,
+        ) as process:
+            self._reaper.report_build(process.pid if is_build else 0)
+            output = process.communicate()[0].decode(errors="replace")
+        self._reaper.report_build(0)
+        if process.returncode:
             for container in BUILD_CONTAINER_PATTERN.findall(output)[-1:]:
                 with suppress(OSError):  # The classic builder keeps the container of a failed step.
                     self.api.remove_container(container, v=True)
@@ -280,12 +321,12 @@ class EngineProject:
 
     @property
     def _compose_prefix(self) -> tuple[str, ...]:
-        file = self._directory / "compose.json"
+        file = self.directory / "compose.json"
         return (*self._compose, f"--project-name={self.name}", f"--file={file}")
 
     @property
     def _compose_variables(self) -> dict[str, str]:
-        return {**compose_environment(), "DOCKER_HOST": self._address}
+        return compose_environment() | self.address.to_variables()
 
     def get_exec_prefix(self, node: NodeId) -> tuple[str, ...]:
         """Return the arguments that make a command run in a node's container."""
@@ -306,7 +347,7 @@ class EngineProject:
         """
         self._specs = {node: self._complete(node) for node in self._model.containers}
         if authority:
-            authority.export(self._directory / TRUST_DIRECTORY)
+            authority.export(self.directory / TRUST_DIRECTORY)
             self._specs = {node: self._add_trust(spec) for node, spec in self._specs.items()}
         for name in self.list_volumes(self._specs):
             self.create_volume(name, is_limited=limits_volumes)
@@ -319,7 +360,7 @@ class EngineProject:
     def create_volume(self, name: str, *, is_limited: bool) -> None:
         """Create a volume, optionally as a small tmpfs, or raise InfrastructureError."""
         # Podman would interpret the option `size` as a disk quota.
-        blocks = self._model.volume_size // mmap.PAGESIZE
+        blocks = self._model.volume_size // self.workspace.helper.call(helper_main.read_page_size)
         options = {"type": "tmpfs", "device": "tmpfs", "o": f"nr_blocks={blocks},mode=755"}
         chosen = self._memory_volumes.get(name, options if is_limited else None)
         with engine_errors("create a volume"):
@@ -352,13 +393,17 @@ class EngineProject:
         image = (it.partition("=") for it in self._inspect_image(spec).get("Env") or ())
         variables = {k: v.replace("$", "$$") for k, _, v in image if k == "JAVA_TOOL_OPTIONS"}
         variables |= spec.config.get("environment") or {}
-        source, target = str(self._directory / TRUST_DIRECTORY), CONTAINER_TRUST_DIRECTORY
+        source, target = str(self.directory / TRUST_DIRECTORY), CONTAINER_TRUST_DIRECTORY
         mount = {"type": "bind", "source": source, "target": target, "read_only": True}
         additions = {
             "environment": add_trust_variables(variables, target),
             "volumes": [*spec.config.get("volumes", ()), mount],
         }
         return replace(spec, config={**spec.config, **additions})
+
+    def has_terminal(self, node: NodeId) -> bool:
+        """Return whether a node's container writes to a terminal."""
+        return bool(self._specs[node].config.get("tty"))
 
     def get_health_check(self, node: NodeId) -> tuple[Sequence[str], float]:
         """Return the command that tests a node's container, or (), and its timeout in seconds."""
@@ -395,45 +440,42 @@ class EngineProject:
             *(self._locate_copy(it["source"]) for it in copies if not it.get("read_only")),
         ]
 
-    @property
-    def shared_directory(self) -> Path:
-        """A directory that the controller and all helpers can write to, under the same path."""
-        return self._directory
-
     def start_volume_helper(self, volumes: Iterable[str]) -> HelperContainer:
         """Start a helper that has each volume at /volumes/NAME, or raise InfrastructureError."""
-        options = {"Type": "volume", "VolumeOptions": {"NoCopy": True}}
-        mounts = [{**options, "Source": name, "Target": f"/volumes/{name}"} for name in volumes]
-        return self.helpers.start("storage", mounts)
+        mounts = [make_volume_mount(name, f"/volumes/{name}") for name in volumes]
+        return self.helpers.start("project.storage", mounts)
 
     def _locate_copy(self, source: str) -> str:
         """Return the path of the run's copy of a bind mount's source."""
         if source in self._model.files:
-            return f"{self._directory}/{source}"
+            return self.workspace.locate(f"{self.directory}/{source}")
         path = os.path.realpath(source)
         index, root = next(
             it for it in enumerate(self._copy_roots) if f"{path}/".startswith(f"{it[1]}/")
         )
-        return f"{self._directory}/copy{index}{path.removeprefix(root)}"
+        return f"{self.workspace.path}/copy{index}{path.removeprefix(root)}"
 
     def _restore_copies(self, results: Path) -> None:
-        helper = self.holders[CLIENTS]
+        helper, prefix = self.workspace.helper, self.workspace.source_prefix
         self._write_files()
-        for index, root in enumerate(self._copy_roots):
-            excluded = [
-                f"/sources/{index}/{path.relative_to(root)}"
-                for path in (results.resolve(), self._directory)
-                if Path(root) in path.parents
-            ]
+        sources = _list_sources(self._model, self._specs.values())
+        sources += (str(self.directory / name) for name in self._model.files)
+        excluded = {str(results.resolve()), str(self.directory)} - {*sources}
+        self.workspace.update(sources, excluded)
+        for root in self._copy_roots:
             try:
-                helper.call(
-                    helper_main.mirror, f"/sources/{index}", self._locate_copy(root), excluded
-                )
+                skipped = [prefix + it for it in excluded]
+                helper.call(helper_main.mirror, prefix + root, self._locate_copy(root), skipped)
             except InfrastructureError as error:
                 raise error.with_context(f"cannot copy the bind mount {root}") from None
         for spec in self._specs.values():
             for mount in spec.copies:
                 helper.call(helper_main.ensure_exists, self._locate_copy(mount["source"]))
+
+    def _relocate_mount(self, mount: Mapping[str, Any]) -> Mapping[str, Any]:
+        if source := _find_bind_source(mount):
+            return {**mount, "source": self.workspace.locate(source).replace("$", "$$")}
+        return mount
 
     def _list_services(self) -> Iterator[tuple[NodeId, dict[str, Any]]]:
         for node, spec in self._specs.items():
@@ -444,6 +486,7 @@ class EngineProject:
                 {**mount, "source": self._locate_copy(mount["source"]).replace("$", "$$")}
                 for mount in spec.copies
             )
+            shared = map(self._relocate_mount, spec.config.get("volumes", ()))
             yield (
                 node,
                 {
@@ -454,7 +497,7 @@ class EngineProject:
                     "network_mode": f"container:{self.holders.get(node, self.holders[CLIENTS]).id}",
                     "healthcheck": {"disable": True},  # It would run during the whole test.
                     "labels": {**self._labels, NODE_LABEL: node},
-                    "volumes": [*spec.config.get("volumes", ()), *spec.volumes, *copies],
+                    "volumes": [*shared, *spec.volumes, *copies],
                 },
             )
 
@@ -486,8 +529,9 @@ class EngineProject:
 
     def remove_containers(self) -> None:
         """Remove the containers and volumes of the run, or raise InfrastructureError."""
-        storage = [self._storage_helper.id] if self._storage_helper else []
-        remove_containers(self.api, [*self.containers.values(), *storage])
+        remove_containers(self.api, [*self.containers.values()])
+        if self._storage_helper:
+            self.helpers.remove(self._storage_helper)
         with engine_errors("remove a volume"):
             for name in self.list_volumes(self._specs):
                 self.api.remove_volume(name)

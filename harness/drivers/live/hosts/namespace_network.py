@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import io
 import socket
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -23,6 +22,7 @@ from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor, 
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.network.port_forward import HostServiceForwarder
+from weaklink.harness.drivers.live.network.unix_sockets import UnixSocketTable
 from weaklink.harness.drivers.live.port_reservation import (
     query_listening_ports,
     read_listening_ports,
@@ -66,7 +66,7 @@ class NamespaceNetwork(ExternalNetwork):
         nodes = []
         for node, host in self._hosts.by_node.items():
             with unshare.in_netns(self._hosts.netns_fd(node)):
-                table = io.FileIO("/proc/thread-self/net/unix")
+                table = UnixSocketTable()
             nodes.append(MonitoredNode(services.get(node, node), host, table))
         return BypassMonitor(
             nodes,

@@ -27,18 +27,12 @@ from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
 from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
 from weaklink.harness.drivers.live.network import loopback_nat
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.injection.tcp_settings import BACKOFF_SYSCTLS, ORPHAN_SYSCTLS
+from weaklink.harness.injection.tcp_settings import select_tcp_sysctls
 
 CONTROLLER_HOST_NUMBER = 254  # The last octet of the controller's addresses.
 # The controller reaches nodes at these addresses without being affected by faults.
 MANAGEMENT_SUBNET_PREFIX = "169.254.77"
 IPV4_SYSCTL_DIR = Path("/proc/sys/net/ipv4")
-
-
-def select_tcp_sysctls() -> dict[str, str]:
-    """Return the TCP settings of a node that this kernel supports, by their names in net.ipv4."""
-    can_limit_backoff = all((IPV4_SYSCTL_DIR / name).exists() for name in BACKOFF_SYSCTLS)
-    return ORPHAN_SYSCTLS | (BACKOFF_SYSCTLS if can_limit_backoff else {})
 
 
 def namespaces_unavailable_reason() -> str:
@@ -184,7 +178,7 @@ class NamespaceHosts:
         The controller uses `management_address` to reach the node without being affected by faults.
         """
         with unshare.in_netns(node.netns_fd):
-            for name, value in select_tcp_sysctls().items():
+            for name, value in select_tcp_sysctls(os.listdir(IPV4_SYSCTL_DIR)).items():
                 if os.access(IPV4_SYSCTL_DIR / name, os.W_OK):  # Read-only in some containers.
                     (IPV4_SYSCTL_DIR / name).write_text(value)
         lines = [

@@ -11,15 +11,16 @@ import asyncio
 import json
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
-from typing import BinaryIO, NamedTuple
+from contextlib import suppress
+from typing import NamedTuple
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.traffic import TrafficFlow, TrafficKind
 from weaklink.harness.drivers.live.hosts.host import Host
 from weaklink.harness.drivers.live.network.connections import SocketAddress
+from weaklink.harness.drivers.live.network.unix_sockets import UnixPeerSource
 
-SAMPLE_INTERVAL_S = 0.002
 TABLE = "weaklink_traffic"
 _KEY = "ip daddr . meta l4proto . th dport . meta length"
 _RULES = f"""
@@ -37,17 +38,14 @@ table ip {TABLE} {{
 }}
 """
 _UNUSED_MARK = 0xFFFFFFFF
-_STREAM_TYPES, _UNCONNECTED = ("0001", "0005"), "01"  # As in /proc/net/unix.
-# The C library looks up hosts and users through the sockets in these directories.
-_NAME_SERVICES = ("/run/nscd/", "/run/systemd/", "/run/avahi-daemon/", "/lib/sss/")
 
 
 class MonitoredNode(NamedTuple):
-    """A node with its own network namespace. `unix_table` is that namespace's /proc/net/unix."""
+    """A node with its own network namespace."""
 
     service: str
     host: Host
-    unix_table: BinaryIO
+    unix_table: UnixPeerSource
 
 
 class BypassMonitor:
@@ -71,7 +69,7 @@ class BypassMonitor:
         self._relay_address, self._relay_mark = relay_address, relay_mark
         self._services = {node.host.address: node.service for node in nodes}
         self._unix_flows: dict[TrafficFlow, None] = {}
-        self._sampler: asyncio.Task[None] | None = None
+        self._samplers: list[asyncio.Task[None]] = []
 
     async def install_counters(self) -> bool:
         """Count packets from zero, and return whether the hosts support that.
@@ -85,19 +83,15 @@ class BypassMonitor:
     async def start(self) -> None:
         """Forget the traffic so far, which belongs to the startup of the system."""
         await self.install_counters()
-        self._sampler = asyncio.create_task(self._sample_unix_sockets())
+        self._samplers = [asyncio.create_task(self._sample_unix_sockets(it)) for it in self._nodes]
 
-    async def _sample_unix_sockets(self) -> None:
-        own_paths: list[set[str]] = [set() for _ in self._nodes]
-        while True:
-            for node, own in zip(self._nodes, own_paths, strict=True):
-                node.unix_table.seek(0)
-                listening, connected = _parse_unix_table(node.unix_table.read())
-                own |= listening
-                for path in sorted(connected - own):
-                    flow = TrafficFlow(TrafficKind.UNIX_SOCKET, node.service, path)
-                    self._unix_flows[flow] = None
-            await asyncio.sleep(SAMPLE_INTERVAL_S)
+    async def _sample_unix_sockets(self, node: MonitoredNode) -> None:
+        paths: list[str] = []
+        with suppress(InfrastructureError):  # The host is lost, which `list_flows` reports.
+            while True:
+                paths += await node.unix_table.wait_for_peers(paths)
+                flows = (TrafficFlow(TrafficKind.UNIX_SOCKET, node.service, it) for it in paths)
+                self._unix_flows |= dict.fromkeys(flows)
 
     async def list_flows(self) -> list[TrafficFlow]:
         """Return the flows since `start`, or raise InfrastructureError."""
@@ -126,8 +120,8 @@ class BypassMonitor:
 
     def close(self) -> None:
         """Stop sampling, and close the nodes' tables."""
-        if self._sampler:
-            self._sampler.cancel()
+        for sampler in self._samplers:
+            sampler.cancel()
         for node in self._nodes:
             node.unix_table.close()
 
@@ -144,19 +138,3 @@ def _parse_counters(output: bytes) -> Iterator[_PacketCount]:
     (listing,) = [item["set"] for item in json.loads(output)["nftables"] if "set" in item]
     for element in (item["elem"] for item in listing.get("elem", ())):
         yield _PacketCount._make((*element["val"]["concat"], element["counter"]["packets"]))
-
-
-def _parse_unix_table(table: bytes) -> tuple[set[str], set[str]]:
-    """Return the paths at which a namespace listens, and those to which it is connected.
-
-    The server's end of a connection has the listener's path, but is in the client's namespace.
-    """
-    listening, connected = set[str](), set[str]()
-    for line in table.decode(errors="replace").splitlines()[1:]:
-        match line.split(maxsplit=7):
-            case [_, _, _, _, kind, state, _, path] if kind in _STREAM_TYPES:
-                if state == _UNCONNECTED:
-                    listening.add(path)
-                elif not path.removeprefix("/var").startswith(("@", *_NAME_SERVICES)):
-                    connected.add(path)
-    return listening, connected

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 CHUNK_BYTES, MAX_HELD_BYTES = 1 << 16, 1 << 22
 RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # The value of SO_LINGER.
-IP_MINTTL, MAX_TTL = 21, 255
+PacketDropper = Callable[[asyncio.StreamWriter], None]
 CopySender = Callable[["RequestCopy"], Callable[[], object]]  # As `RepetitionPort.send_copy`.
 
 
@@ -35,12 +35,6 @@ def reset_connection(writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError):  # On macOS, this fails after the peer's reset.
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
         writer.transport.abort()
-
-
-def _drop_incoming_packets(writer: asyncio.StreamWriter) -> None:
-    """Make Linux drop a connection's packets before TCP sees them, by requiring the largest TTL."""
-    if not writer.is_closing():
-        writer.get_extra_info("socket").setsockopt(socket.IPPROTO_IP, IP_MINTTL, MAX_TTL)
 
 
 class InjectedResetError(ConnectionResetError):
@@ -79,10 +73,11 @@ class InterceptedConnection:
         tracker: StepTracker,
         random: Callable[[], float],
         send_copy: CopySender,
+        drop_packets: PacketDropper,
     ) -> None:
         from weaklink.harness.injection.interceptor import Interceptor
 
-        self.random, self._send_copy = random, send_copy
+        self.random, self._send_copy, self._drop_packets = random, send_copy, drop_packets
         self.to_server, self.to_client = InterceptedStream(), InterceptedStream()
         self._interceptor = Interceptor(link, tracker, self)
         self._has_output = asyncio.Event()
@@ -123,7 +118,8 @@ class InterceptedConnection:
             self.to_client.chunks.put_nowait(None)
         if output.silence:
             for writer in self._writers:
-                _drop_incoming_packets(writer)
+                if not writer.is_closing():
+                    self._drop_packets(writer)
         if output.reset_server:
             reset_connection(self._writers[1])
 
@@ -137,9 +133,9 @@ class InterceptedConnection:
 class RelayInterception:
     """The `RequestInterception` of TCP relays."""
 
-    def __init__(self, on_outage_change: Callable[[], object]) -> None:
+    def __init__(self, on_outage_change: Callable[[], object], drop_packets: PacketDropper) -> None:
         self._tracker: StepTracker | None = None
-        self._on_outage_change = on_outage_change
+        self._on_outage_change, self._drop_packets = on_outage_change, drop_packets
 
     def is_refusing(self, node: NodeId) -> bool:
         """Return whether a node has an outage."""
@@ -154,7 +150,9 @@ class RelayInterception:
     ) -> InterceptedConnection | None:
         """Return the state of a new connection on `link`, or None if nothing is intercepted."""
         return (
-            InterceptedConnection(link, writers, self._tracker, random, send_copy)
+            InterceptedConnection(
+                link, writers, self._tracker, random, send_copy, self._drop_packets
+            )
             if self._tracker
             else None
         )

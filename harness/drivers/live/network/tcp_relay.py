@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from weaklink.harness.injection.repetition import RequestCopy
 
 LISTEN_BACKLOG = 128
+# With the largest IP_MINTTL, Linux drops a connection's packets before TCP sees them.
+DROP_PACKETS_OPTION = (socket.IPPROTO_IP, 21, 255)
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -169,7 +171,7 @@ class RelayGroup:
         self._rng = Random(seed)
         self._relays: list[TcpRelay] = []
         self._tasks: set[asyncio.Task[None]] = set()
-        self.interception = RelayInterception(self._update_outages)
+        self.interception = RelayInterception(self._update_outages, self._drop_incoming_packets)
         self.sources: dict[int, NodeId] = {}
         self.forwarded_chunks = 0
 
@@ -180,6 +182,14 @@ class RelayGroup:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def find_real_peer(self, peer: Address) -> Address:
+        """Return the address from which a program has connected, given a socket's `peer`."""
+        return peer
+
+    def _drop_incoming_packets(self, writer: asyncio.StreamWriter) -> None:
+        if sys.platform == "linux":
+            writer.get_extra_info("socket").setsockopt(*DROP_PACKETS_OPTION)
 
     def _update_outages(self) -> None:
         for relay in self._relays:
@@ -253,7 +263,7 @@ class RelayGroup:
                 connection.read(server[0], is_from_client=False),
             ]
             if peer := client[1].get_extra_info("peername"):
-                connection.set_client_port(peer[1])
+                connection.set_client_port(self.find_real_peer(peer)[1])
             from_client, from_server = connection.to_server, connection.to_client
         upstream = RelayDirection(link, client[1], server[1])
         downstream = RelayDirection((link[1], link[0]), server[1], client[1])

@@ -10,7 +10,10 @@ import pytest
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.containers.engine import find_engine_address
+from weaklink.harness.drivers.live.containers.engine_address import (
+    EngineAddress,
+    find_engine_address,
+)
 
 
 def test_docker_host_overrides_the_context(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -21,14 +24,34 @@ def test_docker_host_overrides_the_context(tmp_path: Path, monkeypatch: pytest.M
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     for name in ("DOCKER_HOST", "DOCKER_CONTEXT"):
         monkeypatch.delenv(name, raising=False)
-    assert find_engine_address() == "unix:///a"
+    assert find_engine_address().url == "unix:///a"
     monkeypatch.setenv("DOCKER_HOST", "unix:///b")
-    assert find_engine_address() == "unix:///b"
+    assert find_engine_address().url == "unix:///b"
 
 
-@pytest.mark.parametrize("address", ["tcp://example.com:2375", "ssh://example.com"])
-def test_remote_engine_is_rejected(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("DOCKER_HOST", address)
-    with pytest.raises(InfrastructureError) as raised:
+def test_unknown_context_is_not_replaced_by_another_engine(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("DOCKER_HOST", raising=False)
+    monkeypatch.setenv("DOCKER_CONTEXT", "misspelled")
+    with pytest.raises(InfrastructureError, match="misspelled"):
+        find_engine_address()
+
+
+@pytest.mark.parametrize(
+    "url", ["tcp://example.com:2375", "ssh://localhost@example.com", "tcp://127.0.0.1.example.com"]
+)
+def test_other_machine_must_be_named(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DOCKER_HOST", url)
+    monkeypatch.setenv("WEAKLINK_REMOTE_ENGINE", "tcp://staging:2375")
+    with pytest.raises(InfrastructureError, match="another machine") as raised:
         find_engine_address()
     assert raised.value.code == ErrorCode.ENGINE_UNAVAILABLE
+    monkeypatch.setenv("WEAKLINK_REMOTE_ENGINE", url)
+    assert find_engine_address().url == url
+
+
+@pytest.mark.parametrize("url", ["tcp://127.0.0.1:2376", "tcp://localhost", "tcp://[::1]:2376"])
+def test_loopback_needs_no_consent(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"HOST": url, "TLS_VERIFY": "1", "CERT_PATH": "/certs"}.items():
+        monkeypatch.setenv(f"DOCKER_{name}", value)
+    assert find_engine_address() == EngineAddress(url, "/certs")
+    assert find_engine_address().open_url().endswith(":2376")
