@@ -36,6 +36,7 @@ T = TypeVar("T")
 KnownValues: TypeAlias = Mapping[str, Collection[str]]  # The origins of each value.
 _LIFETIMES_MIN = (30, 20, 15, 10, 5)
 _LIFETIME, _LENGTH, _WORD_WITH_DIGIT = "a lifetime of", "a length of", "a word with a digit"
+_ROLE = " where "
 _MAX_SHOWN, _MAX_TRAITS = 2, 20
 _MAX_SERIAL_DIGITS = 7
 _LIFETIME_UNIT_S, _LIFETIME_TOLERANCE_S = 300, 20
@@ -81,8 +82,12 @@ def trace_origins(effects: Effects, known: KnownValues) -> Effects:
 
     def trace_row(key: TableKey, row: RowChange) -> RowChange:
         plain = replace(row, values=row.values | row.secrets)
-        found = ((it, {*trace_column(key, plain, it)}) for it in _list_columns(key.kind, row))
-        ordered = {name: (*sorted(it, key=attrgetter("name")),) for name, it in found if it}
+        found = {it: {*trace_column(key, plain, it)} for it in _list_columns(key.kind, row)}
+        if roles := _list_roles(row) if ROW_KEY in found else ():
+            found[ROW_KEY] |= {
+                replace(it, name=it.name + r) for it in found[ROW_KEY] for r in roles
+            }
+        ordered = {name: (*sorted(it, key=attrgetter("name")),) for name, it in found.items() if it}
         return replace(row, origins=ordered, secrets={})
 
     return tuple(replace(it, rows=(*(trace_row(it.key, r) for r in it.rows),)) for it in effects)
@@ -111,6 +116,15 @@ def _list_columns(kind: ChangeKind, row: RowChange) -> list[str]:
     return [*row.values, *[ROW_KEY] * (kind is ChangeKind.UPDATE and bool(row.key))]
 
 
+def _list_roles(row: RowChange) -> list[str]:
+    """Return what tells an updated row from another, such as the payer from the payee."""
+    return [
+        f"{_ROLE}{column} {'rises' if new > old else 'falls'}"
+        for column, new in row.values.items()
+        if isinstance(new, int | float) and isinstance(old := row.before.get(column), int | float)
+    ]
+
+
 def _count_words(row: RowChange, column: str) -> Mapping[str, int]:
     value = row.values.get(column)
     if not isinstance(value, str) or _PLACEHOLDER.fullmatch(value):
@@ -134,7 +148,7 @@ def _list_traits(row: RowChange, column: str) -> Iterator[str]:
     """Yield the traits of a value, the most telling first."""
     value, words = row.values.get(column), _count_words(row, column)
     if column == ROW_KEY:
-        yield f"the key {row.key}"
+        yield from (f"the key {row.key}{role}" for role in ("", *_list_roles(row)))
     elif isinstance(value, int | float) and value:
         yield f"a {'positive' if value > 0 else 'negative'} number"
     lifetime_s = row.lifetimes.get(column, 0) + _LIFETIME_TOLERANCE_S
@@ -155,6 +169,9 @@ def _describe_form(change: TableChange, column: str) -> ColumnForm:
     rows = [it for it in change.rows if column in _list_columns(change.key.kind, it)]
     traits = Counter(trait for it in rows for trait in _list_traits(it, column))
     origins = Counter(origin for it in rows for origin in it.origins.get(column, ()))
+    if column == ROW_KEY and len(rows) == 1:  # Its amounts are compared directly.
+        traits = Counter(it for it in traits if _ROLE not in it)
+        origins = Counter(it for it in origins if _ROLE not in it.name)
     return ColumnForm(change.key, column, (*traits.items(),), (*origins.items(),))
 
 

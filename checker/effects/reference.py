@@ -245,6 +245,8 @@ def find_deviations(reference: EffectReference, effects: Effects) -> tuple[Devia
     sources = {it for it, _ in reference.expected if wrong.isdisjoint(_list_scopes(it))}
     for form in _list_compared_forms(reference, expected):
         change = changes.get(form.key, TableChange(form.key, 0))
+        if form.column == ROW_KEY and change.count > 1 and any(it[0] == form.key for it in wrong):
+            continue  # The roles of the rows would only repeat that deviation.
         if len(change.rows) == change.count and wrong.isdisjoint(_list_scopes(form)):
             deviations += filter(None, [compare_form(form, change, sources)])
     return tuple(deviations)

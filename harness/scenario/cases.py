@@ -137,13 +137,13 @@ class CaseRunner:
             )
 
     async def _calibrate_over_time(self) -> None:
-        """Show what changes in pauses, and mask what a request does only in a new minute, say."""
+        """Show what changes in pauses, and mask what only each new minute or Nth request does."""
         scripts = [it for it, mode in self._spec.scripts.items() if mode is not Repeatability.NEVER]
         for fraction in _CONTROL_PAUSES if scripts else (1,):
             await asyncio.sleep(fraction * self._settle / SECOND)
             await self._prober.start_watch()
             for script in scripts:
-                await self._prober.calibrate(script, 0)
+                await self._prober.calibrate(script, CONTROL_COUNT)
 
     async def _run_prelude(self) -> bool:
         """Repeat earlier cases, or return False if the scenario also wears out without faults."""

@@ -282,7 +282,8 @@ class ScenarioModel:
             )
         if self.targets:
             notes.append(
-                "the bodies of responses were not compared: that needs a workload's checks"
+                "the bodies of responses and the order of calls were not compared: that needs a "
+                "workload's checks"
             )
             notes.append(
                 f"effects that normally take over {format_duration(self.idle_time)} were not "

@@ -131,3 +131,20 @@ def test_input_of_several_words_is_an_origin() -> None:
     samples = [send_token(it, it, it) for it in ("tk1", "tk2", "tk3")]
     (deviation,) = list_deviations(samples, send_token("tk4", "tk4", "tk4", "Bo Lee"))
     assert "normally has the name" in deviation
+
+
+def transfer(payer: str, payee: str, amount: int) -> Effects:
+    rows = tuple(
+        RowChange({"balance": 100 + it}, {"balance": 100}, key)
+        for key, it in ((payer, -amount), (payee, amount))
+    )
+    update = TableChange(TableKey("db", "accounts", ChangeKind.UPDATE), 2, rows)
+    return trace_origins((update,), {payer: ["the payer"], payee: ["the payee"]})
+
+
+@pytest.mark.parametrize("suffixes", ["1111", "1234"])
+def test_reversed_transfer_is_a_deviation(suffixes: str) -> None:
+    *samples, correct = (transfer(f"ann{it}", f"bo{it}", 5) for it in suffixes)
+    assert list_deviations(samples, correct) == []
+    (deviation,) = list_deviations(samples, transfer(f"ann{suffixes[3]}", f"bo{suffixes[3]}", -5))
+    assert "the payer where balance falls" in deviation
