@@ -4,30 +4,38 @@ from __future__ import annotations
 
 import re
 
-from tests.support.container_engines import DOCKER, DOCKER_GROUP, PODMAN, EngineSession, on_engines
+from tests.support.container_engines import (
+    DOCKER,
+    DOCKER_GROUP,
+    PODMAN,
+    REMOTE_SOCKET,
+    REMOTE_TCP,
+    EngineSession,
+    on_engines,
+)
 from tests.support.paths import ROOT
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_SOCKET, REMOTE_TCP)
 def test_correct_shop_passes(engine: EngineSession) -> None:
     result = engine.run_plan(engine.copy_example("compose-shop"))
     assert result.exit_code == EXIT_OK
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_SOCKET, REMOTE_TCP)
 def test_lost_orders_are_found(engine: EngineSession) -> None:
     result = engine.run_plan(engine.copy_example("compose-shop"), BUG="lost")
     assert result.failed_checks == ["every accepted order is charged"]
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_SOCKET, REMOTE_TCP)
 def test_etcd_is_linearizable(engine: EngineSession) -> None:
     result = engine.run_plan(engine.copy_example("compose-etcd"))
     assert result.exit_code == EXIT_OK
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_SOCKET, REMOTE_TCP)
 def test_stale_serializable_reads_are_found(engine: EngineSession) -> None:
     result = engine.run_plan(engine.copy_example("compose-etcd"), READ_MODE="serializable")
     assert result.failed_checks == ["linearizable"]
@@ -56,7 +64,7 @@ urllib.request.urlopen("http://localhost:8000/orders/{id}".format(**order))
 """
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_SOCKET, REMOTE_TCP)
 def test_sweep_of_compose_file_finds_lost_charge(engine: EngineSession) -> None:
     directory = engine.copy_example("compose-shop").parent
     result = engine.run(

@@ -5,7 +5,16 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from tests.support.container_engines import DOCKER, DOCKER_GROUP, PODMAN, EngineSession, on_engines
+from tests.support.container_engines import (
+    DOCKER,
+    DOCKER_GROUP,
+    PODMAN,
+    REMOTE_PODMAN,
+    REMOTE_SOCKET,
+    REMOTE_TCP,
+    EngineSession,
+    on_engines,
+)
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 
 LEDGER = {
@@ -91,7 +100,7 @@ def every_order_is_charged_once(run):
 """
 
 
-@on_engines(DOCKER, DOCKER_GROUP, PODMAN)
+@on_engines(DOCKER, DOCKER_GROUP, PODMAN, REMOTE_SOCKET, REMOTE_PODMAN)
 def test_correct_service_passes_with_evidence_of_each_fault(engine: EngineSession) -> None:
     engine.write_files(LEDGER)
     result = engine.run_plan("plan.yaml")
@@ -102,14 +111,14 @@ def test_correct_service_passes_with_evidence_of_each_fault(engine: EngineSessio
     assert "No space left" in (engine.directory / result.directory / "api1/node.log").read_text()
 
 
-@on_engines(DOCKER, DOCKER_GROUP, PODMAN, ci=DOCKER_GROUP)
+@on_engines(DOCKER, DOCKER_GROUP, PODMAN, REMOTE_SOCKET, REMOTE_TCP, ci=DOCKER_GROUP)
 def test_pytest_fixture_injects_faults(engine: EngineSession) -> None:
     engine.write_files({**LEDGER, "test_ledger.py": FIXTURE_TESTS})
     result = engine.run("pytest", "test_ledger.py", "--basetemp=runs")
     assert result.returncode == 0 and "2 passed" in result.stdout
 
 
-@on_engines(DOCKER_GROUP)
+@on_engines(DOCKER_GROUP, REMOTE_TCP)
 def test_python_workload_finds_double_charge(engine: EngineSession) -> None:
     plan = SYSTEM + PYTHON_WORKLOAD_PLAN
     engine.write_files({**LEDGER, "plan.yaml": plan, "customers.py": PYTHON_WORKLOAD})
@@ -132,7 +141,7 @@ def test_parallel_fuzzing_passes_correct_service(engine: EngineSession) -> None:
     assert engine.run("weaklink", "fuzz", "plan.yaml", *options).returncode == EXIT_OK
 
 
-@on_engines(DOCKER, DOCKER_GROUP, PODMAN)
+@on_engines(DOCKER, DOCKER_GROUP, PODMAN, REMOTE_SOCKET)
 def test_doctor_finds_all_container_faults(engine: EngineSession) -> None:
     report = json.loads(engine.run("weaklink", "doctor", "--json").stdout)
     found = [it["available"] for it in report["features"] if it["group"] == "Containers"]

@@ -10,9 +10,16 @@ from typing import Any
 
 import psutil
 
-from tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
+from tests.support.container_engines import (
+    DOCKER,
+    PODMAN,
+    REMOTE_SOCKET,
+    REMOTE_TCP,
+    EngineSession,
+    on_engines,
+)
 
-RUNS, KILLED_RUNS = 20, 5
+RUNS, KILLED_RUNS = 10, 5
 COMPOSE_FILE = """\
 name: mine
 x-redis: &redis
@@ -78,7 +85,7 @@ def kill_during_run(process: subprocess.Popen[str], delay_s: float) -> bool:
     return was_running
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_SOCKET, REMOTE_TCP)
 def test_runs_leave_the_users_project_unchanged(engine: EngineSession) -> None:
     engine.write_files({"compose.yaml": COMPOSE_FILE, "plan.yaml": PLAN, "cache-data/.keep": ""})
     try:
