@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterator, Sequence
 from fnmatch import fnmatchcase
 
@@ -106,7 +107,7 @@ def find_sweep_gaps(coverage: SweepCoverage, accepted: Collection[GapCode]) -> t
     gaps += [
         _make_flow_gap(flow)
         for flow in _list_untested_flows(coverage)
-        if not _is_housekeeping(flow, coverage.idle)
+        if not _is_housekeeping(flow, coverage)
     ]
     if not coverage.recording.traffic.is_complete:
         gaps.append(_UNOBSERVED_TRAFFIC)
@@ -121,7 +122,7 @@ def describe_housekeeping(coverage: SweepCoverage) -> list[str]:
     return [
         f"{_fill_in(_FLOW_DESCRIPTIONS[flow.kind], flow)}, but they also occur without clients"
         for flow in _list_untested_flows(coverage)
-        if _is_housekeeping(flow, coverage.idle)
+        if _is_housekeeping(flow, coverage)
     ]
 
 
@@ -224,13 +225,18 @@ def _list_untested_flows(coverage: SweepCoverage) -> list[TrafficFlow]:
     return [it for it in coverage.recording.traffic.flows if it.kind is not TrafficKind.POSITIONAL]
 
 
-def _is_housekeeping(flow: TrafficFlow, idle: ObservedActivity) -> bool:
+def _is_housekeeping(flow: TrafficFlow, coverage: SweepCoverage) -> bool:
     """Return whether the idle run had as many messages as a flow, and messages of all its sizes."""
+    idle, share = coverage.idle.traffic, 1.0
+    if (
+        flow.kind is TrafficKind.BLOCKED and idle.duration
+    ):  # All attempts look alike: compare rates.
+        share = min(1.0, coverage.recording.traffic.duration / idle.duration)
     return flow.sender != CLIENTS and any(
         (other.sender, other.receiver, other.port) == (flow.sender, flow.receiver, flow.port)
-        and 0 < flow.message_count <= other.message_count
+        and 0 < flow.message_count <= math.ceil(share * other.message_count)
         and {*flow.message_sizes} <= {*other.message_sizes}
-        for other in idle.traffic.flows
+        for other in idle.flows
     )
 
 

@@ -18,7 +18,7 @@ from weaklink.harness.contracts.steps import (
     StepFault,
     StepKind,
 )
-from weaklink.harness.contracts.traffic import UndecodedTraffic
+from weaklink.harness.contracts.traffic import TrafficFlow, TrafficKind, UndecodedTraffic
 from weaklink.harness.search.sweep_cases import PlacedFault, SweepCase, SweepStatus
 from weaklink.harness.search.sweep_gaps import (
     CaseCoverage,
@@ -130,3 +130,15 @@ def test_unknown_protocol_agrees_with_a_model_that_knows_each_request(seeds: See
             recording=observe([*requests, heartbeats]), idle=observe([heartbeats * 2])
         )
         assert bool(codes) == (bool(connections) and not is_distinct), seed
+
+
+@pytest.mark.parametrize(("count", "is_gap"), [(10, False), (14, True)])
+def test_periodic_blocked_calls_do_not_hide_those_of_requests(count: int, is_gap: bool) -> None:
+    def observe(attempts: int, duration: int) -> ObservedActivity:
+        flow = TrafficFlow(TrafficKind.BLOCKED, "api", "crm.example", 443, attempts)
+        return ObservedActivity((), UndecodedTraffic((flow,), True, duration))
+
+    coverage = SweepCoverage(
+        recording=observe(count, 10), idle=observe(20, 20), cases=(), client_count=1
+    )
+    assert ("call-blocked" in [gap.code for gap in find_sweep_gaps(coverage, ())]) == is_gap
