@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.harness.drivers.live.containers.nft_rules import format_table
+from weaklink.harness.drivers.live.containers.nft_rules import format_redirects, format_table
 
 
 def test_only_allowed_addresses_are_accepted_before_the_rejection() -> None:
@@ -17,6 +17,8 @@ def test_external_network_removes_the_rules_of_an_earlier_run() -> None:
 
 
 def test_connections_of_a_relay_are_not_redirected_again() -> None:
-    script = format_table(None, {("10.0.0.2", 80): ("127.0.0.1", 4000)})
+    script = format_table(None, ["10.0.0.2"]) + format_redirects(
+        {("10.0.0.2", 80): ("127.0.0.1", 4000)}
+    )
     redirect = script.index("ip daddr 10.0.0.2 tcp dport 80 dnat to 127.0.0.1:4000")
     assert script.index("meta mark") < redirect
