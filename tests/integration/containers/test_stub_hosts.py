@@ -8,7 +8,7 @@ from typing import Any
 
 import yaml
 
-from tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
+from tests.support.container_engines import DOCKER, PODMAN, REMOTE_TCP, EngineSession, on_engines
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.drivers.live.certificates import RunAuthority
 
@@ -38,7 +38,7 @@ def write_project(
     )
 
 
-@on_engines(DOCKER, PODMAN, ci=DOCKER)
+@on_engines(DOCKER, PODMAN, REMOTE_TCP, ci=DOCKER)
 def test_suggested_stubs_answer_the_blocked_calls(engine: EngineSession) -> None:
     calls = "https://api.pay.example/ http://tax.example:8080/ smtps://mail.example:465"
     write_project(engine, {}, calls, strict="")
