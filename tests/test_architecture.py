@@ -45,6 +45,7 @@ IO_BOUNDARY = (
     "weaklink.harness.drivers.live",
     "weaklink.harness.drivers.process_sim",
     "weaklink.harness.history.recorder",
+    "weaklink.harness.runner.compose_trial",
     "weaklink.harness.runner.dask_executor",
     "weaklink.harness.runner.demos",
     "weaklink.harness.runner.descendants",

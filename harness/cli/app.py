@@ -25,6 +25,7 @@ from weaklink.harness.cli.help_format import (
     SectionedGroup,
     argument,
 )
+from weaklink.harness.cli.terminal import answer_or_prompt
 
 DEFAULT_RESULTS_DIR = Path("results")
 CONTEXT_SETTINGS = {
@@ -381,6 +382,14 @@ def fuzz(
     return run_fuzz(names, options)
 
 
+entry_option = click.option(
+    "--entry",
+    default="",
+    metavar="SERVICE[:PORT]",
+    help="The service of a Compose file that receives the requests, if several could.",
+)
+
+
 @register_command(
     "weaklink sweep compose.yaml -- pytest tests/e2e/test_checkout.py",
     "weaklink sweep shop.yaml --driver sim --depth 2 --resume",
@@ -435,6 +444,7 @@ def fuzz(
 )
 @click.option("--fail-fast", is_flag=True, help="Stop at the first new finding.")
 @click.option("--isolated", is_flag=True, help="Start a new cluster for each case. This is slower.")
+@entry_option
 @time_limit_option
 @driver_option
 @seed_option
@@ -464,6 +474,7 @@ def sweep(
     skip_effect: tuple[str, ...],
     fail_fast: bool,
     isolated: bool,
+    entry: str,
     time_limit: str | None,
     driver: str | None,
     seed: int | None,
@@ -496,7 +507,9 @@ def sweep(
         junit_xml,
     )
     selection = CaseSelection(service, step, effect, skip_effect, request)
-    sweep_options = SweepOptions(depth, selection, resume, list_only, fail_fast, command, isolated)
+    sweep_options = SweepOptions(
+        depth, selection, resume, list_only, fail_fast, command, isolated, answer_or_prompt(entry)
+    )
     return run_sweep(plan, options, sweep_options)
 
 
@@ -860,6 +873,7 @@ def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
 @click.option(
     "--profile", "profiles", multiple=True, metavar="NAME", help="A Compose profile to enable."
 )
+@entry_option
 @click.option(
     "--openapi",
     metavar="FILE",
@@ -871,12 +885,13 @@ def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
 def init(
     command: tuple[str, ...],
     profiles: tuple[str, ...],
+    entry: str,
     openapi: str | None,
     output: Path,
 ) -> int:
     """Write a starter plan from a Compose file, an OpenAPI document or a command.
 
-    Nothing is started, and no file is overwritten.
+    A Compose project is started once, as a private copy. No file is overwritten.
 
     A command can contain these placeholders: {client} is the port for clients, {address} the
     address to listen on, {data} a directory that survives restarts, {node} the node's name, and
@@ -888,9 +903,9 @@ def init(
     if command and command[0].endswith(YAML_SUFFIXES):
         if openapi:
             raise click.UsageError("--openapi takes a command, not a Compose file")
-        return commands.init_compose_plan(command, profiles, output)
-    if profiles:
-        raise click.UsageError("--profile needs a Compose file")
+        return commands.init_compose_plan(command, profiles, output, entry)
+    if profiles or entry:
+        raise click.UsageError(f"{'--profile' if profiles else '--entry'} needs a Compose file")
     return commands.init_plan(command, openapi, output)
 
 

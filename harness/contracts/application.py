@@ -50,6 +50,10 @@ class PollerPort(Protocol):
         """Note a client's invocation or completion."""
         ...
 
+    def is_query_running(self) -> bool:
+        """Return whether a property is waiting for the system's answer."""
+        ...
+
     async def query_baselines(self) -> None:
         """Query the initial values. Called before the workload starts."""
         ...

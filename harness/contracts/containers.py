@@ -6,15 +6,20 @@ engine. It names nothing that exists on the engine, except for images.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from enum import Enum, auto
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, Protocol, TypeAlias, runtime_checkable
 
 from msgspec import Struct
 
 from weaklink.harness.history.node_state import NodeId
 
 CONTAINER_TRUST_DIRECTORY = "/etc/weaklink"  # Has the certificate of the run's authority.
+DATABASE_PROTOCOLS = ("postgres", "mysql", "mongodb", "redis")  # Those whose data can be compared.
+HTTP_PROTOCOLS = ("http", "https")
+# Selects the service that receives a project's requests. It is "SERVICE[:PORT]", or a function that
+# asks the user a question with some choices, or "" for neither.
+EntryChoice: TypeAlias = str | Callable[[str, Sequence[str]], str]
 
 
 class StartCondition(Enum):
@@ -133,6 +138,24 @@ class ContainerProject(Struct, frozen=True, kw_only=True):
     stub_hosts: Mapping[NodeId, StubHosts] = {}
     has_external_network: bool = False
     ignored_variables: tuple[str, ...] = ()
+
+
+class ObservedService(Struct, frozen=True, kw_only=True):
+    """What a service of a Compose file did when its project was started.
+
+    Attributes:
+        has_exited: Whether it exited with status 0.
+        port: Its database's port, or else its first HTTP port, or else any, or 0 if it has none.
+        protocol: What that port speaks, or "" if that is unknown or it is a database's proxy.
+        login: The keys that a plan needs to log in to a database. None if no login worked.
+        http_ports: "http" or "https" for each port that speaks one of them.
+    """
+
+    has_exited: bool = False
+    port: int = 0
+    protocol: str = ""
+    login: Mapping[str, Any] | None = {}
+    http_ports: Mapping[int, str] = {}
 
 
 @runtime_checkable

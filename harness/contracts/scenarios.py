@@ -157,6 +157,7 @@ class StoreCoverage(Struct, frozen=True):
         failed: For data that should have been compared but cannot be read, the reason.
         embedded: The services whose commits are no requests to a server, as with SQLite.
         oversized: Each "service.table" of which only the number of rows is compared.
+        durable: The Redis servers in containers that sync each write before they acknowledge it.
     """
 
     observed: tuple[str, ...] = ()
@@ -164,6 +165,7 @@ class StoreCoverage(Struct, frozen=True):
     failed: tuple[str, ...] = ()
     embedded: tuple[str, ...] = ()
     oversized: tuple[str, ...] = ()
+    durable: tuple[str, ...] = ()
 
 
 class SurveyRecord(Struct, frozen=True, tag="survey"):

@@ -117,6 +117,7 @@ class StepTracker:
         traffic: The data that no decoder has understood.
         client_requests: The number of requests that the clients have sent.
         on_outage_change: Called when the result of `is_refusing` may have changed.
+        is_query_running: Returns whether a property is being evaluated.
         tls: Selects the connections to decrypt, after `terminate_tls`.
         connection_numbers: Gives each interceptor its number.
         shared: What the decoders of all connections have learned.
@@ -140,6 +141,7 @@ class StepTracker:
         self.connection_numbers = itertools.count(1)
         self.shared = SharedTable()
         self.on_outage_change: Callable[[], object] = lambda: None
+        self.is_query_running: Callable[[], bool] = bool
         self._connections: dict[TrackedConnection, DirectedLink] = {}
         self._broken: dict[TrackedConnection, BrokenConnection] = {}
         self._waiting_steps = set[Step]()
@@ -265,7 +267,8 @@ class StepTracker:
         step = Step(services.get(sender, sender), services.get(receiver, receiver), label)
         if sender == CLIENTS and not occurrence.is_reply:
             self.client_requests += 1
-        if self._is_recording:
+        is_reported = not self._may_serve_only_queries(step, occurrence.request)
+        if self._is_recording and is_reported:
             self._record(step, occurrence)
         chosen = None
         for state in self._rules.values():
@@ -277,8 +280,21 @@ class StepTracker:
                     state.selected += 1
                     chosen = state.rule
         if self._trace is not None and len(self._trace) < MAX_TRACE_LENGTH:
-            self._trace.append(_make_trace_event(step, occurrence, chosen))
+            if is_reported or chosen:
+                self._trace.append(_make_trace_event(step, occurrence, chosen))
         return chosen
+
+    def _may_serve_only_queries(self, step: Step, request: Request) -> bool:
+        """Return whether a step writes nothing, and has occurred only during properties' queries.
+
+        A query bypasses the interception, but the requests that a service sends for it cannot.
+        """
+        return (
+            self.is_query_running()
+            and step.sender != CLIENTS
+            and request.kind in (StepKind.READ, StepKind.SETUP)
+            and (step, False) not in self._counts
+        )
 
     def report_effect(self, rule: RequestRule, occurrence: StepOccurrence) -> None:
         """Record the evidence that a rule has taken effect, unless it has been removed."""

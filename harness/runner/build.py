@@ -105,13 +105,15 @@ def validate_for_sweep(parsed: ParsedPlan) -> Plan:
     return _build_parsed(parsed, imports_plugins=True).plan
 
 
-def load_system(source: PlanSource, overrides: Sequence[str] = ()) -> tuple[Plan, ExternalSystem]:
+def load_system(
+    source: PlanSource, overrides: Sequence[str] = (), *, derived_text: str = ""
+) -> tuple[Plan, ExternalSystem]:
     """Load the system of a plan, which need not have a workload, and import what it names.
 
     Raises:
         PlanError: If the system is invalid, or does not consist of programs and databases.
     """
-    parsed = parse_plan(source, overrides, system_only=True).warn()
+    parsed = parse_plan(source, overrides, system_only=True, derived_text=derived_text).warn()
     plan = parsed.plan or parsed.require_valid()
     resolved = ResolvedPlan(plan, system_only=True)
     system = resolved.valid_system

@@ -18,6 +18,7 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, Options, convert_fields
+from weaklink.harness.contracts.containers import EntryChoice
 from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.ssh_target import mask_passwords
@@ -137,13 +138,16 @@ def load_runnable_plans(names: Sequence[str], overrides: PlanOverrides) -> list[
     return [built.plan for built in build_plans(names, overrides)]
 
 
-def load_sweep_plan(name: str, overrides: PlanOverrides, command: Sequence[str] = ()) -> Plan:
+def load_sweep_plan(
+    name: str, overrides: PlanOverrides, command: Sequence[str] = (), entry: EntryChoice = ""
+) -> Plan:
     """Load and fully validate the plan of a sweep.
 
     Args:
         name: A plan, or a Compose file from which a plan is derived.
         overrides: The flags that change the plan.
         command: The command that replaces the plan's workload, if any.
+        entry: The service of a Compose file that receives the command's requests.
 
     Raises:
         UserError: If the plan is invalid, or `name` refers to several.
@@ -151,8 +155,13 @@ def load_sweep_plan(name: str, overrides: PlanOverrides, command: Sequence[str] 
     paths = find_plan_files(name)
     if len(paths) != 1:
         raise UserError(f"{name}: expected one plan, found {len(paths)}")
-    parse = derive_compose_plan if is_compose_file(paths[0]) else parse_plan
-    return validate_for_sweep(parse(paths[0], overrides.to_list(), command=command).warn())
+    if is_compose_file(paths[0]):
+        parsed = derive_compose_plan(paths[0], overrides.to_list(), command, entry)
+    elif entry and isinstance(entry, str):
+        raise UserError(f"--entry needs a Compose file; in {name}, set the workload's `service`")
+    else:
+        parsed = parse_plan(paths[0], overrides.to_list(), command=command)
+    return validate_for_sweep(parsed.warn())
 
 
 def _load_each(

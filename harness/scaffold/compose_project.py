@@ -1,4 +1,4 @@
-"""Read a Compose project for `weaklink init`, and guess what its services are for."""
+"""Read a Compose project for `weaklink init` and `weaklink sweep`."""
 
 from __future__ import annotations
 
@@ -12,9 +12,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.options import OptionErrors
-from weaklink.harness.base.secret_names import is_secret_variable
 from weaklink.harness.scaffold.schemas import BLANK
-from weaklink.harness.scaffold.starter_workload import ServiceSummary
+from weaklink.systems.compose import isolation
 from weaklink.systems.compose.loader import (
     ComposeModel,
     ServiceConfig,
@@ -23,19 +22,17 @@ from weaklink.systems.compose.loader import (
     load_compose_model,
 )
 from weaklink.systems.compose.options import ComposeOptions
-from weaklink.systems.compose.servers import find_endpoint, split_command
-from weaklink.systems.compose.system import count_replicas, find_restart_policy
+from weaklink.systems.compose.system import count_replicas, find_restart_limits, find_restart_policy
 
 _DEFAULT_FILE = re.compile(r"(docker-)?compose\.ya?ml")
 _OVERRIDE_FILES = tuple(
     f"{prefix}compose.override.{suffix}" for prefix in ("", "docker-") for suffix in ("yml", "yaml")
 )
 _ENV_EXAMPLES = (".env.example", ".env.sample", ".env.template", ".env.dist", "example.env")
-_JOB_NAME = re.compile(
-    r"(?i)(?<![a-z])(migrat\w*|init(db|iali[sz]e\w*)?|setup|prestart|bootstrap|seed\w*|fixtures?"
-    r"|create\w*|flyway|liquibase)(?![a-z])"
+INCLUSION_HINT = (
+    "To include it, remove that setting, or undo it with `KEY: !reset null` in an override file "
+    "such as compose.override.yaml"
 )
-_JOB_COMMAND = re.compile(r"\b(migrate|upgrade|collectstatic|loaddata|initdb|create_db|chown)\b")
 _LOCAL_URL = re.compile(
     r"(?<![\w.-])(?<!https://)(?:localhost|127\.0\.0\.1|0\.0\.0\.0)(?::(\d+))?(/[\w./~-]*)?"
 )
@@ -66,22 +63,19 @@ class ComposeProject(Struct, frozen=True):
         """The services that `docker compose up` starts."""
         return {name: it for name, it in self.model.services.items() if count_replicas(it)}
 
-    def is_declared_job(self, name: str) -> bool:
-        """Return whether another service waits for this one to exit."""
-        return self.model.is_awaited(name, "service_completed_successfully")
+    def find_isolation_problems(self) -> dict[str, str]:
+        """Return the services that cannot be isolated, each with a reason."""
+        return {
+            name: problem
+            for name, service in self.services.items()
+            if (problem := next(isolation.list_problems(service, self.model), ""))
+        }
 
-    def is_probable_job(self, name: str) -> bool:
-        """Return whether the name or the last command of a service suggests that it runs once."""
-        service = self.model.services[name]
-        is_awaited = self.model.is_awaited(name, "service_healthy")
-        is_restarted = find_restart_policy(service) and "on-failure" not in service.get(
-            "restart", ""
-        )
-        if is_awaited or is_restarted or find_endpoint(service, self.model).server:
-            return False
-        last_command = re.split(r"&&|;", " ".join(split_command(service, {})).rstrip("; "))[-1]
-        return not service.get("ports") and bool(
-            _JOB_NAME.search(name) or _JOB_COMMAND.search(last_command)
+    def is_looping(self, name: str) -> bool:
+        """Return whether Compose restarts a service even after an exit with status 0."""
+        service = self.services[name]
+        return (
+            bool(find_restart_policy(service)) and not find_restart_limits(service).only_on_failure
         )
 
     def find_http_probe(self, name: str) -> HttpProbe | None:
@@ -97,23 +91,6 @@ class ComposeProject(Struct, frozen=True):
             return None
         path = url[2] or "/"
         return HttpProbe(int(url[1] or 80), path if path in self.source else "")
-
-    def find_port(self, name: str) -> int | None:
-        """Return the port of a service's health check, or else the first that it declares."""
-        if probe := self.find_http_probe(name):
-            return probe.port
-        return next(iter(find_endpoint(self.model.services[name], self.model).ports), None)
-
-    def summarize(self, name: str, plan_name: str) -> ServiceSummary:
-        """Describe the service `name`, which the plan calls `plan_name`."""
-        service, probe = self.model.services[name], self.find_http_probe(name)
-        return ServiceSummary(
-            plan_name,
-            find_endpoint(service, self.model).server,
-            has_port=bool(self.find_port(name)),
-            is_built="build" in service,
-            health_path=probe.path if probe else "",
-        )
 
 
 def read_compose_project(files: Sequence[str], profiles: Sequence[str]) -> ComposeProject:
@@ -134,7 +111,7 @@ def read_compose_project(files: Sequence[str], profiles: Sequence[str]) -> Compo
             options = replace(options, variables=options.variables | stand_ins)
         model = load_compose_model(options)
     except OptionErrors as error:
-        raise UserError(f"{files[0]}: {error.errors[0].message}") from None
+        raise UserError(error.errors[0].message) from None
     source = "\n".join(Path(file).read_text(errors="replace") for file in files)
     project = ComposeProject(options, model, source)
     if not project.services:
@@ -150,7 +127,7 @@ def _choose_stand_ins(unset: Mapping[str, bool], chosen: Mapping[str, str]) -> d
     """Return values that Compose is likely to accept for the `unset` variables not yet `chosen`.
 
     >>> _choose_stand_ins({"DB_PASSWORD": False, "DEBUG": False, "TAG": True, "PORT": True}, {})
-    {'DB_PASSWORD': 'TODO', 'DEBUG': '', 'PORT': '8000', 'TAG': 'TODO'}
+    {'DB_PASSWORD': '', 'DEBUG': '', 'PORT': '8000', 'TAG': 'TODO'}
     """
     stand_ins = {}
     for name in sorted(unset.keys() - chosen.keys()):
@@ -159,5 +136,5 @@ def _choose_stand_ins(unset: Mapping[str, bool], chosen: Mapping[str, str]) -> d
         elif re.search(r"(?i)(DIR|DIRECTORY|PATH|LOCATION|FOLDER|ROOT|VOLUME)$", name):
             stand_ins[name] = f"./{name.lower()}"
         else:
-            stand_ins[name] = BLANK if unset[name] or is_secret_variable(name) else ""
+            stand_ins[name] = BLANK if unset[name] else ""
     return stand_ins

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
-from typing import NamedTuple
+from typing import Any
+
+from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.scaffold.compose_project import ComposeProject
+from weaklink.harness.contracts.containers import HTTP_PROTOCOLS, EntryChoice, ObservedService
+from weaklink.harness.scaffold.compose_project import INCLUSION_HINT, ComposeProject
+from weaklink.harness.scaffold.entry import choose_entry
 from weaklink.harness.scaffold.plan_text import format_comment, format_flow, indent_lines
 from weaklink.harness.scaffold.schemas import BLANK
-from weaklink.harness.scaffold.starter_workload import (
-    ServiceSummary,
-    choose_entry_service,
-    format_starter_workload,
-)
+from weaklink.harness.scaffold.starter_workload import ServiceSummary, format_starter_workload
 from weaklink.systems.compose import isolation
 from weaklink.systems.compose.loader import get_environment
 from weaklink.systems.compose.naming import group_services
@@ -21,80 +22,123 @@ from weaklink.systems.compose.servers import find_endpoint
 from weaklink.systems.compose.system import count_replicas
 
 
-class _SystemDraft(NamedTuple):
-    lines: list[str]
-    notes: list[str]
-    services: list[ServiceSummary]
-    node_count: int
+class ContainerDraft:
+    """The plan for a project. Its system can be started even before `add_observations`.
 
-
-def draft_container_plan(project: ComposeProject) -> tuple[list[str], list[str]]:
-    """Return the lines of the plan, and a note on each service that it leaves out or guesses.
+    Attributes:
+        notes: What the user should review.
+        entry: The service that receives the clients' requests, after `add_observations`.
 
     Raises:
-        UserError: If no service can be isolated.
+        UserError: If a service that cannot be isolated is necessary.
     """
-    system = _draft_system(project)
-    workload = format_starter_workload(system.services, system.node_count)
-    return [*system.lines, "", *workload], [*system.notes, _describe_entry(system)]
 
+    def __init__(self, project: ComposeProject) -> None:
+        self.project, self._excluded = project, project.find_isolation_problems()
+        self._included = [name for name in project.services if name not in self._excluded]
+        if errors := [
+            f"{project.options.compose[0]}: {name} cannot be isolated: {problem}. "
+            f"It is not left out, because {need}. {INCLUSION_HINT}. "
+            "To test the rest without it, give it `scale: 0` there"
+            for name, problem in self._excluded.items()
+            if (need := next(self._list_needs(name), ""))
+        ]:
+            raise UserError("\n".join(errors))
+        self.notes = [f"Left out {name}: {problem}." for name, problem in self._excluded.items()]
+        self._external = {it: _find_external_variables(project, it) for it in self._included}
+        self._additions: dict[str, dict[str, Any]] = {name: {} for name in self._included}
+        self._services: dict[str, ServiceSummary] = {}
+        self._node_count = 0
+        self.entry = ""
 
-def draft_sweep_plan(project: ComposeProject) -> tuple[list[str], list[str]]:
-    """Draft like `draft_container_plan`, for a command. The user sees only the notes."""
-    system = _draft_system(project)
-    notes, options = system.notes, project.options
-    if sum(it.has_port and not it.server for it in system.services) != 1:
-        notes.append(_describe_entry(system))
-    notes += [f"Used {file}, because there is no .env." for file in options.env_file]
-    if options.variables:
-        notes.append(f"Took {', '.join(options.variables)} from your shell, or used stand-ins.")
-    external = {it for name in project.services for it in _find_external_variables(project, name)}
-    notes += [f"Emptied {it}, which points outside the project." for it in sorted(external)]
-    workload = {"service": choose_entry_service(system.services).name}
-    return [*system.lines, f"workload: {format_flow(workload)}"], notes
+    def _list_needs(self, name: str) -> Iterator[str]:
+        """Yield the reasons why a test without a service would be meaningless."""
+        services = self.project.services
+        address = re.compile(rf"(//|@){re.escape(name)}([:/]|$)|^{re.escape(name)}:\d+$")
+        for other in self._included:
+            if name in services[other].get("depends_on", {}):
+                yield f"{other} depends on it"
+            for variable, value in get_environment(services[other]).items():
+                if address.search(value):
+                    yield f"{variable} of {other} points at it"
+        if "build" in services[name]:
+            yield "it is built from the project's code"
+        if not self._included:
+            yield "no service would be left"
 
+    def add_observations(
+        self, observed: Mapping[str, ObservedService], choice: EntryChoice
+    ) -> None:
+        """Record what the services did, and determine the entry. Raises UserError."""
+        project = self.project
+        observed = {name: it for name, it in observed.items() if name in self._additions}
+        jobs = [
+            name for name, it in observed.items() if it.has_exited and not project.is_looping(name)
+        ]
+        groups = group_services([it for it in observed if it not in jobs], project.model)
+        self.entry, entry_port = choose_entry(project, observed, groups, choice)
+        for name in jobs:
+            self._additions[name]["oneshot"] = True
+        for name, group in groups.items():
+            seen = observed[name]
+            if group == self.entry and entry_port in seen.http_ports:
+                seen = replace(
+                    seen, port=entry_port, protocol=seen.http_ports[entry_port], login={}
+                )
+            self._add_service(name, group, seen)
+        for group in self._services:  # The additions to a member would replace those to its group.
+            members = [name for name in groups if groups[name] == group]
+            first = self._additions[members[0]]
+            if all(self._additions[it] == first and not self._external[it] for it in members):
+                self._additions |= {**{it: {} for it in members}, group: first}
 
-def _describe_entry(system: _SystemDraft) -> str:
-    entry = choose_entry_service(system.services)
-    return f"Guessed that clients send their requests to {entry.name}."
+    def _add_service(self, name: str, group: str, seen: ObservedService) -> None:
+        """Add the keys in which a running service differs from what the file implies."""
+        service, keys = self.project.services[name], self._additions[name]
+        default = find_endpoint(service, self.project.model)
+        if seen.port != next(iter(default.ports), 0):
+            keys["port"] = seen.port or "none"
+        if seen.protocol not in ("", default.server or "http"):
+            keys |= {"port": seen.port, "protocol": seen.protocol}
+        keys |= seen.login or {}
+        if seen.login is None:
+            self.notes.append(f"No login in the project works for {name}: set its `url`.")
+        if seen.protocol == "etcd" and group == self.entry:
+            keys["etcd"] = {}
+        probe = self.project.find_http_probe(name)
+        path = probe.path if probe and probe.port == seen.port else ""
+        server = "" if seen.protocol in HTTP_PROTOCOLS else seen.protocol
+        self._services[group] = ServiceSummary(group, server, seen.protocol in HTTP_PROTOCOLS, path)
+        self._node_count += count_replicas(service)
 
+    def describe_variables(self) -> Iterator[str]:
+        """Yield a note on each way in which the variables may differ from the user's."""
+        options = self.project.options
+        yield from (f"Used {file}, because there is no .env." for file in options.env_file)
+        if options.variables:
+            yield f"Took {', '.join(options.variables)} from your shell, or used stand-ins."
+        for variable in sorted({it for names in self._external.values() for it in names}):
+            yield f"Emptied {variable}, which points outside the project."
 
-def _draft_system(project: ComposeProject) -> _SystemDraft:
-    excluded = {
-        name: problem
-        for name, service in project.services.items()
-        if (problem := next(isolation.list_problems(service, project.model), ""))
-    }
-    notes = [f"Left out {name}: {problem}." for name, problem in excluded.items()]
-    included = [name for name in project.services if name not in excluded]
-    undeclared = [name for name in included if not project.is_declared_job(name)]
-    jobs = [name for name in undeclared if project.is_probable_job(name)]
-    running = group_services([it for it in undeclared if it not in jobs], project.model)
-    if not running:
-        raise UserError("\n".join([f"{project.options.compose[0]}: no service is left", *notes]))
-    notes += [f"Guessed that {name} is a job that runs once." for name in jobs]
-    summaries = {group: project.summarize(name, group) for name, group in running.items()}
-    entry = choose_entry_service([*summaries.values()])
+    def format_system(self) -> list[str]:
+        lines = [*_format_sources(self.project), *_format_exclusions(self._excluded)]
+        if additions := [*self._format_additions()]:
+            lines += ["services:  # additions to the file's services", *indent_lines(additions, 2)]
+        return ["system:", *indent_lines(lines, 2)]
 
-    additions = {name: [*_format_external_variables(project, name)] for name in included}
-    for name in jobs:
-        additions[name] += ["oneshot: true  # a guess; remove it if the service keeps running"]
-    members = [name for name, group in running.items() if group == entry.name]
-    if entry.server == "etcd":
-        # The additions to a member replace those to its group.
-        is_shared = members[1:] and not any(additions[name] for name in members)
-        for key in [entry.name] if is_shared else members:
-            additions.setdefault(key, []).append("etcd: {}  # use Weaklink's client for etcd")
-    for name in members:
-        ports = find_endpoint(project.services[name], project.model).ports
-        if not entry.server and (probe := project.find_http_probe(name)):
-            if ports[:1] != (probe.port,):
-                additions[name] += [f"port: {probe.port}  # from its health check"]
-    system = [*_format_sources(project), *_format_exclusions(excluded)]
-    system += _format_additions(additions, entry)
-    node_count = sum(count_replicas(project.services[name]) for name in running)
-    lines = ["system:", *indent_lines(system, 2)]
-    return _SystemDraft(lines, notes, [*summaries.values()], node_count)
+    def _format_additions(self) -> Iterator[str]:
+        for name, keys in self._additions.items():
+            emptied = {}
+            if external := self._external.get(name):
+                names = ", ".join(external)
+                yield f"# {BLANK}: replace the servers outside the project in {names}."
+                emptied["environment"] = keys.get("environment", {}) | dict.fromkeys(external, "")
+            if keys or emptied:
+                yield f"{format_flow(name)}: {format_flow(keys | emptied)}"
+
+    def format_workload(self) -> list[str]:
+        services = self._services
+        return format_starter_workload(services[self.entry], [*services.values()], self._node_count)
 
 
 def _format_sources(project: ComposeProject) -> Iterator[str]:
@@ -127,20 +171,3 @@ def _find_external_variables(project: ComposeProject, name: str) -> list[str]:
         for variable, value in get_environment(project.services[name]).items()
         if any(isolation.check_variables(name, {variable: value}, hosts, ()))
     ]
-
-
-def _format_external_variables(project: ComposeProject, name: str) -> Iterator[str]:
-    """Yield an `environment` that empties each variable that points at an outside server."""
-    if external := _find_external_variables(project, name):
-        yield f"# {BLANK}: replace the servers outside the project in {', '.join(external)}."
-        yield f"environment: {format_flow(dict.fromkeys(external, ''))}"
-
-
-def _format_additions(additions: Mapping[str, list[str]], entry: ServiceSummary) -> Iterator[str]:
-    if any(additions.values()):
-        yield "services:  # additions to the file's services"
-    elif not entry.server:
-        yield f"# services: {{{entry.name}: {{replicas: 2}}}}  # additions to the file's services"
-    for name, lines in additions.items():
-        if lines:
-            yield from indent_lines([f"{format_flow(name)}:", *indent_lines(lines, 2)], 2)

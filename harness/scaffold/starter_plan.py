@@ -12,12 +12,10 @@ from msgspec import Struct
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.scaffold.compose_project import read_compose_project
-from weaklink.harness.scaffold.container_plan import draft_container_plan
 from weaklink.harness.scaffold.credentials import find_credentials
 from weaklink.harness.scaffold.document import OpenApiDocument, as_mapping
 from weaklink.harness.scaffold.endpoints import read_endpoints
-from weaklink.harness.scaffold.plan_text import format_api_plan, format_header, format_template
+from weaklink.harness.scaffold.plan_text import format_api_plan, format_template
 from weaklink.harness.scaffold.resources import draft_workload
 from weaklink.harness.scaffold.schemas import BLANK
 
@@ -71,23 +69,6 @@ def draft_command_plan(command: Sequence[str], openapi: str | None, path: str) -
     if openapi is None:
         return StarterPlan(format_template(path, command), "a template")
     return _draft_api_plan(OpenApiDocument(Path(openapi)), path, command)
-
-
-def draft_compose_plan(files: Sequence[str], profiles: Sequence[str], path: str) -> StarterPlan:
-    """Draft a plan for a Compose project.
-
-    Args:
-        files: The Compose files. Later files override earlier ones.
-        profiles: The profiles to enable.
-        path: The plan's path, as its comments show it.
-
-    Raises:
-        UserError: If the files cannot be used.
-    """
-    project = read_compose_project(files, profiles)
-    lines, notes = draft_container_plan(project)
-    description = f"a plan for {' and '.join(project.options.compose)}"
-    return StarterPlan("\n".join([format_header(path), *lines, ""]), description, notes)
 
 
 def is_openapi_yaml(path: Path) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
@@ -28,8 +27,6 @@ _QUERIES = {
 }
 # Without a health check, any of these shows that the server is up.
 _ANY_ANSWER = [200, 301, 302, 307, 308, 400, 401, 403, 404, 405]
-_MAIN_NAME = re.compile(r"(?i)api|backend|web|app|server|django")
-_TOOL_NAME = re.compile(r"(?i)admin|mail|flower|dashboard|grafana|prometheus|jaeger|docs|exporter")
 _FAULT_SPACING_S = 8
 
 
@@ -39,42 +36,26 @@ class ServiceSummary(Struct, frozen=True):
     Attributes:
         name: Its name in the plan.
         server: The kind of server, such as "postgres", or "".
-        has_port: Whether clients can connect to it.
-        is_built: Whether it is built from the project's own code.
+        speaks_http: Whether its port answers HTTP requests.
         health_path: The path that its HTTP health check requests, or "".
     """
 
     name: str
     server: str = ""
-    has_port: bool = False
-    is_built: bool = False
+    speaks_http: bool = False
     health_path: str = ""
 
 
-def choose_entry_service(services: Sequence[ServiceSummary]) -> ServiceSummary:
-    """Return the service that most probably receives the requests of the system's users."""
-    return max(
-        services,
-        key=lambda it: (
-            not _TOOL_NAME.search(it.name),
-            it.has_port and not it.server,
-            it.server in (*_PINGS, "etcd"),
-            it.is_built,
-            bool(_MAIN_NAME.search(it.name)),
-            bool(it.health_path),
-        ),
-    )
-
-
-def format_starter_workload(services: Sequence[ServiceSummary], node_count: int) -> list[str]:
+def format_starter_workload(
+    entry: ServiceSummary, services: Sequence[ServiceSummary], node_count: int
+) -> list[str]:
     """Return the lines from `workload` to `time_limit`, for a system of `node_count` nodes."""
-    entry = choose_entry_service(services)
     if entry.server == "etcd":
         workload = [
             f"workload: {{name: register, service: {entry.name}}}  # checks linearizability"
         ]
     else:
-        workload = [*_format_operations(entry), "", *_format_properties(services)]
+        workload = [*_format_operations(entry), "", *_format_properties(entry, services)]
     return [*workload, "", *_format_faults(entry, services, node_count)]
 
 
@@ -83,8 +64,8 @@ def _format_operations(entry: ServiceSummary) -> Iterator[str]:
     yield "  operations:  # see docs/reference/services.md"
     if entry.server in _PINGS:
         yield f"    ping: {format_flow({**_PINGS[entry.server], 'service': entry.name})}"
-    elif entry.server or not entry.has_port:
-        yield f"    # {BLANK}: no service seems to serve HTTP. Give one a `port`, or run a command."
+    elif not entry.speaks_http:
+        yield f"    # {BLANK}: {entry.name} does not answer HTTP. Run a command that uses it."
         yield f"    request: {{run: [{BLANK}]}}"
     elif entry.health_path:
         yield f"    health: {format_flow({'get': entry.health_path, 'service': entry.name})}"
@@ -96,10 +77,9 @@ def _format_operations(entry: ServiceSummary) -> Iterator[str]:
     yield f"    # order: {{{_WRITES.get(entry.server, _HTTP_WRITE)}, service: {entry.name}}}"
 
 
-def _format_properties(services: Sequence[ServiceSummary]) -> Iterator[str]:
+def _format_properties(entry: ServiceSummary, services: Sequence[ServiceSummary]) -> Iterator[str]:
     yield f"# {BLANK}: add a property. Without one, the plan detects only crashes and outages."
     yield "# properties:  # see docs/reference/properties.md"
-    entry = choose_entry_service(services)
     if entry.server not in _QUERIES:
         query = f'get: "/orders/{{order.id}}", service: {entry.name}, value_path: id'
         yield "#   - name: every accepted order can be read"
@@ -120,8 +100,7 @@ def _format_faults(
     faults = [f"partition, targets: {target}, clients: true"] if node_count > 1 else []
     faults += [f"kill, targets: {target}"]
     faults += [f"pause, targets: {servers[0] + '.one' if servers else target}"]
-    workers = [it.name for it in services if it.is_built and not it.has_port and it != entry]
-    faults += [f"kill, targets: {name}.one" for name in (*workers[:1], *servers[:2])]
+    faults += [f"kill, targets: {it.name}.one" for it in services if it != entry]
     yield "nemesis:  # see docs/reference/faults.md"
     for index, fault in enumerate(faults):
         yield f"  - {{fault: {fault}, at: {2 + index * _FAULT_SPACING_S}s, duration: 3s}}"

@@ -22,6 +22,7 @@ from weaklink.harness.properties.python_declarations import PythonDeclarations
 from weaklink.harness.scenario.cases import CaseRunner
 from weaklink.harness.scenario.clients import open_scenario
 from weaklink.harness.scenario.ports import StoreUnavailableError
+from weaklink.harness.scenario.stores.discovery import find_durable_stores
 from weaklink.harness.scenario.stores.observer import create_observer
 from weaklink.harness.scenario.survey import Survey
 from weaklink.harness.scenario.timing import choose_periods
@@ -69,6 +70,7 @@ async def _run_session(
             survey = await Survey(watcher, spec, periods, is_command=plan.has_command).run()
         except StoreUnavailableError as error:
             raise InfrastructureError(str(error), code=ErrorCode.STORE_UNAVAILABLE) from error
-        record(encode_scenario_record(survey))
+        stores = replace(survey.stores, durable=await find_durable_stores(watcher.cluster))
+        record(encode_scenario_record(replace(survey, stores=stores)))
         if environment.property_poller and survey.scripts:
             await environment.property_poller.poll_during(lambda: asyncio.sleep(0))

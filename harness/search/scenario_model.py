@@ -61,6 +61,9 @@ class ScenarioModel:
         surveys = [it for run in runs if run.exit_code == EXIT_OK for it in _list_surveys(run)]
         self._survey = first = surveys[0] if surveys else _NO_SURVEY
         self.scripts, self.window, self.idle_time = first.scripts, first.window, first.idle_time
+        self.durable_stores = {
+            name for run in runs for it in _list_surveys(run) for name in it.stores.durable
+        }
         self.idle_steps = first.idle_steps
         self.idle_keys = {*map(get_step_key, first.idle_steps)}
         self.recorded_steps = [step for run in runs for step in run.steps]

@@ -21,6 +21,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_UNKNOWN,
 )
 from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.contracts.containers import EntryChoice
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import Gap
@@ -42,7 +43,7 @@ from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.scenario.timing import choose_periods
-from weaklink.harness.search import request_cases, sweep_cases, sweep_gaps
+from weaklink.harness.search import request_cases, sweep_cases, sweep_databases, sweep_gaps
 from weaklink.harness.search.acceptance import SweepScope
 from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
@@ -98,6 +99,7 @@ class SweepOptions(Struct, frozen=True):
         fail_fast: Whether to stop all clusters once a case has a new finding.
         command: The command that replaces the plan's workload.
         is_isolated: Whether each case gets a new cluster.
+        entry: The service of a Compose file that receives the requests.
     """
 
     depth: int = 1
@@ -107,6 +109,7 @@ class SweepOptions(Struct, frozen=True):
     fail_fast: bool = False
     command: Sequence[str] = ()
     is_isolated: bool = False
+    entry: EntryChoice = ""
 
 
 class StepsRecorded(SearchEvent, frozen=True):
@@ -138,7 +141,7 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
     """
     if sweep.depth not in (1, 2):
         raise UserError(f"depth: expected 1 or 2, got {sweep.depth!r}")
-    plan = plan_loader.load_sweep_plan(name, options.overrides, sweep.command)
+    plan = plan_loader.load_sweep_plan(name, options.overrides, sweep.command, sweep.entry)
     executor = options.executor
     executor.select_shard(())  # Report an invalid --shard before the first run.
     if _can_run_side_by_side(plan) and not (executor.jobs or executor.dask_scheduler):
@@ -233,6 +236,7 @@ class _SweepSource(CaseSource[SweepResult]):
         self._scheduler: CaseScheduler | None = None
         self._running: dict[str, ClusterTask] = {}  # By the stem of the plan's file.
         self._started_count = 0
+        self._database_gaps: list[Gap] = []
         self._announced = set[tuple[str, str, str]]()
 
     def _load_state(self) -> None:
@@ -250,6 +254,8 @@ class _SweepSource(CaseSource[SweepResult]):
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         yield CampaignStarted(f"sweep of {self._plan_name}", self._recording.seed)
         yield from self._run_without_faults()
+        if self._recording.system.name == COMPOSE:
+            yield from self._learn_databases()
         assert self._recorded is not None  # The first run starts even if the time is up.
         if self._recorded.exit_code != EXIT_OK:
             return
@@ -290,6 +296,23 @@ class _SweepSource(CaseSource[SweepResult]):
             yield SearchNotice("the scenario works only once, so each case needs a new cluster")
             spec = SessionSpec(once, window=self._model.window)
             yield [self._prepare_survey(spec, index + 1) for index in range(_FRESH_SURVEYS)]
+
+    def _learn_databases(self) -> Iterator[RunBatch | SearchEvent]:
+        """Add the databases that the steps have revealed, and spare those that are not durable."""
+        assert self._recorded is not None
+        plan, steps = self._recording, [*self._recorded.steps, *self._model.recorded_steps]
+        if plan.has_scenario and self._recorded.exit_code == EXIT_OK:
+            if unknown := sweep_databases.find_unknown_databases(plan, steps):
+                yield SearchNotice(f"looking for the port and the login of {', '.join(unknown)}")
+                self._recording = sweep_databases.add_databases(plan, unknown)
+                self._long_recording = replace(self._long_recording, system=self._recording.system)
+            remaining = sweep_databases.find_unknown_databases(self._recording, steps)
+            self._database_gaps = [*sweep_databases.make_database_gaps(remaining)]
+            if remaining != unknown:
+                self._surveys.clear()
+                yield from self._run_without_faults()
+        volatile = sweep_databases.find_volatile_databases(steps, self._model.durable_stores)
+        self._targets = replace(self._targets, spared={**self._targets.spared, **volatile})
 
     def _prepare_survey(self, spec: SessionSpec, index: int) -> PlannedRun:
         # With other seeds than the cases, a process's random ID does not look like a constant.
@@ -483,7 +506,7 @@ class _SweepSource(CaseSource[SweepResult]):
         results = {case: self._get_result(case) for case in self._cases.values()}
         return SweepCoverage(
             recording=ObservedActivity(self._recorded.steps, self._recorded.traffic),
-            recording_gaps=self._recorded.gaps,
+            recording_gaps=[*self._recorded.gaps, *self._database_gaps],
             idle=self._idle,
             cases=[
                 CaseCoverage(case, it.status, it.gaps, it.missed_attempts)

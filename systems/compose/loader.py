@@ -126,7 +126,8 @@ def _read_config(options: ComposeOptions, flag: str) -> bytes:
         hint = "; set it in `variables`" if "required variable" in problem else ""
         if re.search(r"env file \S+ not found", problem):
             hint = "; create it, even if you exclude the service that uses it"
-        raise OptionError(("compose",), f"Compose rejects the file: {problem}{hint}")
+        message = f"Compose rejects {' with '.join(options.compose)}: {problem}{hint}"
+        raise OptionError(("compose",), message)
     return result.stdout
 
 

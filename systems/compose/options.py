@@ -54,6 +54,8 @@ class ContainerService(Options):
         depends_on: Further services that must be ready first.
         environment: Further variables. `{name}` is the URL of a service inside the project.
         port: The container's port that clients connect to, or `none`.
+        protocol: What that port speaks. The default is that of a stock image, or else `http`.
+        login: The variable that has a database's login, as in `api.DATABASE_URL`.
         url: The URL of a node, with the placeholders `{address}` and `{client}`.
         certificate: A PEM file on this machine, with the certificate that an `https://` node must
             present to be ready, or with its authority. By default, any certificate is accepted.
@@ -74,6 +76,8 @@ class ContainerService(Options):
     depends_on: OneOrMany[str] = ()
     environment: dict[VariableName, EnvironmentValue] = field(default_factory=dict)
     port: Port | Literal["none"] | None = None
+    protocol: Literal["http", "https", "postgres", "mysql", "mongodb", "redis"] | None = None
+    login: str = ""
     url: str = ""
     certificate: OsString = ""
     restart: RestartPolicy | None = None

@@ -1,4 +1,8 @@
-"""Determine where a Compose service listens, and recognize databases with their credentials."""
+"""Derive a service's ports and URL from a Compose file, without an engine.
+
+The name of a stock image only gives the defaults of `port` and `protocol`. `init` and `sweep`
+observe both in the running project.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +21,9 @@ from weaklink.systems.compose.loader import (
     get_environment,
     unescape,
 )
+from weaklink.systems.compose.logins import DatabaseLogin, list_logins
 
 HTTP_URL = "http://{address}:{client}"
-# SSH, SMTP, TLS and debuggers. Clients prefer any other port that a service declares.
-_UNLIKELY_CLIENT_PORTS = frozenset({22, 25, 443, 465, 587, 1025, 5005, 5858, 8443, 9229})
-_PROXY_PORT_LABEL = re.compile(r"traefik\.http\.services\..+\.loadbalancer\.server\.port")
 
 
 class Endpoint(Struct, frozen=True):
@@ -38,17 +40,10 @@ class Endpoint(Struct, frozen=True):
     server: str = ""
 
 
-class _Login(Struct, frozen=True):
-    user: str = ""
-    password: str = ""
-    database: str = ""
-
-
 class _ServerKind(Struct, frozen=True):
     """How to recognize a server. The patterns match the names of its image and its program.
 
     Attributes:
-        data_directory: Identifies the server if its image has another name.
         port_variables: The variables that set its port, or a URL with that port.
     """
 
@@ -56,8 +51,9 @@ class _ServerKind(Struct, frozen=True):
     program_pattern: str
     port: int
     scheme: str
-    find_login: Callable[[Mapping[str, str], Sequence[str]], _Login] = lambda *_: _Login()
-    data_directory: str = ""
+    find_login: Callable[[Mapping[str, str], Sequence[str]], DatabaseLogin] = lambda *_: (
+        DatabaseLogin()
+    )
     port_variables: tuple[str, ...] = ()
 
 
@@ -74,32 +70,32 @@ def find_option(words: Sequence[str], *flags: str) -> str:
     return ""
 
 
-def _postgres_login(variables: Mapping[str, str], words: Sequence[str]) -> _Login:
+def _postgres_login(variables: Mapping[str, str], words: Sequence[str]) -> DatabaseLogin:
     user = _first_value(variables, "POSTGRES_USER", "POSTGRESQL_USERNAME", "POSTGRESQL_USER")
     password = _first_value(variables, "POSTGRES_PASSWORD", "POSTGRESQL_PASSWORD")
     database = _first_value(variables, "POSTGRES_DB", "POSTGRESQL_DATABASE")
-    return _Login(user or "postgres", password, database or user or "postgres")
+    return DatabaseLogin(user or "postgres", password, database or user or "postgres")
 
 
-def _mysql_login(variables: Mapping[str, str], words: Sequence[str]) -> _Login:
+def _mysql_login(variables: Mapping[str, str], words: Sequence[str]) -> DatabaseLogin:
     def get(suffix: str) -> str:
         return _first_value(variables, f"MARIADB_{suffix}", f"MYSQL_{suffix}")
 
     if get("USER") and not get("ROOT_PASSWORD"):
-        return _Login(get("USER"), get("PASSWORD"), get("DATABASE"))
-    return _Login("root", get("ROOT_PASSWORD"), get("DATABASE"))
+        return DatabaseLogin(get("USER"), get("PASSWORD"), get("DATABASE"))
+    return DatabaseLogin("root", get("ROOT_PASSWORD"), get("DATABASE"))
 
 
-def _redis_login(variables: Mapping[str, str], words: Sequence[str]) -> _Login:
+def _redis_login(variables: Mapping[str, str], words: Sequence[str]) -> DatabaseLogin:
     arguments = _first_value(variables, "REDIS_ARGS", "VALKEY_EXTRA_FLAGS").split()
     password = find_option([*words, *arguments], "--requirepass")
     if "bitnami" in words[0]:  # The official image ignores these variables.
         password = password or _first_value(variables, "REDIS_PASSWORD", "VALKEY_PASSWORD")
-    return _Login(password=password)
+    return DatabaseLogin(password=password)
 
 
-def _login_from(*names: str) -> Callable[[Mapping[str, str], Sequence[str]], _Login]:
-    return lambda variables, _: _Login(*(variables.get(name, "") for name in names))
+def _login_from(*names: str) -> Callable[[Mapping[str, str], Sequence[str]], DatabaseLogin]:
+    return lambda variables, _: DatabaseLogin(*(variables.get(name, "") for name in names))
 
 
 _SERVER_KINDS = {
@@ -109,7 +105,6 @@ _SERVER_KINDS = {
         5432,
         "postgresql",
         _postgres_login,
-        "/var/lib/postgresql",
         port_variables=("PGPORT", "POSTGRESQL_PORT_NUMBER"),
     ),
     "mysql": _ServerKind(
@@ -118,7 +113,6 @@ _SERVER_KINDS = {
         3306,
         "mysql",
         _mysql_login,
-        "/var/lib/mysql",
         port_variables=("MYSQL_TCP_PORT",),
     ),
     "redis": _ServerKind(
@@ -155,8 +149,15 @@ _SERVER_KINDS = {
 }
 
 
-def find_endpoint(service: ServiceConfig, model: ComposeModel) -> Endpoint:
+def find_endpoint(
+    service: ServiceConfig,
+    model: ComposeModel,
+    protocol: str = "",
+    login: DatabaseLogin | None = None,
+) -> Endpoint:
     """Return the ports and the URL of one of the `model`'s services.
+
+    `protocol` and the nonempty parts of `login` replace what the service's definition implies.
 
     >>> database = {"image": "postgres:17", "environment": {"POSTGRES_PASSWORD": "a@b"}}
     >>> find_endpoint(database, ComposeModel("shop")).url
@@ -166,16 +167,29 @@ def find_endpoint(service: ServiceConfig, model: ComposeModel) -> Endpoint:
     variables = _read_file_variables(service, model) | get_environment(service)
     words = split_command(service, variables)
     for name, kind in _SERVER_KINDS.items():
-        if _runs_server(service, words, kind):
+        if name == protocol or (not protocol and _runs_server(service, words, kind)):
             if name == "redis":
                 words += _read_redis_options(service, words)
-            login = kind.find_login(variables, [service.get("image", ""), *words])
+            own = kind.find_login(variables, [service.get("image", ""), *words])
+            login = login or own
+            login = DatabaseLogin(
+                login.user or own.user, login.password, login.database or own.database
+            )
             is_default = kind.port in declared or not declared or name != "etcd"
             port = _find_configured_port(kind, variables, words) or (
                 kind.port if is_default else declared[0]
             )
             return Endpoint(tuple(dict.fromkeys((port, *declared))), _format_url(kind, login), name)
-    return Endpoint(declared)
+    return Endpoint(declared, HTTP_URL.replace("http", protocol or "http"))
+
+
+def find_project_logins(model: ComposeModel) -> dict[str, DatabaseLogin]:
+    """Return the possible logins in the variables of all services, by "service.VARIABLE"."""
+    return {
+        f"{name}.{variable}": login
+        for name, it in model.services.items()
+        for variable, login in list_logins(_read_file_variables(it, model) | get_environment(it))
+    }
 
 
 def _find_configured_port(
@@ -201,7 +215,7 @@ def _read_redis_options(service: ServiceConfig, words: Sequence[str]) -> list[st
     return options
 
 
-def _format_url(kind: _ServerKind, login: _Login) -> str:
+def _format_url(kind: _ServerKind, login: DatabaseLogin) -> str:
     user, password, database = (
         quote(part, safe="") for part in (login.user, login.password, login.database)
     )
@@ -210,16 +224,14 @@ def _format_url(kind: _ServerKind, login: _Login) -> str:
 
 
 def _list_declared_ports(service: ServiceConfig) -> tuple[int, ...]:
-    """Return the TCP ports in `ports`, `expose` and labels. A range counts as its first."""
+    """Return the TCP ports in `ports` and `expose`. A range counts as its first."""
     published = [
         f"{port['target']}/{port.get('protocol', 'tcp')}" for port in service.get("ports", ())
     ]
-    labels = service.get("labels") or {}
-    proxied = [port for label, port in labels.items() if _PROXY_PORT_LABEL.fullmatch(label)]
-    entries = (str(entry) for entry in (*published, *service.get("expose", ()), *proxied))
+    entries = (str(entry) for entry in (*published, *service.get("expose", ())))
     numbers = (re.fullmatch(r"(\d+)(-\d+)?(/tcp)?", entry) for entry in entries)
     ports = dict.fromkeys(int(number[1]) for number in numbers if number)
-    return tuple(sorted(ports, key=_UNLIKELY_CLIENT_PORTS.__contains__))
+    return tuple(ports)
 
 
 def split_command(service: ServiceConfig, variables: Mapping[str, str]) -> list[str]:
@@ -242,11 +254,7 @@ def split_command(service: ServiceConfig, variables: Mapping[str, str]) -> list[
 def _runs_server(service: ServiceConfig, words: Sequence[str], kind: _ServerKind) -> bool:
     """Return whether a service runs a server, and not one of the tools in the server's image."""
     image = service.get("image", "").partition("@")[0].rpartition("/")[2].partition(":")[0]
-    has_image = re.fullmatch(kind.image_pattern, image) or any(
-        kind.data_directory and mount["target"].startswith(kind.data_directory)
-        for mount in service.get("volumes", ())
-        if not mount.get("read_only")
-    )
+    has_image = re.fullmatch(kind.image_pattern, image)
     if words and re.fullmatch(kind.program_pattern, PurePosixPath(words[0]).name):
         return True
     if not words or words[0].startswith("-") or words[0].endswith(".conf"):

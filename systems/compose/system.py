@@ -40,6 +40,7 @@ from weaklink.harness.contracts.external_system import (
     SimulationSupport,
     SupportsRoles,
     SupportsStateDump,
+    node_url,
 )
 from weaklink.harness.contracts.nemesis import (
     REPLACE_NODE,
@@ -70,7 +71,7 @@ from weaklink.systems.compose.loader import (
 )
 from weaklink.systems.compose.naming import group_services, name_nodes, to_service_name
 from weaklink.systems.compose.options import ComposeOptions, ContainerService
-from weaklink.systems.compose.servers import Endpoint, find_endpoint
+from weaklink.systems.compose.servers import Endpoint, find_endpoint, find_project_logins
 from weaklink.systems.databases.database_options import EtcdOptions
 from weaklink.systems.services.group import ServiceGroup
 from weaklink.systems.services.placeholders import empty_placeholders
@@ -173,7 +174,7 @@ class ComposeSystem(ServiceGroup):
     def __init__(self, nodes: int, options: ComposeOptions) -> None:
         """Resolve the Compose file, and derive the containers. This needs no engine."""
         layout = _Layout(options, load_compose_model(options))
-        self._project_name = layout.model.name
+        self.model = layout.model
         super().__init__(
             layout.build_adapters(),
             layout.list_start_groups(),
@@ -189,7 +190,7 @@ class ComposeSystem(ServiceGroup):
     def assign_clients(self, service: str = "", *, uses_builtin_clients: bool = True) -> None:
         """Select the service that clients connect to. The system keeps the project's name."""
         super().assign_clients(service, uses_builtin_clients=uses_builtin_clients)
-        self.name = self._project_name
+        self.name = self.model.name
 
     def resolve_target(
         self, request: ServiceRequest, addresses: NodeAddresses, node_index: int = 0
@@ -205,6 +206,12 @@ class ComposeSystem(ServiceGroup):
             for name in super().list_http_programs()
             if not self._is_database(name) or self.nodes[0] in self.services[name]
         ]
+
+    def has_database_url(self, service: str) -> bool:
+        """Return whether a service has a port, and a URL with another scheme than HTTP."""
+        adapter = self._adapters[service]
+        address = NodeAddress(adapter.nodes[0], service, adapter.node_settings.ports)
+        return bool(address.ports) and not node_url(adapter, address).startswith("http")
 
     def _is_database(self, service: str) -> bool:
         adapter = self._adapters.get(service)
@@ -268,6 +275,12 @@ class _Layout:
             for other in self._list_plan_dependencies(service):
                 if other not in known:
                     yield _unknown_service_error(("services", name, "depends_on"), other, known)
+            if isinstance(service, ContainerService) and service.login:
+                if service.login not in (logins := find_project_logins(self.model)):
+                    message = (
+                        f"{service.login} has no login: {suggest_spelling(service.login, logins)}"
+                    )
+                    yield OptionError(("services", name, "login"), message, OptionCode.UNKNOWN_NAME)
         counts = Counter(node for nodes in self._nodes.values() for node in nodes)
         for node in (node for node, count in counts.items() if count > 1):
             members = " and ".join(name for name, nodes in self._nodes.items() if node in nodes)
@@ -321,7 +334,9 @@ class _Layout:
 
     def _find_endpoint(self, member: str) -> Endpoint:
         config, additions = self.model.services.get(member, {}), self._get_additions(member)
-        found = find_endpoint(_add_environment(config, additions.environment), self.model)
+        login = find_project_logins(self.model)[additions.login] if additions.login else None
+        config = _add_environment(config, additions.environment)
+        found = find_endpoint(config, self.model, additions.protocol or "", login)
         if stub := self._stubs.get(member):
             return Endpoint(_list_stub_ports(stub, found.ports))
         if additions.port == "none" or self._service_of[member] in self.jobs:
@@ -486,7 +501,7 @@ class _Layout:
             build_secrets=isolation.derive_build_secrets(self.model, builds.values()),
             files=isolation.list_inline_files(self.model),
             restart_limits={
-                node: _find_restart_limits(config)
+                node: find_restart_limits(config)
                 for member, config in self._configs.items()
                 if self._get_additions(member).restart is None
                 for node in self._nodes[member]
@@ -562,10 +577,10 @@ def find_restart_policy(config: ServiceConfig) -> bool | None:
     return None if policy is None else policy not in ("no", "none")
 
 
-def _find_restart_limits(config: ServiceConfig) -> RestartLimits:
+def find_restart_limits(config: ServiceConfig) -> RestartLimits:
     """Return the limits of a service's restart policy.
 
-    >>> _find_restart_limits({"restart": "on-failure:3"})
+    >>> find_restart_limits({"restart": "on-failure:3"})
     RestartLimits(only_on_failure=True, max_restarts=3)
     """
     deployed = (config.get("deploy") or {}).get("restart_policy") or {}

@@ -90,6 +90,7 @@ class PropertyPoller:
         self._baselines: dict[str, QueryAnswer] = {}
         self._workload_end: Nanos | None = None
         self._has_recorded_baselines = False
+        self._running_queries = 0
         self._eventual = [prop for prop in properties if prop.kind is PropertyKind.EVENTUALLY]
         self._withheld: dict[PropertyMonitor, list[Op]] = {}
         self._always = [
@@ -99,6 +100,9 @@ class PropertyPoller:
     def on_operation(self, op: Op) -> None:
         """Note an invocation or a completion of a client or of the nemesis."""
         self.operations.add(op)
+
+    def is_query_running(self) -> bool:
+        return self._running_queries > 0
 
     async def query_baselines(self) -> None:
         """Query the initial value of each property that may count operations.
@@ -361,6 +365,13 @@ class PropertyPoller:
         return Evaluation(phase, asked, self._clock.now(), lookups=tuple(lookups), control=control)
 
     async def _run_query(self, prop: Property, fields: Mapping[str, Any]) -> QueryAnswer:
+        self._running_queries += 1
+        try:
+            return await self._send_query(prop, fields)
+        finally:
+            self._running_queries -= 1
+
+    async def _send_query(self, prop: Property, fields: Mapping[str, Any]) -> QueryAnswer:
         """Send a property's query to the system once, and return the answer.
 
         `fields` has the values for the query's placeholders. An error or a timeout is returned as

@@ -8,13 +8,13 @@ from pathlib import Path
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
-from weaklink.harness.cli.terminal import echo
+from weaklink.harness.cli.terminal import answer_or_prompt, echo
+from weaklink.harness.runner.compose_plan import TRIAL_NOTICE, draft_compose_plan
 from weaklink.harness.runner.repro_command import executable_name
 from weaklink.harness.scaffold.document import DOCUMENT_SUFFIXES
 from weaklink.harness.scaffold.starter_plan import (
     StarterPlan,
     draft_command_plan,
-    draft_compose_plan,
     is_openapi_yaml,
 )
 
@@ -28,13 +28,16 @@ def init_plan(command: Sequence[str], openapi: str | None, output: Path) -> int:
     return EXIT_OK
 
 
-def init_compose_plan(files: Sequence[str], profiles: Sequence[str], output: Path) -> int:
-    """Write a plan for a Compose project, list its guesses and blanks, and return the exit code."""
+def init_compose_plan(
+    files: Sequence[str], profiles: Sequence[str], output: Path, entry: str = ""
+) -> int:
+    """Write a plan for a Compose project, list its blanks, and return the exit code."""
     _check_output(output)
     if is_openapi_yaml(Path(files[0])):
         raise _misplaced_document_error(files[0], "a Compose file")
     shown_path = shlex.quote(str(output))
-    _write_plan(draft_compose_plan(files, profiles, shown_path), output)
+    echo(TRIAL_NOTICE, err=True)
+    _write_plan(draft_compose_plan(files, profiles, shown_path, answer_or_prompt(entry)), output)
     echo(f"Next: {executable_name()} run {shown_path}")
     return EXIT_OK
 

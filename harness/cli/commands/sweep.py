@@ -12,6 +12,7 @@ from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.report.finding_text import format_bug, group_by_request
+from weaklink.harness.runner.compose_plan import TRIAL_NOTICE, is_compose_file
 from weaklink.harness.runner.repro_command import executable_name
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.events import (
@@ -36,6 +37,8 @@ PROGRESS_LINES, MIN_CASES_PER_LINE = 10, 10
 
 def run_sweep(name: str, options: CampaignOptions, sweep: SweepOptions) -> int:
     """Sweep the plan `name`, print its findings, and return the exit code."""
+    if sweep.command and is_compose_file(Path(name)):
+        echo(TRIAL_NOTICE)
     search = sweep_search(name, options, sweep)
     result: SweepResult = run_search(search, partial(_print_event, list_only=sweep.list_only))
     if not sweep.list_only and any(it.accepted_reason is None for it in result.findings):

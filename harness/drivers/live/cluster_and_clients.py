@@ -34,6 +34,7 @@ from weaklink.harness.drivers.live.client_pool import LiveClientPool
 from weaklink.harness.drivers.live.clocks_and_timers import ControllerClock
 from weaklink.harness.drivers.live.cluster import LiveCluster
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
+from weaklink.harness.drivers.live.network.relay_interception import RelayInterception
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.state_machine_cluster import StateMachineCluster
 from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
@@ -87,7 +88,7 @@ class LiveEnvironment:
         self.cluster = _create_cluster(config, directory, self.options)
         self.clients = LiveClientPool(config, self.clock, on_completion, on_observation)
         self.property_poller: PollerPort | None = None
-        self._is_smoke = config.is_smoke
+        self._is_smoke, self._records_steps = config.is_smoke, config.records_steps
         self.trace: list[str] = []  # The requests of a smoke run that are not recorded yet.
         self._properties, self._on_observation = config.properties, on_observation
         self._application = config.application
@@ -114,6 +115,9 @@ class LiveEnvironment:
                     self._on_observation,
                     self.cluster.stubs.calls,
                 )
+                network = self.cluster.network
+                if self._records_steps and isinstance(network.interception, RelayInterception):
+                    network.interception.ignore_queries(self.property_poller.is_query_running)
         elif isinstance(self.cluster, StdioCluster):
             self.clients.connect_stdio(self.cluster)
         else:

@@ -149,7 +149,7 @@ class ReadinessProbe:
             reason = await _failure_reason(check(address))
             # If the node has exited, any response came from another program.
             if member.process is None or member.process.exited.is_set():
-                raise await self._startup_error(
+                raise await self.make_startup_error(
                     member, ErrorCode.NODE_START_FAILED, f"exited before it was {state}"
                 )
             if not reason:
@@ -158,14 +158,14 @@ class ReadinessProbe:
             if time.monotonic() > deadline and not self._is_blocked(member):
                 if "client" in address.ports:
                     reason = await self._network.describe_wrong_port(member) or reason
-                raise await self._startup_error(
+                raise await self.make_startup_error(
                     member,
                     ErrorCode.NODE_START_TIMEOUT,
                     f"was not {state} within {timeout_s:g} s ({reason})",
                 )
             await asyncio.sleep(READY_INTERVAL_S)
 
-    async def _startup_error(
+    async def make_startup_error(
         self, member: ClusterMember, code: ErrorCode, event: str
     ) -> InfrastructureError:
         error = await member.make_error(code, event)

@@ -38,8 +38,7 @@ def find_stores(
     system, inventory, programs = cluster.system, StoreInventory({}, redis_patterns), {}
     for name, nodes in (system.services or {system.name: system.nodes}).items():
         adapter, is_ignored = system.service_of(nodes[0]), partial(rules.is_ignored, name)
-        address = cluster.network.direct_addresses.get(nodes[0])
-        url = node_url(adapter, address) if address and "client" in address.ports else ""
+        url = _get_direct_url(cluster, nodes[0])
         is_program = isinstance(adapter, ProgramSystem) and not adapter.is_database
         if is_ignored("*"):  # The pattern is `service.*`.
             continue
@@ -52,6 +51,25 @@ def find_stores(
     for name, source in _list_sqlite_sources(cluster, programs, inventory):
         inventory.readers[name] = SqliteReader(source, partial(rules.is_ignored, name))
     return inventory
+
+
+def _get_direct_url(cluster: ExternalCluster, node: NodeId) -> str:
+    adapter, address = cluster.system.service_of(node), cluster.network.direct_addresses.get(node)
+    return node_url(adapter, address) if address and "client" in address.ports else ""
+
+
+async def find_durable_stores(cluster: ExternalCluster) -> tuple[str, ...]:
+    """Return `StoreCoverage.durable`. The settings of a built-in Redis are known from the plan."""
+    durable = []
+    for name, nodes in (
+        cluster.system.services.items() if cluster.hosts.kind == "containers" else ()
+    ):
+        if (url := _get_direct_url(cluster, nodes[0])).startswith("redis://"):
+            reader = RedisReader(url, (), lambda *_: True)
+            if await reader.is_durable():
+                durable.append(name)
+            await reader.close()
+    return tuple(durable)
 
 
 def _add_server(inventory: StoreInventory, name: str, url: str, is_ignored: TableFilter) -> None:

@@ -91,6 +91,15 @@ class RedisReader:
             self._version = version
         return self._tables
 
+    async def is_durable(self) -> bool:
+        """Return whether the server confirms that it syncs each write before acknowledging it."""
+        try:
+            reply = await self._execute("CONFIG", "GET", "append*")
+        except (OSError, StoreAccessError):
+            return False
+        settings = dict(zip(reply[::2], reply[1::2], strict=True))
+        return (settings.get("appendonly"), settings.get("appendfsync")) == ("yes", "always")
+
     async def _execute(self, *command: object) -> Any:
         try:
             return (await self._client.execute(command))[1]

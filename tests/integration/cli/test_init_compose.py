@@ -1,4 +1,4 @@
-"""`weaklink init` writes valid plans from Compose files. The tests need Compose, but no engine."""
+"""`weaklink init` writes valid plans from Compose files. The observations are faked."""
 
 from __future__ import annotations
 
@@ -12,19 +12,23 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.support.compose_files import require_compose
+from tests.support.compose_files import observe_declarations, require_compose
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.cli.commands import init
 from weaklink.harness.cli.commands.init import init_compose_plan
-from weaklink.harness.runner import plan_loader
+from weaklink.harness.runner import compose_trial, plan_loader
+from weaklink.harness.runner.compose_plan import draft_compose_plan
 
 DATA = ROOT / "tests/data/compose"
 PLAN = Path("generated.yaml")
 UNUSABLE_FILES = {
-    "host-network.override.yaml": "Compose rejects the file: .*neither an image nor a build",
-    "host-network.yaml": "no service is left\nLeft out api: .*network_mode",
-    "missing-env-file.yaml": "Compose rejects the file: env file",
-    "privileged.yaml": "no service is left\nLeft out agent: `privileged`",
+    "engine-socket.yaml": "because api depends on it.*`scale: 0`",
+    "fixed-address.yaml": "no service accepts connections",
+    "host-network.override.yaml": "neither an image nor a build",
+    "host-network.yaml": "api cannot be isolated: .*network_mode",
+    "missing-env-file.yaml": "env file",
+    "privileged.yaml": "agent cannot be isolated: `privileged`",
     "profiles.yaml": "no service is enabled. Choose a profile with --profile",
 }
 
@@ -34,6 +38,8 @@ def _work_in_copy_of_test_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     require_compose()
     monkeypatch.chdir(shutil.copytree(DATA, tmp_path / "project"))
     monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
+    monkeypatch.setattr(compose_trial, "observe_project", observe_declarations)
+    monkeypatch.setattr(init, "answer_or_prompt", lambda _: lambda _, choices: choices[0])
 
 
 def generate_plan(file: str = "compose.yaml") -> Any:
@@ -62,7 +68,7 @@ def test_plan_is_valid(file: str) -> None:
 
 @pytest.mark.parametrize(("file", "message"), UNUSABLE_FILES.items())
 def test_unusable_file_is_an_error_and_no_plan_is_written(file: str, message: str) -> None:
-    with pytest.raises(UserError, match=f"^{file}: {message}"):
+    with pytest.raises(UserError, match=f"{file}: .*{message}"):
         generate_plan(file)
     assert not PLAN.exists()
 
@@ -73,13 +79,18 @@ def test_openapi_document_is_not_taken_for_a_compose_file() -> None:
 
 
 def test_options_may_follow_the_compose_file() -> None:
-    process = run_cli("init", "profiles.yaml", "--profile", "app", "-o", str(PLAN))
-    assert process.returncode == 0, process.stderr
-    assert yaml.safe_load(PLAN.read_text())["system"]["profiles"] == ["app"]
+    process = run_cli("init", "profiles.yaml", "--profile", "app", DOCKER_HOST="unix:///none.sock")
+    assert "cannot start profiles.yaml to observe its services" in process.stderr
 
 
 def test_service_that_cannot_be_isolated_is_excluded(capsys: pytest.CaptureFixture[str]) -> None:
-    assert generate_plan("engine-socket.yaml")["system"]["exclude"] == ["proxy"]
+    socket = "/var/run/docker.sock:/var/run/docker.sock"
+    write_services(
+        api={"image": "api", "expose": [80], "depends_on": ["agent"]},
+        agent={"image": "agent", "privileged": True, "scale": 0},
+        proxy={"image": "traefik", "volumes": [socket]},
+    )
+    assert generate_plan()["system"]["exclude"] == ["proxy"]
     assert "Left out proxy: it mounts the engine's socket" in capsys.readouterr().out
 
 
@@ -91,7 +102,7 @@ def test_variable_that_points_outside_the_project_is_emptied() -> None:
 
 def test_variable_with_several_urls_of_the_project_is_kept() -> None:
     environment = {"ETCD_ENDPOINTS": "http://a:2379,http://b:2379"}
-    write_services(a={"image": "a"}, b={"image": "b", "environment": environment})
+    write_services(a={"image": "a", "expose": [2379]}, b={"image": "b", "environment": environment})
     assert "services" not in generate_plan()["system"]
 
 
@@ -105,16 +116,37 @@ def test_default_file_is_merged_with_its_override_file() -> None:
     assert generate_plan()["system"]["compose"] == ["compose.yaml", "compose.override.yaml"]
 
 
-def test_jobs_and_the_request_are_guessed_from_commands_and_health_checks() -> None:
+def test_request_is_that_of_the_health_check() -> None:
     check = {"test": "curl -f http://localhost:9000/up"}
+    write_services(shop={"image": "shop", "healthcheck": check, "expose": [9000]})
+    operations = generate_plan()["workload"]["operations"]
+    assert operations == {"health": {"get": "/up", "service": "shop"}}
+
+
+@pytest.mark.parametrize(
+    ("gateway", "message"),
+    [
+        ({"depends_on": ["app"]}, "gateway depends on it"),
+        ({"environment": {"UPSTREAM": "http://app:8080"}}, "UPSTREAM of gateway points at it"),
+        ({}, "app publishes a port, but is left out"),
+    ],
+)
+def test_application_is_never_left_out_silently(gateway: dict[str, Any], message: str) -> None:
     write_services(
-        adminer={"image": "adminer", "ports": ["8080"]},
-        schema={"image": "shop", "command": "python manage.py migrate"},
-        shop={"image": "shop", "healthcheck": check},
+        gateway={"image": "nginx", "ports": ["80:80"], **gateway},
+        app={"image": "app", "pid": "host", "ports": ["8080:8080"]},
     )
-    plan = generate_plan()
-    assert plan["system"]["services"] == {"schema": {"oneshot": True}, "shop": {"port": 9000}}
-    assert plan["workload"]["operations"] == {"health": {"get": "/up", "service": "shop"}}
+    with pytest.raises(UserError, match=f"{message}.*To include it"):
+        draft_compose_plan(["compose.yaml"], (), "plan.yaml", "")
+    Path("compose.override.yaml").write_text("services: {app: {pid: !reset null }}")
+    assert "exclude" not in generate_plan()["system"]
+
+
+def test_entry_can_name_a_port() -> None:
+    write_services(api={"image": "api", "ports": ["9090", "80"]})
+    assert "api: {port: 80}" in draft_compose_plan(["compose.yaml"], (), "", "api:80").text
+    with pytest.raises(UserError, match="expected one of api:9090, api:80"):
+        draft_compose_plan(["compose.yaml"], (), "", "web")
 
 
 @pytest.mark.parametrize("image", ["example/api", "postgres", "redis"])

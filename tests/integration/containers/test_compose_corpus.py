@@ -37,9 +37,9 @@ Document = Mapping[str, Any]
 ACCEPTED: dict[str, tuple[dict[str, Any], dict[str, int | None]]] = {
     "backing-services": (
         {},
-        {"app1": 8000, "broker1": 5672, "kafka1": 9092, "mail1": 8025, "search1": None},
+        {"app1": None, "broker1": 5672, "kafka1": 9092, "mail1": 1025, "search1": None},
     ),
-    "bind-mounts": ({}, {"web1": 8000, "proxy1": 80}),
+    "bind-mounts": ({}, {"web1": 8000, "proxy1": 443}),
     "cluster": ({}, {"etcd1": 4001, "etcd2": 4001, "etcd3": 4001}),
     "engine-socket": ({"exclude": ["proxy"]}, {"api1": 8000}),
     "existing-volumes": ({}, {"store1": 7000}),

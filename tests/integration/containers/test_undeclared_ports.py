@@ -60,3 +60,12 @@ def test_first_connection_to_a_new_port_is_a_step_and_a_closed_port_refuses(
     result = engine.run("weaklink", "sweep", "plan.yaml", "--list", "--", *command)
     assert result.returncode == EXIT_OK and "POST /late" in result.stdout
     assert "`other_ports` is deprecated" in result.stderr
+
+
+@on_engines(DOCKER)
+def test_query_of_a_property_behind_a_proxy_is_no_step(engine: EngineSession) -> None:
+    query = '{get: /entries, expect: {contains_each: "{book.id}"}}'
+    always = f"  - {{name: listed, always: {query}}}\nrate:"
+    engine.write_files(PROJECT | {"plan.yaml": PROJECT["plan.yaml"].replace("rate:", always)})
+    cases = engine.run("weaklink", "sweep", "plan.yaml", "--list", "--depth=2").stdout
+    assert "POST /entries from front" in cases and "GET" not in cases

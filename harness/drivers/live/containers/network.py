@@ -55,6 +55,7 @@ class ContainerRelays(RelayGroup):
 
     def __init__(self, seed: str, hosts: ContainerHosts) -> None:
         super().__init__(seed)
+        self.used_links = set[DirectedLink]()
         self._hosts = hosts
 
     def add_relay(
@@ -68,6 +69,7 @@ class ContainerRelays(RelayGroup):
         target = (self._hosts.by_node[link[1]].address, port)
 
         def on_accept(_: TcpRelay, sock: socket.socket) -> None:
+            self.used_links.add(link)
             self._start_forwarding(link, target, sock)
 
         self._relays.append(TcpRelay(link[1], link[:1], address, on_accept, bind))
@@ -124,6 +126,11 @@ class ContainerNetwork(ExternalNetwork):
     @property
     def interception(self) -> RequestInterception:
         return self._link_relays.interception
+
+    @property
+    def used_links(self) -> set[DirectedLink]:
+        """The links on which a connection has been relayed."""
+        return self._link_relays.used_links
 
     @property
     def forwarded_chunks(self) -> int:

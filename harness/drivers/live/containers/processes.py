@@ -158,6 +158,15 @@ class ContainerProcess:
         """Return 0, because engines do not report the peak."""
         return 0.0
 
+    def read_cpu_time_s(self) -> float:
+        """Return the CPU time that the container has used, or 0 if the engine does not tell."""
+        from docker.errors import DockerException
+
+        with contextlib.suppress(OSError, DockerException, KeyError, ValueError):
+            stats = self._api.stats(self._id, stream=False, one_shot=True)
+            return float(stats["cpu_stats"]["cpu_usage"]["total_usage"]) / 1e9
+        return 0.0
+
     def find_health_problem(self) -> str:
         """Return why the container's health check has not passed yet, or "" if it has."""
         command, timeout_s = self._project.get_health_check(self._node)

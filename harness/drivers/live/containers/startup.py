@@ -51,7 +51,9 @@ class ContainerStartup(StartupSequence):
         if not self._errors:
             return
         first, *others = self._errors.values()
-        lines = [first.info.fields.get("hint"), *(f"Also, {it}" for it in others)]
+        for error in others:
+            error.info.fields.pop("log_path", None)
+        lines = [first.info.fields.get("hint"), *(f"Also, {it.info}" for it in others)]
         if self._skipped:
             lines.append(
                 f"Not started, because a dependency failed: {', '.join(sorted(self._skipped))}"

@@ -177,6 +177,11 @@ class RelayInterception:
         assert self._tracker is not None
         self._tracker.start_recording(rules)
 
+    def ignore_queries(self, is_query_running: Callable[[], bool]) -> None:
+        """Do not report the reads that occur only while a property is being evaluated."""
+        assert self._tracker is not None
+        self._tracker.is_query_running = is_query_running
+
     def take_trace(self) -> list[StepEvent]:
         assert self._tracker is not None
         return self._tracker.take_trace()

@@ -7,9 +7,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from tests.support.compose_files import observe_declarations
 from weaklink.harness.base.errors import InfrastructureError, PlanWarning, UserError
 from weaklink.harness.drivers.live.containers.compose_command import find_compose
 from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.runner import compose_trial
 from weaklink.harness.runner.build import build_plan, load_plan
 from weaklink.harness.runner.plan_loader import PlanOverrides, build_plans, load_sweep_plan
 
@@ -36,8 +38,7 @@ expect: {stored: invalid}
 COMPOSE = """\
 services:
   api: {image: shop, ports: ["8000"], environment: {KEY: "${API_SECRET:?}"}}
-  adminer: {image: adminer, ports: ["8080"], depends_on: [api]}
-  migrate: {image: shop}
+  adminer: {image: adminer, expose: ["8080"], depends_on: [api]}
 """
 
 
@@ -75,12 +76,13 @@ def test_command_replaces_operations_and_the_properties_that_need_them(file: Pat
     assert build_plan(plan).nodes == ("api1",)
 
 
-def test_compose_file_gets_the_guesses_of_init(file: Path) -> None:
+def test_compose_file_gets_the_system_of_init(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     try:
         find_compose()
     except InfrastructureError:
         pytest.skip("Compose is not installed")
-    with pytest.warns(PlanWarning, match="migrate is a job.* to api.*API_SECRET"):
+    monkeypatch.setattr(compose_trial, "observe_project", observe_declarations)
+    with pytest.warns(PlanWarning, match="API_SECRET"):
         plan = load(file, COMPOSE)
     assert (plan.name, plan.path, build_plan(plan).nodes) == ("my-shop", file, ("api1",))
     assert_survives_saving(plan, file.with_stem("saved"))

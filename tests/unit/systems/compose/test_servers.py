@@ -9,10 +9,9 @@ from typing import Any
 import pytest
 
 from weaklink.systems.compose.loader import ComposeModel
-from weaklink.systems.compose.servers import find_endpoint
+from weaklink.systems.compose.servers import find_endpoint, find_project_logins
 
 MODEL = ComposeModel("shop")
-POSTGRES_DATA = {"type": "volume", "target": "/var/lib/postgresql/data"}
 
 
 def find_url(service: dict[str, Any], model: ComposeModel = MODEL) -> str:
@@ -56,8 +55,6 @@ def test_url_has_the_port_and_the_credentials(
         ({"image": "redis", "command": ["sh", "-c", "redis-cli ping"]}, ""),
         ({"image": "postgres-exporter"}, ""),
         ({"image": "app", "command": ["wait-for", "postgres"]}, ""),
-        ({"image": "backup", "volumes": [POSTGRES_DATA | {"read_only": True}]}, ""),
-        ({"build": {}, "volumes": [POSTGRES_DATA]}, "postgres"),
     ],
 )
 def test_tools_are_not_taken_for_servers(service: dict[str, Any], server: str) -> None:
@@ -70,13 +67,30 @@ def test_tools_are_not_taken_for_servers(service: dict[str, Any], server: str) -
         ({}, ()),
         ({"ports": [{"target": 2}, {"target": 3, "protocol": "udp"}], "expose": [1, 2]}, (2, 1)),
         ({"expose": ["7000-7005", "53/udp", "81/tcp"]}, (7000, 81)),
-        ({"expose": ["443", "9229", "80"]}, (80, 443, 9229)),
-        ({"labels": {"traefik.http.services.a.loadbalancer.server.port": "1", "b": "2"}}, (1,)),
         ({"image": "rabbitmq", "expose": ["15672"]}, (5672, 15672)),
     ],
 )
 def test_client_port_comes_first(service: dict[str, Any], ports: tuple[int, ...]) -> None:
     assert find_endpoint(service, MODEL).ports == ports
+
+
+@pytest.mark.parametrize(
+    "variables",
+    [
+        {"URL": "postgresql+asyncpg://u:%70@db:1/d?ssl=off"},
+        {"DSN": "u:p@tcp(db:1)/d"},
+        {"DSN": "host=db user=u password=p dbname=d"},
+        {"DSN": "Host=db;Database=d;User Id=u;Password=p"},
+        {"DB_USER": "u", "DB_PASS": "p", "DB_NAME": "d", "MAIL_USER": "x"},
+        {"PGUSER": "u", "PGPASSWORD": "p", "PGDATABASE": "d"},
+    ],
+)
+def test_login_is_found_in_the_variables_of_a_client(variables: dict[str, str]) -> None:
+    model = ComposeModel("shop", services={"api": {"environment": variables}})
+    (login,) = find_project_logins(model).values()
+    assert (
+        find_endpoint({}, model, "postgres", login).url == "postgresql://u:p@{address}:{client}/d"
+    )
 
 
 @pytest.mark.parametrize("source", ["file", "content"])

@@ -1,0 +1,81 @@
+"""Compare the databases that a sweep has seen in containers with those that its plan knows."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from weaklink.harness.contracts.containers import DATABASE_PROTOCOLS
+from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.steps import StepEvent
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.compose_trial import observe_project
+from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.scenario.stores.ignored import IgnoreRules
+from weaklink.systems.compose.system import ComposeSystem
+
+_VOLATILE = (
+    "it does not report `appendonly yes` and `appendfsync always`, so a write may be acknowledged "
+    "before it is on disk"
+)
+
+
+def find_unknown_databases(plan: Plan, events: Sequence[StepEvent]) -> dict[str, str]:
+    """Return the protocol of each service that answers queries, but has no database URL."""
+    system, rules = _build_system(plan), IgnoreRules(plan.observe.ignore)
+    links = {(it.step.sender, it.step.receiver, it.protocol) for it in events}
+    proxies = {(sender, protocol) for sender, receiver, protocol in links if sender != receiver}
+    return {
+        receiver: protocol
+        for _, receiver, protocol in sorted(links)
+        if protocol in DATABASE_PROTOCOLS
+        and (receiver, protocol) not in proxies
+        and not (system.has_database_url(receiver) or rules.is_ignored(receiver, "*"))
+    }
+
+
+def add_databases(plan: Plan, names: Collection[str]) -> Plan:
+    """Start the project, and return its plan with the ports and logins of these databases."""
+    system, observed = _build_system(plan), observe_project(plan)
+    services = dict(plan.system.options.get("services") or {})
+    for name in names:
+        member = system.container_project.containers[system.services[name][0]].service
+        seen, key = observed[member], member if member in services else name
+        if seen.protocol in DATABASE_PROTOCOLS and name not in (
+            plan.workload.options.get("service"),
+        ):
+            written = services.get(key) or {}
+            if written.get("port", seen.port) == seen.port:
+                services[key] = {
+                    "port": seen.port,
+                    "protocol": seen.protocol,
+                    **(seen.login or {}),
+                    **written,
+                }
+    options = {**plan.system.options, "services": services}
+    return replace(plan, system=replace(plan.system, options=options))
+
+
+def make_database_gaps(unknown: Mapping[str, str]) -> Iterator[Gap]:
+    for name, protocol in unknown.items():
+        yield Gap(
+            GapCode.STORE_NOT_OBSERVED,
+            f"{name} answers {protocol} requests, but its data was not compared",
+            f"Add `services: {{{name}: {{protocol: {protocol}, port: PORT}}}}` to the plan's "
+            f'`system`, or `observe: {{ignore: ["{name}.*"]}}` to the plan.',
+        )
+
+
+def find_volatile_databases(
+    events: Sequence[StepEvent], durable: Collection[str]
+) -> dict[str, str]:
+    """Return the Redis servers that are not known to survive a crash, each with that reason."""
+    receivers = {it.step.receiver for it in events if it.protocol == "redis"}
+    return dict.fromkeys(sorted(receivers - {*durable}), _VOLATILE)
+
+
+def _build_system(plan: Plan) -> ComposeSystem:
+    system = ResolvedPlan(plan).system
+    assert isinstance(system, ComposeSystem)
+    return system

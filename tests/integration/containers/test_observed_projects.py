@@ -1,0 +1,138 @@
+"""`init` and `sweep` learn what a project's services are by starting them."""
+
+from __future__ import annotations
+
+import pytest
+import yaml
+
+from tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+
+SERVER = "image: 'python:3.13-alpine', command: python -m http.server 8000"
+# The gateway retries, so a lost reply stores an order twice.
+APP = """
+import asyncio, contextlib, os
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.request import urlopen
+import asyncpg
+
+async def insert():
+    connection = await asyncpg.connect(os.environ["STORE"])
+    await connection.execute("insert into orders values (1)")
+    await connection.close()
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        if "STORE" in os.environ:
+            asyncio.run(insert())
+        else:
+            for _ in range(2):
+                with contextlib.suppress(OSError):
+                    urlopen("http://backend:7100/orders", b"")
+                    break
+        self.send_response(204)
+        self.end_headers()
+
+ThreadingHTTPServer(("", 7100), Handler).serve_forever()
+"""
+SHOP = {
+    "app/app.py": APP,
+    "app/Dockerfile": 'FROM python:3.13-alpine\nCOPY app.py /\nCMD ["python", "/app.py"]',
+    "db/Dockerfile": """
+        FROM postgres:17
+        RUN echo 'create table orders (n int)' >/docker-entrypoint-initdb.d/a.sql
+        CMD PGPORT=6000 POSTGRES_USER=shop POSTGRES_PASSWORD=maple docker-entrypoint.sh postgres
+    """,
+    "compose.yaml": """
+        services:
+          gateway: {build: app, ports: ["80:7100"], depends_on: [backend]}
+          backend:
+            build: app
+            depends_on: {db: {condition: service_healthy}}
+            environment: {STORE: "postgres://shop:maple@db:6000/shop", A_PASSWORD: "${A_PASSWORD}"}
+          db: {build: db, healthcheck: {test: pg_isready -h db -p 6000}}
+    """,
+    "e2e.py": "import os, urllib.request as r; r.urlopen(os.environ['BASE_URL'], b'')",
+    "written.yaml": "system: {compose: compose.yaml}",
+}
+SWEEP = ("--step=POST /orders", "--effect=lose-reply", "--jobs=1", "--", "python", "e2e.py")
+
+
+@on_engines(DOCKER, PODMAN, ci=DOCKER)
+def test_init_finds_the_job_and_the_open_port_in_one_attempt(engine: EngineSession) -> None:
+    services = f"""
+      web: {{{SERVER}, ports: ["5678:5678", "8000:8000"]}}
+      console: {{image: "python:3.13-alpine", entrypoint: [python, --version]}}
+    """
+    engine.write_files({"compose.yaml": f"services:{services}"})
+    assert engine.run("weaklink", "init", "compose.yaml").returncode == EXIT_OK
+    system = yaml.safe_load((engine.directory / "plan.yaml").read_text())["system"]
+    assert system["services"] == {"console": {"oneshot": True}, "web": {"port": 8000}}
+    assert engine.run("weaklink", "run", "plan.yaml", "--smoke").returncode == EXIT_OK
+
+
+@on_engines(DOCKER)
+def test_init_asks_if_a_database_answers_http_too(engine: EngineSession) -> None:
+    service = f"{{{SERVER}, ports: [8000]}}"
+    engine.write_files({"compose.yaml": f"services: {{db-server: {service}, studio: {service}}}"})
+    result = engine.run("weaklink", "init", "compose.yaml")
+    assert result.returncode and "--entry db-server:8000\n  --entry studio:8000" in result.stderr
+    assert "to studio" in engine.run("weaklink", "init", "compose.yaml", "--entry", "studio").stdout
+
+
+@on_engines(DOCKER)
+def test_init_reports_all_failures_or_the_missing_engine(engine: EngineSession) -> None:
+    service = "{image: busybox, command: 'false', expose: [80]}"
+    engine.write_files({"compose.yaml": f"services: {{a: {service}, b: {service}}}"})
+    command = ("weaklink", "init", "compose.yaml")
+    assert engine.run(*command).stderr.count("exited with code 1") == 2
+    result = engine.run(*command, DOCKER_HOST="unix:///run/none.sock")
+    assert "cannot start compose.yaml" in result.stderr
+    assert not (engine.directory / "plan.yaml").exists()
+
+
+@on_engines(DOCKER, PODMAN)
+def test_init_sees_through_a_proxy_and_a_custom_image(engine: EngineSession) -> None:
+    engine.write_files(SHOP)
+    assert engine.run("weaklink", "init", "compose.yaml").returncode == EXIT_OK
+    plan = yaml.safe_load((engine.directory / "plan.yaml").read_text())
+    assert plan["system"]["services"] == {
+        "backend": {"port": 7100},
+        "db": {"port": 6000, "protocol": "postgres", "login": "backend.STORE"},
+    }
+    assert plan["system"]["variables"] == {"A_PASSWORD": "${A_PASSWORD:-}"}
+    assert plan["workload"]["operations"]["root"]["service"] == "gateway"
+    assert {it["targets"] for it in plan["nemesis"]} == {"gateway.one", "backend.one", "db.one"}
+
+
+@on_engines(DOCKER)
+@pytest.mark.parametrize("file", ["compose.yaml", "written.yaml"])
+def test_sweep_compares_a_custom_database(engine: EngineSession, file: str) -> None:
+    engine.write_files(SHOP)
+    result = engine.run("weaklink", "sweep", file, *SWEEP)
+    assert result.returncode == EXIT_FAILED and "orders" in result.stdout
+
+
+@on_engines(DOCKER)
+def test_database_that_cannot_be_read_is_a_gap(engine: EngineSession) -> None:
+    plan = "system: {compose: compose.yaml, services: {db: {port: none}}}"
+    engine.write_files(SHOP | {"written.yaml": plan})
+    result = engine.run("weaklink", "sweep", "written.yaml", "--max-time=0s", *SWEEP)
+    assert result.returncode == EXIT_UNKNOWN and "{db: {protocol: postgres" in result.stdout
+
+
+@on_engines(DOCKER)
+@pytest.mark.parametrize("options", ["", "--appendonly yes --appendfsync always"])
+def test_redis_is_crashed_only_if_it_is_durable(engine: EngineSession, options: str) -> None:
+    service = f"{{image: 'redis:7', command: redis-server --requirepass maple {options}}}"
+    plan = """
+        system: {compose: compose.yaml}
+        workload: {operations: {add: {redis: [SADD, tags, "{id=unique}"]}}}
+        properties:
+          - name: tags stay
+            eventually: {redis: [SMEMBERS, tags], expect: {contains_each: "{add.id}"}, within: 2s}
+    """
+    engine.write_files({"compose.yaml": f"services: {{cache: {service}}}", "plan.yaml": plan})
+    result = engine.run("weaklink", "sweep", "plan.yaml", "--list")
+    assert ("crash cache" in result.stdout) == bool(options)
+    assert ("cache is not crashed" in result.stderr) != bool(options)
