@@ -136,3 +136,5 @@ def test_only_the_leftovers_of_a_dead_run_are_removed(engine: EngineSession) -> 
     assert not any(leftover["name"] in it for it in engine.list_resources())
     assert {*engine.client.containers.list(all=True)} == containers
     interrupt(living)
+    (scratch,) = engine.directory.parent.glob("tmp/weaklink-*")  # Any live run has one.
+    shutil.rmtree(scratch)
