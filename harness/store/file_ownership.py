@@ -76,7 +76,7 @@ def list_outputs(directory: Path) -> set[str]:
     Raises:
         OSError: If the directory cannot be listed.
     """
-    has_results = _is_results_directory(directory)
+    has_results = is_results_directory(directory)
     names = set(_RESULTS_ENTRIES if has_results else ())
     for entry in [*os.scandir(directory)]:
         with suppress(OSError):
@@ -84,7 +84,7 @@ def list_outputs(directory: Path) -> set[str]:
                 runs = filter(
                     RUN_DIRECTORY_NAME.fullmatch, os.listdir(entry) if has_results else ()
                 )
-                is_output = any(runs) or _is_results_directory(Path(entry))
+                is_output = any(runs) or is_results_directory(Path(entry))
             elif entry.name.endswith(".xml") and entry.is_file():
                 with open(entry, "rb") as file:
                     is_output = bool(JUNIT_REPORT.search(file.read(HEAD_BYTES)))
@@ -95,7 +95,8 @@ def list_outputs(directory: Path) -> set[str]:
     return names
 
 
-def _is_results_directory(directory: Path) -> bool:
+def is_results_directory(directory: Path) -> bool:
+    """Return whether Weaklink saves the runs of plans in a directory."""
     for name in ("current", "latest"):
         with suppress(OSError):
             if RUN_DIRECTORY_NAME.fullmatch(os.readlink(directory / name).partition("/")[2]):

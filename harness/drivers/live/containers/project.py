@@ -73,7 +73,7 @@ from weaklink.harness.drivers.live.containers.workspace import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.tcp_settings import select_tcp_sysctls
-from weaklink.harness.store.file_ownership import list_outputs
+from weaklink.harness.store.file_ownership import is_results_directory
 
 OUTPUT_TAIL_LINES = 15
 DEFAULT_HEALTH_TIMEOUT_S = 30.0  # As in Docker.
@@ -462,7 +462,7 @@ class EngineProject:
         sources = _list_sources(self._model, self._specs.values())
         sources += (str(self.directory / name) for name in self._model.files)
         results = results.resolve()
-        if results.parent.name in list_outputs(results.parent.parent):  # Those of all plans.
+        if is_results_directory(results.parent):  # Those of all plans.
             results = results.parent
         excluded = {str(results), str(self.directory)} - {*sources}
         self.workspace.update(sources, excluded)
