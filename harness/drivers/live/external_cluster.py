@@ -177,7 +177,6 @@ class ExternalCluster(LiveCluster):
         for fault in faults:
             self._check_step_effect(fault)
         check_client_libraries(dict.fromkeys((system, *services.values())))
-        self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
         tls_stubs = [
             node
             for node, it in services.items()
@@ -228,6 +227,10 @@ class ExternalCluster(LiveCluster):
             )
 
     async def _open_hosts(self) -> None:
+        await self._open_hosts()
+
+    async def _open_hosts(self) -> None:
+        self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
         await self.hosts.open()
 
     @cached_property

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
+from tests.support.container_engines import DOCKER, PODMAN, REMOTE_TCP, EngineSession, on_engines
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 
 SERVER = "image: 'python:3.13-alpine', command: python -m http.server 8000"
@@ -91,7 +91,7 @@ def test_init_reports_all_failures_or_the_missing_engine(engine: EngineSession) 
     assert not (engine.directory / "plan.yaml").exists()
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_TCP)
 def test_init_sees_through_a_proxy_and_a_custom_image(engine: EngineSession) -> None:
     engine.write_files(SHOP)
     assert engine.run("weaklink", "init", "compose.yaml").returncode == EXIT_OK

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.support.container_engines import DOCKER, PODMAN, EngineSession, on_engines
+from tests.support.container_engines import DOCKER, PODMAN, REMOTE_TCP, EngineSession, on_engines
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 
 PROJECT = {
@@ -36,7 +36,7 @@ HTTPServer(("", 80), Handler).serve_forever()
 """
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_TCP)
 def test_sweep_finds_the_duplicate_behind_an_undeclared_port(engine: EngineSession) -> None:
     engine.write_files(PROJECT)
     options = ("--service=ledger", "--effect=lose-reply", "--fail-fast", "--jobs=1")
@@ -44,11 +44,11 @@ def test_sweep_finds_the_duplicate_behind_an_undeclared_port(engine: EngineSessi
     assert result.returncode == EXIT_FAILED and "each entry is booked once" in result.stdout
 
 
-@on_engines(DOCKER, PODMAN)
+@on_engines(DOCKER, PODMAN, REMOTE_TCP)
 def test_first_connection_to_a_new_port_is_a_step_and_a_closed_port_refuses(
     engine: EngineSession,
 ) -> None:
-    service = "{build: ., expose: [80]}"
+    service = "{build: ., expose: [80], volumes: [./app.py:/app.py:ro]}"
     files = {
         "app.py": LATE_PORTS,
         "compose.yaml": f"services: {{front: {service}, back: {service}}}",
@@ -59,6 +59,7 @@ def test_first_connection_to_a_new_port_is_a_step_and_a_closed_port_refuses(
     command = ("python", "-c", client, "{front}")
     result = engine.run("weaklink", "sweep", "plan.yaml", "--list", "--", *command)
     assert result.returncode == EXIT_OK and "POST /late" in result.stdout
+    assert "weaklink-helper" not in result.stderr  # The engine sees the mounted file.
     assert "`other_ports` is deprecated" in result.stderr
 
 

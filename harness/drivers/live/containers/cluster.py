@@ -111,6 +111,11 @@ class ContainerCluster(ExternalCluster):
             self.failed.set_exception(error)
             self.failed.exception()  # Prevents asyncio's "never retrieved" warning.
 
+    async def _open_hosts(self) -> None:
+        """Open them first: under a command's overlay, the engine's files would seem to differ."""
+        await self.hosts.open()
+        self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
+
     def _install_authority(self, authority: RunAuthority) -> None:
         self.hosts.authority = authority
 
