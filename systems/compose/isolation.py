@@ -64,7 +64,7 @@ _STATELESS_DEVICES = ("/dev/null", "/dev/zero", "/dev/random", "/dev/urandom")
 _SHARED_MEMORY = "/dev/shm"
 _SYSTEM_DIRECTORIES = ("/dev", "/proc", "/sys")
 # Engines and databases keep their sockets here. A read-only mount does not protect a socket.
-_SOCKET_DIRECTORIES = ("/run", "/var/run")
+_SOCKET_DIRECTORIES = ("/run", "/var/run", "/private/var/run")  # On macOS, /var is a link.
 _LOCAL_HOST = re.compile(r"localhost|127(\.\d+){3}|0\.0\.0\.0|\[?::1?\]?|\*")
 _BUILD_KEYS_WITH_SIDE_EFFECTS = ("tags", "cache_to")
 
@@ -322,7 +322,12 @@ def _can_change_source(mount: Mapping[str, Any]) -> bool:
     """Return whether a bind mount could change its source, by writing, creating or relabeling."""
     source = unescape(mount["source"])
     exists = os.path.isabs(source) and os.path.exists(source)
+    exists |= _is_virtual(source)  # The engine's machine has these, even if the client's does not.
     return not (mount.get("read_only") and exists) or "selinux" in (mount.get("bind") or {})
+
+
+def _is_virtual(path: str) -> bool:
+    return any(map(PurePosixPath(os.path.normpath(path)).is_relative_to, ("/proc", "/sys")))
 
 
 def _needs_copy(mount: Mapping[str, Any]) -> bool:
@@ -333,8 +338,7 @@ def _needs_copy(mount: Mapping[str, Any]) -> bool:
 @lru_cache(maxsize=256)  # A system is built several times for each run.
 def _contains_socket(root: str) -> bool:
     """Return whether there is a socket below a directory. A copy has no sockets."""
-    is_virtual = any(map(PurePosixPath(root).is_relative_to, ("/proc", "/sys")))
-    directories = [] if is_virtual else [root]
+    directories = [] if _is_virtual(root) else [root]
     while directories:
         with suppress(OSError), os.scandir(directories.pop()) as entries:
             for entry in entries:

@@ -48,6 +48,7 @@ def test_pipelined_processes_share_one_client(driver: Any, tmp_path: Path) -> No
 @pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler: apt-get install gcc")
 @pytest.mark.parametrize("group", [*CONFORMANCE_CHECKS, "pipeline"])
 @pytest.mark.quick
+@pytest.mark.linux
 def test_process_simulator_passes_conformance_suite(group: str, tmp_path: Path) -> None:
     if group == "pipeline":
         run_conformance_checks(

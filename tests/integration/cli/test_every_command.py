@@ -99,6 +99,9 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-@pytest.mark.parametrize("command", sorted(app.commands))
+@pytest.mark.parametrize(
+    "command",
+    [pytest.param(it, marks=[pytest.mark.linux] * (it == "sweep")) for it in sorted(app.commands)],
+)
 def test_command_works(command: str, project: Path, tmp_path: Path) -> None:
     run_case(command, CASES[command], shutil.copytree(project, tmp_path / "copy", symlinks=True))

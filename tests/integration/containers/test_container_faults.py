@@ -15,6 +15,7 @@ from tests.support.container_engines import (
     EngineSession,
     on_engines,
 )
+from tests.support.paths import NON_LINUX
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 
 LEDGER = {
@@ -116,6 +117,28 @@ def test_pytest_fixture_injects_faults(engine: EngineSession) -> None:
     engine.write_files({**LEDGER, "test_ledger.py": FIXTURE_TESTS})
     result = engine.run("pytest", "test_ledger.py", "--basetemp=runs")
     assert result.returncode == 0 and "2 passed" in result.stdout
+
+
+PLACE_ORDER = """\
+import sys, time, httpx
+httpx.post(sys.argv[1] + "/orders", json={"id": time.time_ns()}, timeout=60).raise_for_status()
+"""
+
+
+@on_engines(REMOTE_TCP)
+def test_client_needs_nothing_from_linux(engine: EngineSession) -> None:
+    files = {"test_ledger.py": FIXTURE_TESTS, "order.py": PLACE_ORDER, "sweep.yaml": SYSTEM}
+    engine.write_files(LEDGER | files)
+    imitation = {"PYTHONPATH": str(NON_LINUX)}
+    assert engine.run_plan("plan.yaml", **imitation).exit_code == EXIT_OK
+    assert engine.run("pytest", "test_ledger.py", "--basetemp=runs", **imitation).returncode == 0
+
+    options = ("--effect=lose-reply", "--step=POST /charges", "--set=settle=3s", "--jobs=1")
+    sweep = ("weaklink", "sweep", "sweep.yaml", *options, "--", "python", "order.py")
+    result = engine.run(*sweep, "{api}", BUG="twice", **imitation)
+    assert result.returncode == EXIT_FAILED and "DOUBLED" in result.stdout
+    result = engine.run(*sweep, "http://localhost:8000", **imitation)
+    assert "cannot use localhost:8000" in " ".join((result.stdout + result.stderr).split())
 
 
 @on_engines(DOCKER_GROUP, REMOTE_TCP)

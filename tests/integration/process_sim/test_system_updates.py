@@ -67,6 +67,7 @@ def build_updated_libc(directory: Path, mark: str) -> str:
 
 @pytest.mark.quick
 @needs_cc
+@pytest.mark.linux
 def test_shared_condition_is_recognized_after_its_flag_has_moved(tmp_path: Path) -> None:
     libc = build_updated_libc(tmp_path, "bytes[7] = 16")
     assert run_python(tmp_path, SHARED_CONDITION_WAITER, LD_PRELOAD=libc) == "woken\n"

@@ -41,6 +41,7 @@ def read_recording() -> list[Observations]:
         for n in range(RECORDED_COUNT)
     ],
 )
+@pytest.mark.linux
 def test_simulation_matches_recording_from_linux(number: int) -> None:
     sequence = generate_sequence(number)
     assert observe_simulation(sequence, number) == read_recording()[number], str(sequence)

@@ -228,6 +228,7 @@ def test_workload_that_runs_out_of_data_is_not_blamed_on_the_system(tmp_path: Pa
 
 @pytest.mark.parametrize("driver", DRIVERS)
 @pytest.mark.quick
+@pytest.mark.linux
 def test_correct_shop_passes_under_request_faults(tmp_path: Path, driver: str) -> None:
     fault = {"fault": "http", "targets": "all", "path": "/orders", "duration": "1s"}
     faults = [

@@ -42,6 +42,7 @@ def mark_seed(seed: int) -> object:
 
 
 @pytest.mark.parametrize("seed", [mark_seed(seed) for seed in range(APPLICATIONS)])
+@pytest.mark.linux
 def test_renaming_never_switches_the_verdict(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     original = Scenario(

@@ -51,6 +51,7 @@ def is_observed(scenario: Scenario, history: History) -> bool:
 
 
 @pytest.mark.parametrize("seed", list_seeds(RUNS))
+@pytest.mark.linux
 def test_sabotaged_server_never_passes(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     check, fault = pick_check_and_fault(seed)
@@ -68,6 +69,7 @@ def test_sabotaged_server_never_passes(seed: int, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", list_seeds(CONTROL_RUNS))
+@pytest.mark.linux
 def test_same_plans_pass_without_sabotage(seed: int, tmp_path: Path) -> None:
     scenario = Scenario(*pick_check_and_fault(seed))
     run, _ = run_scenario(scenario, tmp_path, seed=seed, **WORKLOAD)

@@ -15,7 +15,6 @@ import os
 import re
 import resource
 import select
-import selectors  # noqa: F401 keeps epoll, in place of kqueue
 import signal
 import socket
 import subprocess

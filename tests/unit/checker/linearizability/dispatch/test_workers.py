@@ -88,6 +88,7 @@ def test_workers_decide_each_key_correctly() -> None:
     assert (workers.undecided, workers.stop_reason, workers.error) == ({}, None, None)
 
 
+@pytest.mark.linux
 def test_workers_stop_at_memory_limit_and_report_progress() -> None:
     encoded = encode_history(hard_and_easy_history(), CasRegisterModel(), "key")
     verdicts, workers = run_workers(GreedyModel(), encoded, default_budget(10 * SECOND), 32 << 20)
@@ -141,6 +142,7 @@ def test_model_that_worker_cannot_import_is_reported(
     assert verdicts == {} and "UnimportableModel" in workers.error
 
 
+@pytest.mark.linux
 def test_interrupt_leaves_no_worker_running() -> None:
     class InterruptingBudget:
         def exceeded_limit(self) -> Finding | None:

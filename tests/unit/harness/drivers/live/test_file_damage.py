@@ -13,6 +13,8 @@ import pytest
 from tests.support.seeds import Seeds
 from weaklink.harness.drivers.live.disks.file_damage import CHUNK_BYTES, damage_file
 
+pytestmark = pytest.mark.linux
+
 
 @pytest.fixture
 def data(tmp_path: Path) -> Path:
