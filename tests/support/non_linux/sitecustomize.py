@@ -27,7 +27,7 @@ STDLIB = (os.path.dirname(os.__file__), "<frozen ", __file__)
 LINUX_NAMES = {
     os: "O_(PATH|TMPFILE|DIRECT|NOATIME)|P_PIDFD|pidfd_open|memfd_create|eventfd.*|pipe2|waitid.*|"
     "sched_[gs]etaffinity|fdatasync|getrandom|posix_fa.*|splice|unshare|setns|[gs]etres[ug]id",
-    select: "epoll|EPOLL.*|POLLRDHUP",
+    select: "epoll|EPOLL(?!IN|OUT).*|POLLRDHUP",  # `selectors` keeps epoll, in place of kqueue.
     signal: "SIG(RTM..|PWR|CLD|POLL|STKFLT)|pidfd_send_signal|sigtimedwait|sigwaitinfo",
     socket: "AF_NETLINK|SO_(MARK|PEERCRED|PASSCRED|BINDTODEVICE|DOMAIN|PROTOCOL)|"
     "SOCK_(NONBLOCK|CLOEXEC)|TCP_(INFO|KEEPIDLE|USER_TIMEOUT|QUICKACK|CORK)|MSG_MORE",
