@@ -22,7 +22,7 @@ from typing import Any
 
 HOST = "127.0.0.1"
 POLL_FLAGS = {name: getattr(select, name) for name in ("POLLIN", "POLLOUT", "POLLERR", "POLLHUP")}
-POLL_FLAGS |= {"POLLRDHUP": select.POLLRDHUP, "POLLNVAL": select.POLLNVAL}
+POLL_FLAGS |= {"POLLRDHUP": getattr(select, "POLLRDHUP", 0), "POLLNVAL": select.POLLNVAL}
 
 
 def print_result(label: str, fn: Callable[..., Any], *args: Any) -> Any:

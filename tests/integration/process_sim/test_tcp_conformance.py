@@ -23,7 +23,8 @@ from tests.support.tcp.sequences import (
     generate_sequence,
 )
 from tests.support.tcp.simulated import observe_simulation
-from weaklink.harness.drivers.live.hosts.namespaces import select_tcp_sysctls
+from weaklink.harness.drivers.live.hosts.namespaces import IPV4_SYSCTL_DIR
+from weaklink.harness.injection.tcp_settings import select_tcp_sysctls
 
 RECORDING = DATA / "tcp_observations.jsonl"  # One line for each seed.
 SEQUENCE_COUNT, RECORDED_COUNT, QUICK_SEEDS = 100, 30, (4, 5, 7, 8)
@@ -66,7 +67,7 @@ def observe_linux_with_retries(expected: Mapping[int, Observations]) -> dict[int
 @pytest.mark.timeout(900)
 @pytest.mark.needs("hosts: namespaces")
 @pytest.mark.skipif(
-    "tcp_rto_max_ms" not in select_tcp_sysctls(),
+    "tcp_rto_max_ms" not in select_tcp_sysctls([it.name for it in IPV4_SYSCTL_DIR.glob("*")]),
     reason="before Linux 6.15, nodes lack the TCP settings of the recording",
 )
 def test_simulation_matches_real_sockets(pytestconfig: pytest.Config) -> None:

@@ -15,6 +15,7 @@ import os
 import re
 import resource
 import select
+import selectors
 import signal
 import socket
 import subprocess
@@ -27,7 +28,8 @@ STDLIB = (os.path.dirname(os.__file__), "<frozen ", __file__)
 LINUX_NAMES = {
     os: "O_(PATH|TMPFILE|DIRECT|NOATIME)|P_PIDFD|pidfd_open|memfd_create|eventfd.*|pipe2|waitid.*|"
     "sched_[gs]etaffinity|fdatasync|getrandom|posix_fa.*|splice|unshare|setns|[gs]etres[ug]id",
-    select: "epoll|EPOLL(?!IN|OUT).*|POLLRDHUP",  # `selectors` keeps epoll, in place of kqueue.
+    select: "epoll|EPOLL.*|POLLRDHUP",
+    selectors: "EpollSelector",
     signal: "SIG(RTM..|PWR|CLD|POLL|STKFLT)|pidfd_send_signal|sigtimedwait|sigwaitinfo",
     socket: "AF_NETLINK|SO_(MARK|PEERCRED|PASSCRED|BINDTODEVICE|DOMAIN|PROTOCOL)|"
     "SOCK_(NONBLOCK|CLOEXEC)|TCP_(INFO|KEEPIDLE|USER_TIMEOUT|QUICKACK|CORK)|MSG_MORE",
@@ -157,6 +159,7 @@ def install():
             delattr(module, name)
             if name in getattr(module, "__all__", ()):
                 module.__all__.remove(name)
+    selectors.DefaultSelector = selectors.PollSelector  # In place of kqueue.
     add_check(os, "stat", check_path)
     add_check(os, "readlink", check_path)
     add_check(os, "confstr", check_confstr)

@@ -17,7 +17,8 @@ from tests.support.paths import ROOT
 from tests.support.tcp.peer import CLIENT, Peer, kill_holder
 from tests.support.tcp.sequences import MUTED_ROLES, NETWORK, ROLES, Observations, generate_sequence
 from weaklink.harness.drivers.live.hosts.capability_probe import which
-from weaklink.harness.drivers.live.hosts.namespaces import IPV4_SYSCTL_DIR, select_tcp_sysctls
+from weaklink.harness.drivers.live.hosts.namespaces import IPV4_SYSCTL_DIR
+from weaklink.harness.injection.tcp_settings import select_tcp_sysctls
 
 FIRST_PORT = 2000
 
@@ -32,7 +33,10 @@ def _prepare_namespace() -> None:
     assert not (IPV4_SYSCTL_DIR / "tcp_mem").exists(), "this is the machine's own network"
     subprocess.run([str(which("ip")), "link", "set", "lo", "up"], check=True)
     # Saved metrics would carry one sequence's losses over to the timers of another.
-    for name, value in {**select_tcp_sysctls(), "tcp_no_metrics_save": "1"}.items():
+    for name, value in {
+        **select_tcp_sysctls([it.name for it in IPV4_SYSCTL_DIR.glob("*")]),
+        "tcp_no_metrics_save": "1",
+    }.items():
         (IPV4_SYSCTL_DIR / name).write_text(value)
 
 
