@@ -227,9 +227,6 @@ class ExternalCluster(LiveCluster):
             )
 
     async def _open_hosts(self) -> None:
-        await self._open_hosts()
-
-    async def _open_hosts(self) -> None:
         self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
         await self.hosts.open()
 

@@ -87,7 +87,9 @@ class ContainerCluster(ExternalCluster):
         return error.with_context(hint="\n".join(filter(None, hints))) if any(hints) else error
 
     async def _open_hosts(self) -> None:
-        await super()._open_hosts()
+        """Open them first: under a command's overlay, the engine's files would seem to differ."""
+        await self.hosts.open()
+        self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
         await self._outside.open()
         await self._extend_ca_bundles(*self.hosts.model.containers)
 
@@ -110,11 +112,6 @@ class ContainerCluster(ExternalCluster):
         if not self.failed.done():
             self.failed.set_exception(error)
             self.failed.exception()  # Prevents asyncio's "never retrieved" warning.
-
-    async def _open_hosts(self) -> None:
-        """Open them first: under a command's overlay, the engine's files would seem to differ."""
-        await self.hosts.open()
-        self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
 
     def _install_authority(self, authority: RunAuthority) -> None:
         self.hosts.authority = authority
