@@ -33,6 +33,7 @@ from weaklink.harness.cluster.protocol import (
     SessionCall,
     SessionReply,
 )
+from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, HealLinks
@@ -365,11 +366,14 @@ class Cluster(FaultInjector):
         """Describe the cluster for the report of a failed test.
 
         Returns:
-            Several lines with each fault and the last log lines of each node.
+            Several lines with each fault, blocked calls, and the last log lines of each node.
         """
         mode = "simulated" if self._plan.driver is DriverMode.SIM else "live"
         lines = [f"{mode} cluster of {self._plan.path or 'a plan'}:"]
         lines += self._format_faults() or ["  no faults were injected"]
+        if isinstance(self._system, SupportsContainers):
+            with suppress(WeaklinkError):  # The cluster is closed, or has failed.
+                lines += [f"  {self._redact(it)}" for it in self._call("describe_blocked_calls")]
         for node in self.nodes:
             tail = self._redact(self.logs(node)).splitlines()[-LOG_TAIL_LINES:]
             lines.append(f"  last log lines of {node}:" if tail else f"  {node} logged nothing")

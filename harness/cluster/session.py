@@ -16,6 +16,7 @@ from weaklink.harness.base.errors import (
     WeaklinkError,
     describe_exception,
 )
+from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.cluster.protocol import (
     START_CALL_ID,
     ClusterSetup,
@@ -246,6 +247,11 @@ class ClusterSession:
     async def end_step_fault(self, fault: StepFault) -> list[ActionResult]:
         """Heal a fault of `arm_step_fault`, and return the results of its actions."""
         return await self._step_faults.pop(fault.trigger).end()
+
+    async def describe_blocked_calls(self) -> list[str]:
+        """Return a hint for each server outside the system that a node has tried to reach."""
+        notes = await self._cluster.collect_notes()
+        return [it.message for it in notes if it.code is NoteCode.SERVICE_UNREACHABLE]
 
     async def list_undecoded_flows(self) -> list[TrafficFlow]:
         """Return the traffic whose steps are labeled only by their position."""

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from weaklink.harness.history.node_state import NodeId
 
+FILE_ATTRIBUTES = "x-attributes"  # In the mount of a project's `files`: the mode, user and group.
 CONTAINER_TRUST_DIRECTORY = "/etc/weaklink"  # Has the certificate of the run's authority.
 DATABASE_PROTOCOLS = ("postgres", "mysql", "mongodb", "redis")  # Those whose data can be compared.
 HTTP_PROTOCOLS = ("http", "https")

@@ -17,7 +17,12 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.contracts.containers import ContainerSpec, NetworkIdentity, parse_health_check
+from weaklink.harness.contracts.containers import (
+    FILE_ATTRIBUTES,
+    ContainerSpec,
+    NetworkIdentity,
+    parse_health_check,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.external_references import find_server_hosts
 from weaklink.systems.compose.loader import (
@@ -61,6 +66,7 @@ _REJECTED_KEYS = {
 # No namespace confines these capabilities.
 _REJECTED_CAPABILITIES = ("ALL", "SYS_MODULE", "SYS_RAWIO", "SYS_TIME")
 _STATELESS_DEVICES = ("/dev/null", "/dev/zero", "/dev/random", "/dev/urandom")
+_DEFAULT_FILE_MODE = 0o444  # Of secrets and configs.
 _SHARED_MEMORY = "/dev/shm"
 _SYSTEM_DIRECTORIES = ("/dev", "/proc", "/sys")
 # Engines and databases keep their sockets here. A read-only mount does not protect a socket.
@@ -309,8 +315,13 @@ def _list_file_mounts(service: ServiceConfig, model: ComposeModel) -> Iterator[d
         ("configs", model.configs, "/"),
     ):
         for reference in service.get(key, ()):
-            name = reference["source"]
+            name, mode = reference["source"], reference.get("mode", _DEFAULT_FILE_MODE)
+            owners = (
+                int(it) if (it := str(reference.get(k))).isdecimal() else 0 for k in ("uid", "gid")
+            )
+            attributes = [int(mode, 8) if isinstance(mode, str) else mode, *owners]
             yield {
+                **({} if definitions[name].get("file") else {FILE_ATTRIBUTES: attributes}),
                 "type": "bind",
                 "source": definitions[name].get("file") or f"{key}-{name}",
                 "target": str(PurePosixPath(parent, reference.get("target") or name)),

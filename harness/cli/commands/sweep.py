@@ -10,6 +10,7 @@ from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import LOGGER
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
+from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.report.finding_text import format_bug, group_by_request
 from weaklink.harness.runner.compose_plan import TRIAL_NOTICE, is_compose_file
@@ -73,6 +74,9 @@ def _print_event(event: SearchEvent, *, list_only: bool) -> None:
                 echo(f"{case.fault.effect:<20}{case.description}")
             for note in result.notes:
                 echo_progress(f"note: {note}", err=True)
+            for gap in result.gaps:
+                if gap.code not in (GapCode.CASES_NOT_RUN, GapCode.NO_FAULT_INJECTED):
+                    echo(f"possible gap: {gap.message} [{gap.code}]\n  {gap.remedy}", err=True)
         case SearchFinished(result):
             _print_result(result)
 

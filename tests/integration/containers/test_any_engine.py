@@ -36,8 +36,9 @@ PROJECT = {
             ports: ["8080:80"]
             volumes: ["./site:/site:ro", "./data:/data"]
             secrets: [token]
-            configs: [greeting]
-            healthcheck: {test: grep swordfish /run/secrets/token && grep hello /greeting}
+            configs: [{source: greeting, mode: 0750, uid: "12"}]
+            healthcheck:
+              test: grep sword /run/secrets/token && stat -c %a.%u.%s /greeting | grep 750.12.5
         secrets: {token: {file: token.txt}}
         configs: {greeting: {content: hello}}
     """,
@@ -105,6 +106,26 @@ def test_context_can_use_tls_or_ssh(engine: EngineSession, kind: str) -> None:
     engine.write_files({**PROJECT, "front.py": front})
     result = engine.run("python", "front.py", kind, "weaklink", "run", "plan.yaml")
     assert result.returncode == EXIT_OK
+
+
+@on_engines(REMOTE_TCP)
+def test_external_network_excludes_the_ports_of_engines(engine: EngineSession) -> None:
+    check = "h=$$(ip route | awk '/default/ {print $$3}'); wget -O- $$h:81/hosts && ! nc $$h 2375"
+    web = {
+        "image": "busybox",
+        "command": "httpd -f",
+        "expose": [80],
+        "healthcheck": {"test": check},
+    }
+    engine.write_files({"compose.yaml": json.dumps({"services": {"web": web}})})
+    servers = ["sh", "-c", "httpd -p 2375 && httpd -f -p 81 -h /etc"]
+    host = engine.client.containers.run("busybox", servers, network_mode="host", detach=True)
+    try:
+        plan = {"system": {"compose": "compose.yaml", "external_network": True}}
+        code = f"import weaklink; weaklink.start({plan}).close()"
+        assert engine.run("python", "-c", code).returncode == 0
+    finally:
+        host.remove(force=True)
 
 
 @on_engines(REMOTE_SOCKET)

@@ -89,3 +89,20 @@ def test_failing_command_names_blocked_call_and_failed_handshake(engine: EngineS
 def test_startup_error_names_the_blocked_host(engine: EngineSession) -> None:
     write_project(engine, {}, "", command=["https://license.example/"])
     assert "hosts: [license.example]" in str(engine.run_plan("run.yaml").error)
+
+
+@on_engines(DOCKER, REMOTE_TCP)
+def test_only_the_copy_of_a_mounted_bundle_is_extended(engine: EngineSession) -> None:
+    write_project(engine, PAY, "https://api.pay.example/a", volumes=[".:/sdk"])
+    bundle = (engine.directory / "roots.pem").read_text()
+    assert engine.run_plan("run.yaml").exit_code == EXIT_OK
+    assert (engine.directory / "roots.pem").read_text() == bundle
+
+
+@on_engines(REMOTE_TCP)
+def test_failed_test_and_list_of_cases_name_the_blocked_host(engine: EngineSession) -> None:
+    write_project(engine, {}, "https://crm.example/", strict="")
+    code = "import httpx, weaklink\nwith weaklink.start('plan.yaml') as it: assert not httpx.post"
+    code += "(it.url() + '/orders', timeout=600)"
+    assert "hosts: [crm.example]" in engine.run("python", "-c", code).stderr
+    assert "hosts: [crm.example]" in engine.run(*SWEEP, "--list", *COMMAND).stderr

@@ -1,7 +1,7 @@
 """Add the run's certificate authority to the CA bundles in a container's file system.
 
 Some SDKs ship a bundle, and ignore variables such as SSL_CERT_FILE. Bundles are recognized by their
-contents. Only the container's writable layer is changed, never its image or a mount.
+contents. Only the container's writable layer and the run's copies of bind mounts are changed.
 """
 
 from __future__ import annotations
@@ -16,7 +16,9 @@ from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import Any, NamedTuple
 
+from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.engine import engine_errors
+from weaklink.harness.drivers.live.containers.helper import HelperContainer
 
 MAX_BUNDLE_BYTES = 4 << 20
 _END = b"-----END CERTIFICATE-----"
@@ -81,6 +83,14 @@ def extend_bundles(api: Any, containers: Iterable[str], certificate: bytes) -> N
             ]
             if bundles:
                 api.put_archive(container, "/", _pack(bundles, certificate))
+
+
+def extend_copied_bundles(helper: HelperContainer, roots: list[str], certificate: bytes) -> None:
+    """Do the same for the copies of bind mounts, which `helper` has at `roots`."""
+    found = helper.call(helper_main.read_files_ending_with, roots, _END, MAX_BUNDLE_BYTES)
+    for path, content in found.items():
+        if is_ca_bundle(content):
+            helper.call(helper_main.append_to_file, path, b"\n" + certificate)
 
 
 class _ChunkReader(io.RawIOBase):

@@ -185,16 +185,43 @@ def _remove(path: str) -> None:
         os.unlink(path)
 
 
-def extract(stream: socket.socket, directory: str, stale: list[str]) -> None:
+def extract(stream: socket.socket, directory: str, stale: list[bytes]) -> None:
     """Remove the `stale` paths below a directory, and unpack the controller's tar archive there."""
     import tarfile
 
     for path in stale:
-        _remove(directory + path)
+        _remove(directory + os.fsdecode(path))
     with stream.makefile("rb") as file, tarfile.open(fileobj=file, mode="r|") as archive:
         # Keep the owners, modes and links. Each entry follows its parent, which is a directory.
         archive.extraction_filter = lambda member, _: member
         archive.extractall(directory, numeric_owner=True)
+
+
+def write_file(path: str, text: str, mode: int, user: int, group: int) -> None:
+    """Create or replace a file."""
+    with open(path, "w", encoding="utf-8") as file:
+        file.write(text)
+    os.chown(path, user, group)
+    os.chmod(path, mode)
+
+
+def append_to_file(path: str, data: bytes) -> None:
+    with open(path, "ab") as file:
+        file.write(data)
+
+
+def read_files_ending_with(paths: list[str], end: bytes, max_size: int) -> dict[str, bytes]:
+    """Return the files in some trees that end with `end` and white space. Follow no link."""
+    found: dict[str, bytes] = {}
+    for path in paths:
+        status = os.lstat(path)
+        if stat.S_ISDIR(status.st_mode):
+            found |= read_files_ending_with([it.path for it in os.scandir(path)], end, max_size)
+        elif stat.S_ISREG(status.st_mode) and 2 * len(end) <= status.st_size <= max_size:
+            with open(path, "rb") as file:
+                if end in os.pread(file.fileno(), 2 * len(end), status.st_size - 2 * len(end)):
+                    found[path] = file.read()
+    return found
 
 
 def ensure_exists(path: str) -> None:
@@ -369,6 +396,6 @@ FUNCTIONS: dict[str, Callable[..., Any]] = {
         *(serve_sockets, identify_files, read_page_size, list_ipv4_sysctls, list_sockets),
         *(run_command, run_with_control_pipe, signal_others, kill_sender, extract),
         *(mirror, ensure_exists, clear, fill, release, find_sqlite_files, send_sqlite_file),
-        *(watch_lookups, list_lookups),
+        *(write_file, append_to_file, read_files_ending_with, watch_lookups, list_lookups),
     )
 }

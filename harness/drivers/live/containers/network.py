@@ -20,6 +20,7 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
 from ipaddress import ip_address
+from urllib.parse import urlsplit
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
@@ -144,12 +145,15 @@ class ContainerNetwork(ExternalNetwork):
         self.routes = dict.fromkeys((*self._nodes, CLIENTS), clients)
         addresses = [host.address for host in hosts.containers.values()]
         allowed = None if hosts.model.has_external_network else addresses
+        engine = urlsplit(hosts.project.address.url)
+        guard = nft_rules.format_api_guard(addresses, engine.port if engine.scheme == "tcp" else 0)
         await asyncio.gather(
             *(
                 run_nft(
                     host,
                     loopback_nat.UPDATE_COMMAND,
                     nft_rules.format_table(allowed, self._list_intercepted(source))
+                    + guard * hosts.model.has_external_network
                     + nft_rules.format_redirects(self._create_redirects(source)),
                 )
                 for source, host in hosts.containers.items()

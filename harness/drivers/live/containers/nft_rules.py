@@ -8,6 +8,7 @@ from weaklink.harness.drivers.live.network.connections import SocketAddress
 
 TABLE = "weaklink_container"
 RELAY_MARK = 0x10000000  # The packets of a relay's own connections, which are not redirected.
+ENGINE_PORTS = (2375, 2376)
 _RESET_TABLE = f"table ip {TABLE} {{ }}\ndelete table ip {TABLE}\n"
 
 
@@ -52,6 +53,16 @@ def format_table(allowed: Collection[str] | None, intercepted: Collection[str]) 
             "}",
         ]
     return f"{_RESET_TABLE}table ip {TABLE} {{\n" + "\n".join(lines) + "\n}\n"
+
+
+def format_api_guard(nodes: Collection[str], engine_port: int | None) -> str:
+    """Return the script that keeps a node with an external network away from engines' APIs."""
+    ports = ", ".join(map(str, sorted({*ENGINE_PORTS, engine_port or ENGINE_PORTS[0]})))
+    return (
+        f"table ip {TABLE} {{\nchain engines {{ type filter hook output priority 10;\n"
+        f"oifname != lo ip daddr != {{ {', '.join(nodes)} }} tcp dport {{ {ports} }} "
+        "reject with tcp reset\n}\n}\n"
+    )
 
 
 def format_redirects(redirects: Mapping[SocketAddress, SocketAddress]) -> str:

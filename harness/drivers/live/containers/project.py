@@ -33,6 +33,7 @@ from weaklink.harness.base.file_names import TRUST_DIRECTORY
 from weaklink.harness.base.log import LOGGER, log_command
 from weaklink.harness.contracts.containers import (
     CONTAINER_TRUST_DIRECTORY,
+    FILE_ATTRIBUTES,
     ContainerProject,
     ContainerSpec,
     NetworkIdentity,
@@ -42,6 +43,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.certificates import RunAuthority, add_trust_variables
 from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.build_context import exclude_results
+from weaklink.harness.drivers.live.containers.ca_bundles import extend_copied_bundles
 from weaklink.harness.drivers.live.containers.cleanup import ProjectReaper
 from weaklink.harness.drivers.live.containers.compose_command import (
     compose_environment,
@@ -355,6 +357,9 @@ class EngineProject:
         if limits_volumes:  # A file system in memory exists only while a container uses it.
             self.get_storage_helper()
         self._restore_copies(results)
+        if authority and self._model.stub_hosts:
+            copies = [*map(self._locate_copy, self._copy_roots)]
+            extend_copied_bundles(self.workspace.helper, copies, authority.pem)
         if self._specs:
             self._create()
 
@@ -448,8 +453,6 @@ class EngineProject:
 
     def _locate_copy(self, source: str) -> str:
         """Return the path of the run's copy of a bind mount's source."""
-        if source in self._model.files:
-            return self.workspace.locate(f"{self.directory}/{source}")
         path = os.path.realpath(source)
         index, root = next(
             it for it in enumerate(self._copy_roots) if f"{path}/".startswith(f"{it[1]}/")
@@ -458,9 +461,7 @@ class EngineProject:
 
     def _restore_copies(self, results: Path) -> None:
         helper, prefix = self.workspace.helper, self.workspace.source_prefix
-        self._write_files()
         sources = _list_sources(self._model, self._specs.values())
-        sources += (str(self.directory / name) for name in self._model.files)
         results = results.resolve()
         if is_results_directory(results.parent):  # Those of all plans.
             results = results.parent
@@ -474,7 +475,17 @@ class EngineProject:
                 raise error.with_context(f"cannot copy the bind mount {root}") from None
         for spec in self._specs.values():
             for mount in spec.copies:
-                helper.call(helper_main.ensure_exists, self._locate_copy(mount["source"]))
+                path = self._locate_mount(mount)
+                if attributes := mount.get(FILE_ATTRIBUTES):
+                    text = self._model.files[mount["source"]]
+                    helper.call(helper_main.write_file, path, text, *attributes)
+                else:
+                    helper.call(helper_main.ensure_exists, path)
+
+    def _locate_mount(self, mount: Mapping[str, Any]) -> str:
+        if attributes := mount.get(FILE_ATTRIBUTES):
+            return ".".join([f"{self.workspace.path}/{mount['source']}", *map(str, attributes)])
+        return self._locate_copy(mount["source"])
 
     def _relocate_mount(self, mount: Mapping[str, Any]) -> Mapping[str, Any]:
         if source := _find_bind_source(mount):
@@ -487,7 +498,7 @@ class EngineProject:
             # Docker takes the host name from the holder, and rejects another. Podman needs it.
             hostname = {"hostname": identity.hostname} if self.is_podman else {}
             copies = (
-                {**mount, "source": self._locate_copy(mount["source"]).replace("$", "$$")}
+                {**mount, "source": self._locate_mount(mount).replace("$", "$$")}
                 for mount in spec.copies
             )
             shared = map(self._relocate_mount, spec.config.get("volumes", ()))

@@ -137,7 +137,7 @@ class FileUploader:
         if old == new:
             return
         stale = [
-            path
+            os.fsencode(path)
             for path, version in old.items()
             if new.get(path) != version
             and not (path in new and stat.S_ISDIR(version[0]) and stat.S_ISDIR(new[path][0]))

@@ -86,7 +86,7 @@ def isolate_ipc(directory: Path) -> None:
 
     if not has_admin_capability():
         return
-    needed = (directory, ".", tempfile.gettempdir(), sys.prefix, __file__)
+    needed = (directory, ".", os.path.expanduser("~"), tempfile.gettempdir(), sys.prefix, __file__)
     with suppress(OSError):  # forbidden here: the reaper removes shared memory instead
         call_libc("unshare", CLONE_NEWIPC | CLONE_NEWNS)
         call_libc("mount", None, b"/", None, MS_REC_SLAVE, None)
