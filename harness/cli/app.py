@@ -25,7 +25,6 @@ from weaklink.harness.cli.help_format import (
     SectionedGroup,
     argument,
 )
-from weaklink.harness.cli.terminal import answer_or_prompt
 
 DEFAULT_RESULTS_DIR = Path("results")
 CONTEXT_SETTINGS = {
@@ -494,6 +493,7 @@ def sweep(
     """
     from weaklink.harness.base.durations import parse_duration_option
     from weaklink.harness.cli.commands.sweep import run_sweep
+    from weaklink.harness.cli.terminal import answer_or_prompt
     from weaklink.harness.runner.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
     from weaklink.harness.search.campaign import CampaignOptions

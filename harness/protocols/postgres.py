@@ -84,6 +84,7 @@ class _PendingReply(Struct):
 
 _SYNC, _SYNC_AFTER_COPY = _PendingReply(None), _PendingReply(None)
 _ACKNOWLEDGMENT = _PendingReply(None, ends_with_ready=False)  # Of Parse, Bind or Close.
+_OWN_NAME = b"weaklink"  # Of the statement and the portal that a decoder adds.
 _HIDDEN = _PendingReply(None, ends_with_ready=False, is_hidden=True)
 _HIDDEN_SYNC = _PendingReply(None, is_hidden=True)
 
@@ -218,6 +219,10 @@ class PostgresDecoder(Decoder):
     def _on_execute(self, start: int, end: int) -> int:
         portal = _read_strings(self.client, start, end)[0]
         statements = self._portals.get(portal[:_MAX_NAME_BYTES], UNKNOWN_STATEMENTS)
+        if portal == _OWN_NAME:  # A proxy has passed on a statement of another decoder.
+            self.client.forward(end)
+            self._expect(_PendingReply(None, statements, ends_with_ready=False))
+            return end
         request = self._session.describe(statements)
         if portal != self._unstarted_portal:  # The client may only be fetching more rows.
             request.errors = ()
@@ -291,7 +296,7 @@ class PostgresDecoder(Decoder):
 
     def _execute_hidden(self, sql: bytes) -> None:
         """Execute a statement without replacing the client's unnamed statement and portal."""
-        name = b"weaklink\0"
+        name = _OWN_NAME + b"\0"
         for kind, body in (
             (b"C", b"S" + name),  # An error may have left the statement behind.
             (b"P", name + sql + bytes(3)),

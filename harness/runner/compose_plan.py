@@ -23,9 +23,10 @@ TRIAL_NOTICE = "starting a private copy of the project, to observe its services"
 
 
 def is_compose_file(path: Path) -> bool:
-    """Return whether a file has the top-level keys of a Compose file instead of a plan's."""
+    """Return whether a file has the name or the keys of a Compose file, and is no plan."""
     keys = list_top_level_keys(path)
-    return bool(keys & {"services", "include"}) and not keys & {"system", "workload"}
+    has_name = re.fullmatch(r"(docker-)?compose(\..+)?\.ya?ml", path.name) and path.is_file()
+    return bool(has_name or keys & {"services", "include"}) and not keys & {"system", "workload"}
 
 
 def derive_compose_plan(

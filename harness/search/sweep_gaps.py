@@ -114,7 +114,9 @@ def find_sweep_gaps(coverage: SweepCoverage, accepted: Collection[GapCode]) -> t
     gaps += coverage.scenario_gaps
     unfailed = (it for it in coverage.cases if it.status is not SweepStatus.FAILED)
     of_runs = [*coverage.recording_gaps, *(gap for it in unfailed for gap in it.gaps)]
-    return mark_accepted([*gaps, *{gap.code: gap for gap in of_runs}.values()], accepted)
+    known = {(it.code, it.message) for it in gaps}
+    gaps += {it.code: it for it in of_runs if (it.code, it.message) not in known}.values()
+    return mark_accepted(gaps, accepted)
 
 
 def describe_housekeeping(coverage: SweepCoverage) -> list[str]:

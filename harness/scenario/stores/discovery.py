@@ -45,12 +45,26 @@ def find_stores(
         if isinstance(adapter, StubSystem):
             inventory.readers[name] = StubReader(name, cluster.stubs.calls, is_ignored)
         elif not is_program or (url and not url.startswith("http")):
-            _add_server(inventory, name, url, is_ignored)
+            for store, node in _name_stores(cluster, name, nodes).items():
+                if not rules.is_ignored(store, "*"):
+                    url, is_ignored = (
+                        _get_direct_url(cluster, node),
+                        partial(rules.is_ignored, store),
+                    )
+                    _add_server(inventory, store, url, is_ignored)
         else:
             programs[name] = nodes
     for name, source in _list_sqlite_sources(cluster, programs, inventory):
         inventory.readers[name] = SqliteReader(source, partial(rules.is_ignored, name))
     return inventory
+
+
+def _name_stores(
+    cluster: ExternalCluster, service: str, nodes: Sequence[NodeId]
+) -> dict[str, NodeId]:
+    """Return the nodes to read. Only those of a built-in database are known to be replicas."""
+    is_builtin = not isinstance(cluster.system.service_of(nodes[0]), ProgramSystem)
+    return {service: nodes[0]} if is_builtin or len(nodes) == 1 else {it: it for it in nodes}
 
 
 def _get_direct_url(cluster: ExternalCluster, node: NodeId) -> str:
@@ -60,16 +74,22 @@ def _get_direct_url(cluster: ExternalCluster, node: NodeId) -> str:
 
 async def find_durable_stores(cluster: ExternalCluster) -> tuple[str, ...]:
     """Return `StoreCoverage.durable`. The settings of a built-in Redis are known from the plan."""
+    services = cluster.system.services if cluster.hosts.kind == "containers" else {}
     durable = []
-    for name, nodes in (
-        cluster.system.services.items() if cluster.hosts.kind == "containers" else ()
-    ):
-        if (url := _get_direct_url(cluster, nodes[0])).startswith("redis://"):
-            reader = RedisReader(url, (), lambda *_: True)
-            if await reader.is_durable():
-                durable.append(name)
-            await reader.close()
+    for name, nodes in services.items():
+        if all([await _is_durable_redis(_get_direct_url(cluster, it)) for it in nodes]):
+            durable.append(name)
     return tuple(durable)
+
+
+async def _is_durable_redis(url: str) -> bool:
+    if not url.startswith("redis://"):
+        return False
+    reader = RedisReader(url, (), lambda *_: True)
+    try:
+        return await reader.is_durable()
+    finally:
+        await reader.close()
 
 
 def _add_server(inventory: StoreInventory, name: str, url: str, is_ignored: TableFilter) -> None:

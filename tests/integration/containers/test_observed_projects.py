@@ -136,3 +136,24 @@ def test_redis_is_crashed_only_if_it_is_durable(engine: EngineSession, options: 
     result = engine.run("weaklink", "sweep", "plan.yaml", "--list")
     assert ("crash cache" in result.stdout) == bool(options)
     assert ("cache is not crashed" in result.stderr) != bool(options)
+
+
+@on_engines(DOCKER)
+def test_second_numbered_database_is_compared_behind_a_forwarder(engine: EngineSession) -> None:
+    services = """
+      gateway: {build: app, ports: ["80:7100"]}
+      backend: {build: app, environment: {STORE: "postgres://postgres:pw@pool/postgres"}}
+      pool: {image: busybox, command: nc -ll -p 5432 -e nc db2 5432, depends_on: [db2]}
+      db1: &db
+        image: postgres:17
+        environment: {POSTGRES_PASSWORD: pw}
+        volumes: [./a.sql:/docker-entrypoint-initdb.d/a.sql]
+      db2: *db
+    """
+    files = {"compose.yaml": f"services:{services}", "a.sql": "create table orders (n int)"}
+    engine.write_files(SHOP | files)
+    result = engine.run(
+        "weaklink", "sweep", "compose.yaml", "--set=recovery_time=5s", "--step=SHOW", *SWEEP
+    )
+    assert result.returncode == EXIT_FAILED and "DOUBLED" in result.stdout
+    assert "no-fault-injected" in result.stdout  # Weaklink's own SHOW is no step of the pool.
