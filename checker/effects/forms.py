@@ -191,7 +191,7 @@ def describe_forms(effects: Effects, ids: Collection[str] = ()) -> tuple[ColumnF
 
 
 def _drop_deadlines(row: RowChange) -> RowChange:
-    """Keep the lifetimes that start with the request. One that is copied runs out by itself."""
+    """Keep the lifetimes that start with the request. A copied one shrinks over time."""
     lifetimes = row.lifetimes.items()
     fresh = {name: it for name, it in lifetimes if it % _LIFETIME_UNIT_S < _LIFETIME_TOLERANCE_S}
     return replace(row, lifetimes=fresh)

@@ -73,10 +73,9 @@ class Gateway:
                 for port, target in targets.items():
                     self._try_bind(port, *target)
             case NodeAvailability(node, is_up):
-                for placeholder in [
-                    it for it, target in self._targets.items() if target[0] == node
-                ]:
-                    self._set_listening(placeholder, is_up)
+                for placeholder, target in self._targets.items():
+                    if target[0] == node:
+                        self._set_listening(placeholder, is_up)
             case SessionReply():
                 self._to_test(message)
 

@@ -186,7 +186,7 @@ class ScenarioModel:
         """Yield a gap for a survey that did not pass. Cases under load do not excuse that."""
         for run in (it for it in self._runs if it.exit_code != EXIT_OK):
             if run.exit_code == EXIT_UNKNOWN and any(not it.scripts for it in _list_surveys(run)):
-                continue  # The checks had nothing to judge, as when no operation uses HTTP/1.
+                continue  # The checks had nothing to check, as when no operation uses HTTP/1.
             message = f"single requests did not pass without faults: {run.summary}"
             yield Gap(GapCode.REQUEST_NOT_SWEPT, message, f"To investigate: {run.reproduce}")
 
