@@ -70,6 +70,12 @@ def describe_project(engine: EngineSession) -> dict[str, Any]:
         assert status == 0 and b".aof" in files
         started = container.attrs["State"]["StartedAt"]
         description[container.id] = (container.status, started, container.ports, files)
+    if engine.situation in (REMOTE_SOCKET, REMOTE_TCP):
+        paths = sorted(engine.directory.glob("cache-data/*/*"))
+        assert paths
+        description = {
+            k: (*it, [path.read_bytes() for path in paths]) for k, it in description.items()
+        }
     return description
 
 
@@ -93,6 +99,8 @@ def test_runs_leave_the_users_project_unchanged(engine: EngineSession) -> None:
         for container in engine.client.containers.list():
             script = "until redis-cli set mine precious | grep -q OK; do sleep 0.1; done"
             assert container.exec_run(["sh", "-c", script]).exit_code == 0
+        if engine.situation in (REMOTE_SOCKET, REMOTE_TCP):  # It has mounted the engine's path.
+            engine.run_compose("cp", "cache:/data/.", "cache-data")
         project, resources = describe_project(engine), engine.list_resources()
         assert len(project) == 2
 
