@@ -9,6 +9,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
@@ -22,7 +23,8 @@ from weaklink.harness.properties.python_declarations import PythonDeclarations
 from weaklink.harness.scenario.cases import CaseRunner
 from weaklink.harness.scenario.clients import open_scenario
 from weaklink.harness.scenario.ports import StoreUnavailableError
-from weaklink.harness.scenario.stores.discovery import find_durable_stores
+from weaklink.harness.scenario.stores.discovery import inspect_containers
+from weaklink.harness.scenario.stores.ignored import IgnoreRules
 from weaklink.harness.scenario.stores.observer import create_observer
 from weaklink.harness.scenario.survey import Survey
 from weaklink.harness.scenario.timing import choose_periods
@@ -70,7 +72,8 @@ async def _run_session(
             survey = await Survey(watcher, spec, periods, is_command=plan.has_command).run()
         except StoreUnavailableError as error:
             raise InfrastructureError(str(error), code=ErrorCode.STORE_UNAVAILABLE) from error
-        stores = replace(survey.stores, durable=await find_durable_stores(watcher.cluster))
+        rules, elapsed_s = IgnoreRules(plan.observe.ignore), watcher.now() / SECOND
+        stores = await inspect_containers(watcher.cluster, survey.stores, rules, elapsed_s)
         record(encode_scenario_record(replace(survey, stores=stores)))
         if environment.property_poller and survey.scripts:
             await environment.property_poller.poll_during(lambda: asyncio.sleep(0))

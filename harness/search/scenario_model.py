@@ -222,6 +222,14 @@ class ScenarioModel:
                 f"{join_truncated(cut, _MAX_LISTED)} for all values to be compared",
                 "Have the scenario write less, add columns to `observe.ignore`, or add a property.",
             )
+        for key in sorted(set.intersection(*(_list_repeated_calls(it.effects) for it in seen))):
+            yield Gap(
+                GapCode.EFFECTS_MASKED,
+                f"{name.label} repeats its call {key.table} to {key.store} even without a fault, "
+                "so a retry would pass",
+                "If the application rejects the stub's response, correct the route's `status` and "
+                "`json`. Otherwise, check that it is meant to send the same call again.",
+            )
         amounts = find_varying_amounts(self.profiles[name].reference, [it.effects for it in seen])
         if amounts:
             yield Gap(
@@ -302,6 +310,11 @@ def _omits_values(change: TableChange) -> bool:
 
 def _list_surveys(run: RunResult) -> list[SurveyRecord]:
     return [it for it in run.scenario_records if isinstance(it, SurveyRecord)]
+
+
+def _list_repeated_calls(effects: Effects) -> set[TableKey]:
+    calls = (it for it in effects if it.key.kind is ChangeKind.CALL)
+    return {it.key for it in calls if len({*map(repr, it.rows)}) < len(it.rows)}
 
 
 def _make_unobserved_gap(subject: str) -> Gap:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Collection, Iterator, Sequence
 from fnmatch import fnmatchcase
 
@@ -131,7 +130,8 @@ def describe_housekeeping(coverage: SweepCoverage) -> list[str]:
 def needs_idle_run(coverage: SweepCoverage) -> bool:
     """Return whether a run without clients could show that a gap is only housekeeping."""
     senders = {step.sender for step in _find_missed_writes(coverage)}
-    senders |= {flow.sender for flow in _list_untested_flows(coverage) if flow.message_count}
+    flows = (it for it in _list_untested_flows(coverage) if it.kind is not TrafficKind.BLOCKED)
+    senders |= {flow.sender for flow in flows if flow.message_count}
     return bool(senders - {CLIENTS})
 
 
@@ -229,16 +229,13 @@ def _list_untested_flows(coverage: SweepCoverage) -> list[TrafficFlow]:
 
 def _is_housekeeping(flow: TrafficFlow, coverage: SweepCoverage) -> bool:
     """Return whether the idle run had as many messages as a flow, and messages of all its sizes."""
-    idle, share = coverage.idle.traffic, 1.0
-    if (
-        flow.kind is TrafficKind.BLOCKED and idle.duration
-    ):  # All attempts look alike: compare rates.
-        share = min(1.0, coverage.recording.traffic.duration / idle.duration)
+    if flow.kind is TrafficKind.BLOCKED:  # Refused attempts cannot be told apart.
+        return False
     return flow.sender != CLIENTS and any(
         (other.sender, other.receiver, other.port) == (flow.sender, flow.receiver, flow.port)
-        and 0 < flow.message_count <= math.ceil(share * other.message_count)
+        and 0 < flow.message_count <= other.message_count
         and {*flow.message_sizes} <= {*other.message_sizes}
-        for other in idle.flows
+        for other in coverage.idle.traffic.flows
     )
 
 

@@ -9,7 +9,7 @@ import os
 import shutil
 import time
 import zlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 
 FILE_SUFFIXES = ("", "-journal", "-wal")
@@ -82,6 +82,21 @@ class SqliteFinder:
             children = sorted(it.path for it in entries if it.is_dir(follow_symlinks=False))
             self._listings[directory] = modified if is_settled else None, files, children
         return files, children
+
+
+def find_written_databases(root: str, excluded: Collection[str], since: float) -> list[str]:
+    """Return the databases that have changed `since` a time. Paths omit the prefix `root`."""
+    found, pending = set[str](), ["/"]
+    while pending:
+        with suppress(OSError), os.scandir(root + pending.pop()) as entries:
+            for entry in (it for it in entries if it.path.removeprefix(root) not in excluded):
+                with suppress(OSError):
+                    if entry.is_dir(follow_symlinks=False):
+                        pending.append(entry.path.removeprefix(root))
+                    elif entry.is_file(follow_symlinks=False) and entry.stat().st_mtime > since:
+                        if _read(path := entry.path.removesuffix("-wal"), len(_MAGIC)) == _MAGIC:
+                            found.add(path.removeprefix(root))
+    return sorted(found)
 
 
 def _may_be_database(name: str) -> bool:

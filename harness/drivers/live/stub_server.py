@@ -166,7 +166,10 @@ class StubServers:
                     f"the stub {stub.name} responded with 404 to "
                     f"{pluralize(len(unmatched), 'request')} without a route: {listed}"
                 )
-                remedy = f'Add a route to the stub {stub.name}, such as `"{unmatched[0]}": {{}}`.'
+                remedy = (
+                    f"Add a route to the stub {stub.name}, with the response that the application "
+                    f'expects, such as `"{unmatched[0]}": {{json: {{id: 1}}}}`.'
+                )
                 yield Gap(GapCode.STUB_ROUTE_MISSING, message, remedy)
             if count := self._malformed_requests[node]:
                 message = (

@@ -7,9 +7,11 @@ from functools import partial
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.install_hints import pip_install_command
 from weaklink.harness.contracts.external_system import node_url
+from weaklink.harness.contracts.scenarios import StoreCoverage
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts.child_env import locate_working_directory
 from weaklink.harness.history.node_state import NodeId
@@ -72,14 +74,25 @@ def _get_direct_url(cluster: ExternalCluster, node: NodeId) -> str:
     return node_url(adapter, address) if address and "client" in address.ports else ""
 
 
-async def find_durable_stores(cluster: ExternalCluster) -> tuple[str, ...]:
-    """Return `StoreCoverage.durable`. The settings of a built-in Redis are known from the plan."""
-    services = cluster.system.services if cluster.hosts.kind == "containers" else {}
-    durable = []
-    for name, nodes in services.items():
+async def inspect_containers(
+    cluster: ExternalCluster, stores: StoreCoverage, rules: IgnoreRules, survey_time_s: float
+) -> StoreCoverage:
+    """Add the durable Redis servers, and the SQLite files that a survey could not observe."""
+    if cluster.hosts.kind != "containers":
+        return stores
+    from weaklink.harness.scenario.stores.volumes import describe_unmounted_databases
+
+    durable, missed = [], []
+    for name, nodes in cluster.system.services.items():
         if all([await _is_durable_redis(_get_direct_url(cluster, it)) for it in nodes]):
             durable.append(name)
-    return tuple(durable)
+        adapter = cluster.system.service_of(nodes[0])
+        if isinstance(adapter, ProgramSystem) and not (
+            adapter.is_database or rules.is_ignored(name, "*")
+        ):
+            for node in (it for it in nodes if it in cluster.view().up):
+                missed += await describe_unmounted_databases(cluster.hosts, node, survey_time_s)
+    return replace(stores, durable=(*durable,), failed=(*stores.failed, *missed))
 
 
 async def _is_durable_redis(url: str) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.engine import run_in_thread
 from weaklink.harness.drivers.live.containers.hosts import ContainerHosts
@@ -55,3 +56,15 @@ def list_volume_sources(
     for name in services:
         if roots := [path for path, owner in owners.items() if owner == name]:
             yield name, VolumeSqliteSource(hosts.project, roots, [*owners])
+
+
+async def describe_unmounted_databases(hosts: HostGroup, node: NodeId, age_s: float) -> list[str]:
+    """Describe each SQLite file that a container has written in `age_s`, and no source has."""
+    assert isinstance(hosts, ContainerHosts)
+    try:
+        paths = await run_in_thread(hosts.project.find_unmounted_databases, node, age_s)
+    except InfrastructureError as error:
+        return [f"the files of {node} could not be searched for SQLite databases: {error}"]
+    return [
+        f"{node} writes the SQLite file {it}, which can be read only in a volume" for it in paths
+    ]

@@ -157,3 +157,31 @@ def test_second_numbered_database_is_compared_behind_a_forwarder(engine: EngineS
     )
     assert result.returncode == EXIT_FAILED and "DOUBLED" in result.stdout
     assert "no-fault-injected" in result.stdout  # Weaklink's own SHOW is no step of the pool.
+
+
+CARELESS_APP = """
+import http.server, sqlite3, urllib.request
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        for path in ("/data/kept.db", "/usage.db"):
+            sqlite3.connect(path).executescript("create table if not exists t (n); delete from t")
+            urllib.request.urlopen("http://pay/cards", b"")
+        self.send_response(204)
+        self.end_headers()
+
+http.server.ThreadingHTTPServer(("", 80), Handler).serve_forever()
+"""
+
+
+@on_engines(DOCKER, PODMAN, REMOTE_TCP)
+def test_sqlite_outside_a_volume_and_a_repeated_call_are_gaps(engine: EngineSession) -> None:
+    files = {
+        "app/app.py": CARELESS_APP,
+        "compose.yaml": "services: {app: {build: app, expose: [80], volumes: [/data]}}",
+        "plan.yaml": "system: {compose: compose.yaml, services: {pay: {stub: {POST /cards: {}}}}}",
+    }
+    engine.write_files(SHOP | files)
+    output = engine.run("weaklink", "sweep", "plan.yaml", "--list", "--", "python", "e2e.py").stderr
+    assert "writes the SQLite file /usage.db" in output and "file /data/kept.db" not in output
+    assert "repeats its call POST /cards to pay" in output

@@ -99,7 +99,7 @@ class HelperFactory:
         helper.sockets.close()
         helper.connection.close()
 
-    def call_once(self, function: Callable[..., Any], *args: str, **host_config: Any) -> Any:
+    def call_once(self, function: Callable[..., Any], *args: Any, **host_config: Any) -> Any:
         """Call a function of helper_main.py in a new container, or raise InfrastructureError."""
         helper = self.start(f"{function.__name__}-{secrets.token_hex(3)}", HostConfig=host_config)
         try:

@@ -284,6 +284,13 @@ def find_sqlite_files(roots: list[str], excluded: list[str]) -> dict[str, str]:
     return finder.find_versions()
 
 
+def find_unmounted_databases(mounts: list[str], age_s: float) -> list[str]:
+    """Return the SQLite files that this PID namespace's container has written outside `mounts`."""
+    from weaklink.harness.drivers.live.sqlite_files import find_written_databases
+
+    return find_written_databases("/proc/1/root", {"/proc", "/sys", *mounts}, time.time() - age_s)
+
+
 def send_sqlite_file(stream: socket.socket, path: str) -> None:
     """Send a consistent copy of a database's files. Each follows a line with its size."""
     import tempfile
@@ -395,6 +402,7 @@ FUNCTIONS: dict[str, Callable[..., Any]] = {
     for function in (
         *(serve_sockets, identify_files, read_page_size, list_ipv4_sysctls, list_sockets),
         *(run_command, run_with_control_pipe, signal_others, kill_sender, extract),
+        find_unmounted_databases,
         *(mirror, ensure_exists, clear, fill, release, find_sqlite_files, send_sqlite_file),
         *(write_file, append_to_file, read_files_ending_with, watch_lookups, list_lookups),
     )

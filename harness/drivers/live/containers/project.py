@@ -446,6 +446,20 @@ class EngineProject:
             *(self._locate_copy(it["source"]) for it in copies if not it.get("read_only")),
         ]
 
+    def find_unmounted_databases(self, node: NodeId, age_s: float) -> list[str]:
+        """Return the SQLite files outside those mounts that a running node has written recently.
+
+        Raises:
+            InfrastructureError: If its container is not running.
+        """
+        spec = self._specs[node]
+        disks = (it for it in spec.volumes if it["source"] not in self._memory_volumes)
+        read_only = (it for it in spec.config.get("volumes", ()) if it["type"] == "bind")
+        mounts = [os.path.normpath(it["target"]) for it in (*disks, *spec.copies, *read_only)]
+        settings = {"PidMode": f"container:{self.containers[node]}", "CapAdd": ["SYS_PTRACE"]}
+        find = helper_main.find_unmounted_databases
+        return [*self.helpers.call_once(find, mounts, age_s, **settings)]
+
     def start_volume_helper(self, volumes: Iterable[str]) -> HelperContainer:
         """Start a helper that has each volume at /volumes/NAME, or raise InfrastructureError."""
         mounts = [make_volume_mount(name, f"/volumes/{name}") for name in volumes]

@@ -132,13 +132,12 @@ def test_unknown_protocol_agrees_with_a_model_that_knows_each_request(seeds: See
         assert bool(codes) == (bool(connections) and not is_distinct), seed
 
 
-@pytest.mark.parametrize(("count", "is_gap"), [(10, False), (14, True)])
-def test_periodic_blocked_calls_do_not_hide_those_of_requests(count: int, is_gap: bool) -> None:
+def test_periodic_blocked_calls_do_not_hide_those_of_requests() -> None:
     def observe(attempts: int, duration: int) -> ObservedActivity:
         flow = TrafficFlow(TrafficKind.BLOCKED, "api", "crm.example", 443, attempts)
         return ObservedActivity((), UndecodedTraffic((flow,), True, duration))
 
     coverage = SweepCoverage(
-        recording=observe(count, 10), idle=observe(20, 20), cases=(), client_count=1
+        recording=observe(10, 10), idle=observe(20, 20), cases=(), client_count=1
     )
-    assert ("call-blocked" in [gap.code for gap in find_sweep_gaps(coverage, ())]) == is_gap
+    assert "call-blocked" in [gap.code for gap in find_sweep_gaps(coverage, ())]
