@@ -184,7 +184,7 @@ def suggest_stub(host: str, port: int, existing_stub: str = "") -> str:
     return (
         f"{'Add' if port and is_standard else 'If it is an HTTP API, add'} the stub {stub} to the "
         f"plan's `services`{'' if is_smtp else '; the next run lists the routes that it lacks'}."
-        " If you have no plan yet, `weaklink init` writes one from the Compose file."
+        " If you have no plan yet, `weaklink init COMPOSE_FILE` writes one."
     )
 
 

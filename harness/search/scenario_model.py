@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Sequence
+from fnmatch import fnmatchcase
 from http import HTTPStatus
 
 from msgspec.structs import replace
@@ -32,13 +34,14 @@ from weaklink.harness.contracts.scenarios import (
     StoreCoverage,
     SurveyRecord,
 )
-from weaklink.harness.contracts.steps import CLIENTS, StepEvent, StepKind
+from weaklink.harness.contracts.steps import CLIENTS, Step, StepEvent, StepKind
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.scenario.stores.changes import MAX_RECORDED_COLUMNS
 from weaklink.harness.scenario.traces import get_step_key
 from weaklink.harness.search.commit_gaps import find_commit_gaps
 from weaklink.harness.store.run_result import RunResult
 
+_WRITTEN_TABLE = re.compile(r"(?:(?:INSERT|REPLACE) INTO|UPDATE|DELETE FROM) (?:\S+\.)?([\w*]+)")
 _NO_SURVEY = SurveyRecord({}, (), (), (), (), 0, 0, StoreCoverage())
 _MAX_LISTED = 4
 
@@ -243,6 +246,7 @@ class ScenarioModel:
             {it.step for it in self._list_caused(sample) if it.kind is StepKind.WRITE}
             for sample in seen
         ]
+        yield from find_uncompared_writes(sorted(writes[-1]), self._survey.stores)
         counts = Counter(step for steps in writes for step in steps)
         unique = [sorted(it for it in steps if counts[it] == 1) for steps in writes]
         if all(unique) and unique[1:]:
@@ -310,6 +314,26 @@ def _omits_values(change: TableChange) -> bool:
 
 def _list_surveys(run: RunResult) -> list[SurveyRecord]:
     return [it for it in run.scenario_records if isinstance(it, SurveyRecord)]
+
+
+def find_uncompared_writes(writes: Sequence[Step], stores: StoreCoverage) -> Iterator[Gap]:
+    """Yield a gap for each write to durable data that no snapshot includes."""
+    for step in writes:
+        store, table = step.receiver, _WRITTEN_TABLE.fullmatch(step.request)
+        if store in stores.unnamed:
+            yield Gap(
+                GapCode.STORE_NOT_OBSERVED,
+                f"{step.sender} writes to the durable Redis {store}, whose keys were not compared",
+                'Name them, as in `observe: {redis: ["*"]}`. If it has only queues and caches, add '
+                f'`observe: {{ignore: ["{store}.*"]}}`.',
+            )
+        elif table and store in stores.visible:
+            if not any(fnmatchcase(it.lower(), table[1].lower()) for it in stores.visible[store]):
+                yield Gap(
+                    GapCode.STORE_NOT_OBSERVED,
+                    f"{step.sender} writes to {table[1]}, which the login for {store} cannot see",
+                    "Put a login that can read all databases in the service's `url`.",
+                )
 
 
 def _list_repeated_calls(effects: Effects) -> set[TableKey]:

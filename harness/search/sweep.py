@@ -20,11 +20,12 @@ from weaklink.harness.base.exit_codes import (
     EXIT_OK,
     EXIT_UNKNOWN,
 )
+from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.containers import EntryChoice
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.gaps import Gap
+from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.scenarios import (
     EFFECTS_CHECK,
     Repeatability,
@@ -237,6 +238,7 @@ class _SweepSource(CaseSource[SweepResult]):
         self._running: dict[str, ClusterTask] = {}  # By the stem of the plan's file.
         self._started_count = 0
         self._database_gaps: list[Gap] = []
+        self._blocked_calls: list[Gap] = []
         self._announced = set[tuple[str, str, str]]()
 
     def _load_state(self) -> None:
@@ -472,8 +474,10 @@ class _SweepSource(CaseSource[SweepResult]):
     def _assess_cases(self, task: ClusterTask, path: Path, run: RunResult) -> RunAssessment:
         assert self._scheduler is not None
         decided, events = self._scheduler.finish_task(task, run), []
+        self._note_blocked_calls(run)
         for case, result in decided.items():
-            self._state.results[case.key] = result
+            gaps = (*result.gaps, *self._blocked_calls)  # They are saved for `--resume`.
+            self._state.results[case.key] = replace(result, gaps=gaps)
             done = len(self._cases.keys() & self._state.results.keys())
             events.append(CaseFinished(report_case(case, result), done, len(self._cases)))
         write_json(self._directory / STATE_FILE, self._state)
@@ -482,6 +486,17 @@ class _SweepSource(CaseSource[SweepResult]):
         own = decided.get(task.cases[0]) if task.is_decisive else None
         is_final = run.exit_code == EXIT_OK or (own and own.status is not SweepStatus.PASSED)
         return RunAssessment(run if is_final else None, [*events, *self._announce(decided)])
+
+    def _note_blocked_calls(self, run: RunResult) -> None:
+        """Keep a gap for the first outside call that only a fault causes, as with a fallback."""
+        if self._recording.system.name != COMPOSE or not self._recorded or self._blocked_calls:
+            return
+        usual = [note for it in (self._recorded, *self._surveys) for note in it.notes]
+        for note in run.notes:
+            if note.code is NoteCode.SERVICE_UNREACHABLE and note not in usual:
+                remedy = f"{note.message} If only faults cause calls, accept `stub-not-called`."
+                message = "a call that the runs without faults did not make was blocked"
+                self._blocked_calls = [Gap(GapCode.CALL_BLOCKED, message, remedy)]
 
     def _announce(self, decided: Mapping[SweepCase, CaseResult]) -> list[SearchEvent]:
         new = {

@@ -92,7 +92,15 @@ async def inspect_containers(
         ):
             for node in (it for it in nodes if it in cluster.view().up):
                 missed += await describe_unmounted_databases(cluster.hosts, node, survey_time_s)
-    return replace(stores, durable=(*durable,), failed=(*stores.failed, *missed))
+    unnamed = (
+        it
+        for it in durable
+        if {it, *cluster.system.services[it]}.isdisjoint(stores.observed)
+        and not rules.is_ignored(it, "*")
+    )
+    return replace(
+        stores, unnamed=(*unnamed,), durable=(*durable,), failed=(*stores.failed, *missed)
+    )
 
 
 async def _is_durable_redis(url: str) -> bool:

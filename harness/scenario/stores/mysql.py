@@ -49,6 +49,10 @@ _LIST_TABLES = f"""
 select table_schema, table_name from information_schema.tables
 where {_IN_USER_SCHEMA} and table_type in ('BASE TABLE', 'SYSTEM VERSIONED') order by 1, 2
 """
+_LIST_VISIBLE = f"select table_name from information_schema.tables where {_IN_USER_SCHEMA}"
+_FIND_GLOBAL_SELECT = """
+select 1 from information_schema.user_privileges where privilege_type = 'SELECT'
+"""
 _LIST_COLUMNS = f"""
 select table_schema, table_name, column_name, column_key from information_schema.columns
 where {_IN_USER_SCHEMA} order by ordinal_position
@@ -76,6 +80,7 @@ class MySqlReader:
 
     def __init__(self, url: str, is_ignored: TableFilter) -> None:
         self.problems: set[str] = set()
+        self.visible: tuple[str, ...] | None = None  # None if the login can see every table.
         # The URL's query has options for the application's client library.
         self._url, self._is_ignored = urlsplit(url)._replace(query=""), is_ignored
         self._session: MySqlSession | None = None
@@ -91,6 +96,8 @@ class MySqlReader:
             ((running,),) = await session.execute(_COUNT_RUNNING)
             if self._may_have_new_schema(version):
                 self._definitions = await self._list_tables(session)
+                if not await session.execute(_FIND_GLOBAL_SELECT):
+                    self.visible = tuple(it for (it,) in await session.execute(_LIST_VISIBLE))
             await session.execute("start transaction with consistent snapshot, read only")
             self._tables = await self._read_tables(session) if self._definitions else {}
             await session.execute("rollback")

@@ -76,12 +76,14 @@ class StoreObserver:
         for name, reader in readers.items():
             failed += (f"a part of {name} cannot be read: {it}" for it in sorted(reader.problems))
         embedded = (name for name, it in readers.items() if isinstance(it, SqliteReader))
+        visible = ((name, getattr(it, "visible", None)) for name, it in readers.items())
         return StoreCoverage(
             (*observed,),
             (*self._list_omissions(),),
             (*map(redact, failed),),
             (*embedded,),
             (*sorted(self._oversized),),
+            visible={name: it for name, it in visible if it is not None},
         )
 
     def _list_omissions(self) -> Iterator[str]:

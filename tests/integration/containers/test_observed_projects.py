@@ -185,3 +185,11 @@ def test_sqlite_outside_a_volume_and_a_repeated_call_are_gaps(engine: EngineSess
     output = engine.run("weaklink", "sweep", "plan.yaml", "--list", "--", "python", "e2e.py").stderr
     assert "writes the SQLite file /usage.db" in output and "file /data/kept.db" not in output
     assert "repeats its call POST /cards to pay" in output
+
+
+@on_engines(DOCKER)
+def test_outside_call_that_only_a_fault_causes_is_a_gap(engine: EngineSession) -> None:
+    app = APP.replace('backend:7100/orders"', '" + ("backend:7100/orders", "spare.example")[_]')
+    engine.write_files(SHOP | {"app/app.py": app})
+    result = engine.run("weaklink", "sweep", "compose.yaml", "--set=settle=1s", *SWEEP)
+    assert result.returncode == EXIT_UNKNOWN and "hosts: [spare.example]" in result.stdout
