@@ -89,8 +89,10 @@ def classify_retry(
     is_refused = not is_success(retry.reply, profile)
     if DeviationKind.MISSING in kinds or (is_refused and DeviationKind.CHANGED in kinds):
         return _make_difference(profile, EffectOutcome.STUCK, remaining, context)
-    if DeviationKind.SURPLUS in kinds:
-        return _make_difference(profile, EffectOutcome.LEFTOVERS, remaining, context)
+    if surplus := {it.key.kind for it in remaining if it.kind is DeviationKind.SURPLUS}:
+        only_rows = surplus == {ChangeKind.INSERT}
+        outcome = EffectOutcome.LEFTOVERS if only_rows else EffectOutcome.DOUBLED_BY_RETRY
+        return _make_difference(profile, outcome, remaining, context)
     if DeviationKind.CHANGED in kinds:
         return _make_difference(profile, EffectOutcome.CHANGED, remaining, context)
     lasting = tuple(it for it in faulted.effects if it.key.kind is not ChangeKind.INSERT)
@@ -166,12 +168,13 @@ def _select_outcome(deviations: Sequence[Deviation]) -> EffectOutcome | None:
 def _make_difference(
     profile: RequestProfile, outcome: EffectOutcome, deviations: Sequence[Deviation], context: str
 ) -> Difference:
-    """Rank a difference. A call, an update or a deletion is harder to undo than an unused row."""
+    """Rank a difference. A call or a deletion is harder to undo than an unused row."""
     order, kinds = [*EffectOutcome], {it.key.kind for it in deviations}
     rank = 2 * order.index(outcome)
-    if outcome is EffectOutcome.LEFTOVERS and kinds != {ChangeKind.INSERT}:
-        rank = 2 * order.index(EffectOutcome.STUCK) + 1
-    elif outcome is EffectOutcome.EXTRA and kinds & {ChangeKind.CALL, ChangeKind.DELETE}:
+    if outcome in (EffectOutcome.LEFTOVERS, EffectOutcome.EXTRA) and kinds & {
+        ChangeKind.CALL,
+        ChangeKind.DELETE,
+    }:
         rank = 2 * order.index(EffectOutcome.CHANGED) + 1
     ordered = sorted(
         deviations,

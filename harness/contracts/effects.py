@@ -216,6 +216,7 @@ class EffectOutcome(StrEnum):
     DOUBLED = "doubled"
     LOST = "lost"
     STUCK = "stuck"
+    DOUBLED_BY_RETRY = "doubled-by-retry"
     NOT_RECOVERED = "not-recovered"
     APPLIED_ALTHOUGH_REJECTED = "applied-although-rejected"
     CHANGED = "changed"

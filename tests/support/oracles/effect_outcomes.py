@@ -27,6 +27,7 @@ class Truth(Flag):
     LASTING = auto()  # More than an insert.
     SKIPPED = auto()
     REPEATED = auto()
+    REPEATED_LASTING = auto()
     ALTERED = auto()
     FOREIGN = auto()
 
@@ -41,10 +42,15 @@ def is_visible(write: Write) -> bool:
 def summarize_writes(writes: list[Write], log: list[AppliedWrite]) -> Truth:
     truth = Truth.FOREIGN if any(entry.write not in writes for entry in log) else Truth(0)
     for table in {write.table for write in writes if is_visible(write)}:
-        truth |= _summarize_table(
+        part = _summarize_table(
             [write for write in writes if write.table == table],
             [entry for entry in log if entry.write.table == table and entry.write in writes],
         )
+        truth |= part
+        # A repeated link inserts a second row, and only overwrites the stored ID.
+        verbs = {write.verb for write in writes if write.table == table}
+        if Truth.REPEATED in part and verbs - {Verb.INSERT, Verb.LINK}:
+            truth |= Truth.REPEATED_LASTING
     return truth
 
 
@@ -105,6 +111,7 @@ def predict_retry(
         (Truth.REPEATED in both and is_repeatable, EffectOutcome.DOUBLED),
         (Truth.SKIPPED in both, EffectOutcome.STUCK),
         (Truth.ALTERED in both and reply is not Reply.SUCCESS, EffectOutcome.STUCK),
+        (Truth.REPEATED_LASTING in both, EffectOutcome.DOUBLED_BY_RETRY),
         (Truth.REPEATED in both, EffectOutcome.LEFTOVERS),
         (Truth.ALTERED in both, EffectOutcome.CHANGED),
         (Truth.LASTING in first and not is_repeatable, EffectOutcome.PARTIAL),
