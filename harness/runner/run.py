@@ -51,7 +51,7 @@ from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import GapCode
-from weaklink.harness.contracts.scenarios import find_scenario_records
+from weaklink.harness.contracts.scenarios import SurveyRecord, find_scenario_records
 from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.contracts.steps import find_step_events
 from weaklink.harness.contracts.traffic import find_undecoded_traffic
@@ -240,7 +240,7 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
     if run_dir is None:
         return outcome
     keeps_logs = retention is Retention.FAILURES_AND_LIVE_LOGS and not plan.driver.deterministic
-    if keeps_logs and outcome.exit_code == EXIT_UNKNOWN:
+    if keeps_logs and (outcome.exit_code == EXIT_UNKNOWN or _has_failed_command(plan, outcome)):
         return _save_results(run_dir, replace(outcome, directory=run_dir.path))
     is_redundant = passed or (is_known and plan.driver.deterministic)
     if retention is Retention.NONE or (retention.depends_on_result and is_redundant):
@@ -440,6 +440,11 @@ def _start_checks(run: _FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]
     elif run.alarm and all(it.verdict != Verdict.INVALID for it in suite.results.values()):
         gaps.append(run_gaps.make_unfinished_gap("`stop_on` ended the run without a violation"))
     return suite, check_results | run_gaps.report_gaps(gaps)
+
+
+def _has_failed_command(plan: Plan, outcome: RunResult) -> bool:
+    surveys = (it for it in outcome.scenario_records if isinstance(it, SurveyRecord))
+    return plan.has_command and any(it.failures for it in surveys)
 
 
 def checkers_for_partial_run(checkers: Mapping[str, Checker]) -> dict[str, Checker]:

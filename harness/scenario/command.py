@@ -237,15 +237,16 @@ class CommandExecution(RequestQueue):
         event = f"exited with status {status}" if status > 0 else f"was killed by signal {-status}"
         if not status:
             event = "sent no HTTP request to the system: have it use $BASE_URL"
-        if self._longest_hold_s > SHORTEST_CLIENT_TIMEOUT_S:
-            event += (
-                f". Weaklink held a request for {self._longest_hold_s:.0f} s to observe its "
-                "effects; if the command gave up on it, raise its timeout"
-            )
         if self._network_limitation:
             event += f". {self._network_limitation}"
-        tail = self._output.read_tail()
-        return f"the command {event}" + (f". Its output ends with:\n{tail}" if tail else "")
+        if tail := self._output.read_tail():
+            event += f". Its output ends with:\n{tail}"
+        if self._longest_hold_s > SHORTEST_CLIENT_TIMEOUT_S:
+            event += (
+                "\nIf a request timed out, raise its timeout: Weaklink held a request for "
+                f"{self._longest_hold_s:.0f} s to observe its effects."
+            )
+        return f"the command {event}"
 
     async def close(self) -> None:
         if self._gate.queue is not self:

@@ -72,6 +72,9 @@ def _print_event(event: SearchEvent, *, list_only: bool) -> None:
         case SearchFinished(result) if list_only and result.cases:
             for case in result.cases:
                 echo(f"{case.fault.effect:<20}{case.description}")
+            for request in result.requests:
+                effects = ", ".join(request.normal) or "no observed effects"
+                echo_progress(f"{request.label} normally: {effects}", err=True)
             for note in result.notes:
                 echo_progress(f"note: {note}", err=True)
             for gap in result.gaps:
