@@ -158,8 +158,8 @@ class StoreCoverage(Struct, frozen=True):
         embedded: The services whose commits are no requests to a server, as with SQLite.
         oversized: Each "service.table" of which only the number of rows is compared.
         durable: The Redis servers in containers that sync each write before they acknowledge it.
-        visible: The tables of each server that may hide others from its login, as MySQL does.
         unnamed: The durable Redis servers that the plan neither observes nor ignores.
+        opaque: The services that may serve HTTP, have no observed data, and are not ignored.
     """
 
     observed: tuple[str, ...] = ()
@@ -168,8 +168,8 @@ class StoreCoverage(Struct, frozen=True):
     embedded: tuple[str, ...] = ()
     oversized: tuple[str, ...] = ()
     durable: tuple[str, ...] = ()
-    visible: dict[str, tuple[str, ...]] = {}
     unnamed: tuple[str, ...] = ()
+    opaque: tuple[str, ...] = ()
 
 
 class SurveyRecord(Struct, frozen=True, tag="survey"):

@@ -27,7 +27,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import components
 from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.harness.scenario.stores.discovery import create_server_reader
-from weaklink.harness.scenario.stores.tables import StoreAccessError
+from weaklink.harness.scenario.stores.tables import StoreAccessError, StoreReader
 from weaklink.systems.compose.loader import escape
 from weaklink.systems.compose.logins import DatabaseLogin, list_logins
 from weaklink.systems.compose.servers import find_endpoint, find_project_logins
@@ -139,13 +139,16 @@ class _ProjectInspector:
         candidates: dict[str, Mapping[str, Any]] = {}
         for url, keys in self._list_candidates(name, protocol, environments):
             candidates.setdefault(url.format(address=address, client=relay_port), keys)
+        limited = []
         try:
             for url, keys in candidates.items():
-                if await _can_log_in(url):
-                    return keys
+                if reader := await _try_login(url):
+                    if not reader.problems:
+                        return keys
+                    limited.append(keys)
         except ImportError:  # A sweep reports the missing client library.
             return {}
-        return None
+        return limited[0] if limited else None
 
     def _list_candidates(
         self, name: str, protocol: str, environments: Mapping[str, Mapping[str, str]]
@@ -176,7 +179,8 @@ class _ProjectInspector:
                     yield get_url({}, login), {"url": get_url({}, login)}
 
 
-async def _can_log_in(url: str) -> bool:
+async def _try_login(url: str) -> StoreReader | None:
+    """Return a closed reader that has connected to `url`, or None if that failed."""
     reader = create_server_reader(url, (), lambda *_: True)
     assert reader is not None
     for _ in range(LOGIN_ATTEMPTS):
@@ -187,7 +191,7 @@ async def _can_log_in(url: str) -> bool:
         except Exception:  # The server may be starting, and its library can raise anything.
             await asyncio.sleep(LOGIN_RETRY_DELAY_S)
         else:
-            return True
+            return reader
         finally:
             await reader.close()
-    return False
+    return None

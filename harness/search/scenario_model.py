@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator, Sequence
-from fnmatch import fnmatchcase
+from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from http import HTTPStatus
 
 from msgspec.structs import replace
@@ -34,14 +32,13 @@ from weaklink.harness.contracts.scenarios import (
     StoreCoverage,
     SurveyRecord,
 )
-from weaklink.harness.contracts.steps import CLIENTS, Step, StepEvent, StepKind
+from weaklink.harness.contracts.steps import CLIENTS, DISK, Step, StepEvent, StepKind
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.scenario.stores.changes import MAX_RECORDED_COLUMNS
 from weaklink.harness.scenario.traces import get_step_key
 from weaklink.harness.search.commit_gaps import find_commit_gaps
 from weaklink.harness.store.run_result import RunResult
 
-_WRITTEN_TABLE = re.compile(r"(?:(?:INSERT|REPLACE) INTO|UPDATE|DELETE FROM) (?:\S+\.)?([\w*]+)")
 _NO_SURVEY = SurveyRecord({}, (), (), (), (), 0, 0, StoreCoverage())
 _MAX_LISTED = 4
 
@@ -147,6 +144,8 @@ class ScenarioModel:
         run, stub_codes = self._runs[0], (GapCode.STUB_REQUEST_INVALID, GapCode.STUB_ROUTE_MISSING)
         causes = [it.message for it in run.notes if it.code == NoteCode.SERVICE_UNREACHABLE]
         causes += [f"{it.message}. {it.remedy}" for it in run.gaps if it.code in stub_codes]
+        if run.directory:
+            causes.append(f"The services' logs: {run.directory}/*/node.log")
         for survey in _list_surveys(run):
             for failure in survey.failures.values():
                 raise UserError("\n".join([f"without any fault, {failure}", *causes]))
@@ -247,6 +246,9 @@ class ScenarioModel:
             for sample in seen
         ]
         yield from find_uncompared_writes(sorted(writes[-1]), self._survey.stores)
+        if compared:  # Otherwise it is a read, or has a gap already.
+            events = [it for sample in seen for it in sample.steps]
+            yield from find_opaque_writes(set.intersection(*writes), events, self._survey.stores)
         counts = Counter(step for steps in writes for step in steps)
         unique = [sorted(it for it in steps if counts[it] == 1) for steps in writes]
         if all(unique) and unique[1:]:
@@ -319,21 +321,33 @@ def _list_surveys(run: RunResult) -> list[SurveyRecord]:
 def find_uncompared_writes(writes: Sequence[Step], stores: StoreCoverage) -> Iterator[Gap]:
     """Yield a gap for each write to durable data that no snapshot includes."""
     for step in writes:
-        store, table = step.receiver, _WRITTEN_TABLE.fullmatch(step.request)
-        if store in stores.unnamed:
+        if (store := step.receiver) in stores.unnamed:
             yield Gap(
                 GapCode.STORE_NOT_OBSERVED,
                 f"{step.sender} writes to the durable Redis {store}, whose keys were not compared",
                 'Name them, as in `observe: {redis: ["*"]}`. If it has only queues and caches, add '
                 f'`observe: {{ignore: ["{store}.*"]}}`.',
             )
-        elif table and store in stores.visible:
-            if not any(fnmatchcase(it.lower(), table[1].lower()) for it in stores.visible[store]):
-                yield Gap(
-                    GapCode.STORE_NOT_OBSERVED,
-                    f"{step.sender} writes to {table[1]}, which the login for {store} cannot see",
-                    "Put a login that can read all databases in the service's `url`.",
-                )
+
+
+def find_opaque_writes(
+    writes: Collection[Step], events: Sequence[StepEvent], stores: StoreCoverage
+) -> Iterator[Gap]:
+    """Yield a gap for each of the HTTP `writes` whose receiver has no data or write to observe.
+
+    Such a service is stateless, or stores the data where no snapshot includes it.
+    """
+    onward = (it.step for it in events if it.kind in (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE))
+    ends = {*stores.opaque} - {it.sender for it in onward if it.receiver not in (it.sender, DISK)}
+    for step in sorted({it.step for it in events if it.protocol in ("http", "http2")}):
+        if step in writes and (name := step.receiver) in ends:
+            yield Gap(
+                GapCode.STORE_NOT_OBSERVED,
+                f"{step.sender} sends {step.request} to {name}, whose data was not compared",
+                f"If {name} stores it, replace that service with a stub, or add a property. "
+                f'Otherwise add `observe: {{ignore: ["{name}.*"]}}` to the plan, or pass '
+                f"`--set 'observe.ignore=[{name}.*]'`.",
+            )
 
 
 def _list_repeated_calls(effects: Effects) -> set[TableKey]:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.contracts.containers import DATABASE_PROTOCOLS
 from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.steps import StepEvent
+from weaklink.harness.contracts.steps import StepEvent, StepKind
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.compose_trial import observe_project
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
@@ -24,15 +24,21 @@ _VOLATILE = (
 def find_unknown_databases(plan: Plan, events: Sequence[StepEvent]) -> dict[str, str]:
     """Return the protocol of each service that answers queries, but has no database URL."""
     system, rules = _build_system(plan), IgnoreRules(plan.observe.ignore)
-    links = {(it.step.sender, it.step.receiver, it.protocol) for it in events}
-    proxies = {(sender, protocol) for sender, receiver, protocol in links if sender != receiver}
+    servers = {(it.step.receiver, it.protocol) for it in events}
     return {
         receiver: protocol
-        for _, receiver, protocol in sorted(links)
+        for receiver, protocol in sorted(servers)
         if protocol in DATABASE_PROTOCOLS
-        and (receiver, protocol) not in proxies
+        and not is_proxy(receiver, [it for it in events if it.protocol == protocol])
         and not (system.has_database_url(receiver) or rules.is_ignored(receiver, "*"))
     }
+
+
+def is_proxy(service: str, events: Sequence[StepEvent]) -> bool:
+    """Return whether a service has passed requests on, including every write that it received."""
+    sent = {it.step.request for it in events if it.step.sender == service != it.step.receiver}
+    writes = (it for it in events if it.kind in (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE))
+    return bool(sent) and sent >= {it.step.request for it in writes if it.step.receiver == service}
 
 
 def add_databases(plan: Plan, names: Collection[str]) -> Plan:

@@ -21,6 +21,7 @@ from weaklink.harness.drivers.live.containers.compose_command import (
     compose_environment,
     find_compose,
 )
+from weaklink.systems.compose.logins import replace_random_root_password
 from weaklink.systems.compose.options import ComposeOptions
 
 ServiceConfig = Mapping[str, Any]  # A service as `docker compose config` prints it.
@@ -79,7 +80,7 @@ def get_environment(service: ServiceConfig) -> dict[str, str]:
 
 
 def load_compose_model(options: ComposeOptions) -> ComposeModel:
-    """Resolve the files that `options` names.
+    """Resolve the files that `options` names, and replace MySQL's random root passwords.
 
     Raises:
         OptionErrors: If a file is missing, Compose is not installed, or it rejects the files.
@@ -97,6 +98,9 @@ def load_compose_model(options: ComposeOptions) -> ComposeModel:
     for definition in (*model.secrets.values(), *model.configs.values()):
         if name := definition.get("environment"):
             definition["content"] = escape(read_variables(options).get(name, ""))
+    for service in model.services.values():
+        if changes := replace_random_root_password(get_environment(service)):
+            service["environment"].update(changes)
     return model
 
 

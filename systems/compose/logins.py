@@ -12,6 +12,12 @@ MAX_LENGTH = 1000  # Longer values, such as keys, would make the patterns slow.
 _URL = re.compile(r"(?:[\w+:]+://)?([^:/@\s]*)(?::(\S*))?@[^/@\s]+(?:/([^?\s]*))?(?:\?[^@\s]*)?")
 _SETTING = re.compile(r"(\w+(?: [Ii][Dd])?)=([^\s;&]*)")
 _PASSWORD_NAME = re.compile(r"(?i)(.*?)(?:PASS(?:WORD|WD)?|PWD)")
+_MYSQL_PREFIXES = ("MYSQL_", "MARIADB_")
+_KNOWN_ROOT_LOGIN = {
+    "ROOT_PASSWORD": "Private-Copy-7c1e",
+    "ROOT_HOST": "%",
+    **dict.fromkeys(("RANDOM_ROOT_PASSWORD", "ROOT_PASSWORD_FILE", "ONETIME_PASSWORD"), ""),
+}
 
 
 class DatabaseLogin(Struct, frozen=True):
@@ -38,6 +44,16 @@ def list_logins(variables: Mapping[str, str]) -> Iterator[tuple[str, DatabaseLog
             yield from (
                 (name, it) for _, it in list_logins(dict(_SETTING.findall(value[:MAX_LENGTH])))
             )
+
+
+def replace_random_root_password(variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that give MySQL a known root password, if it would get a random one.
+
+    An application cannot depend on a random password, and other users may not see all tables.
+    """
+    if not any(variables.get(f"{prefix}RANDOM_ROOT_PASSWORD") for prefix in _MYSQL_PREFIXES):
+        return {}
+    return {it + name: value for it in _MYSQL_PREFIXES for name, value in _KNOWN_ROOT_LOGIN.items()}
 
 
 def _find_value(variables: Mapping[str, str], prefix: str, suffixes: str) -> str:

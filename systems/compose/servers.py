@@ -81,7 +81,8 @@ def _mysql_login(variables: Mapping[str, str], words: Sequence[str]) -> Database
     def get(suffix: str) -> str:
         return _first_value(variables, f"MARIADB_{suffix}", f"MYSQL_{suffix}")
 
-    if get("USER") and not get("ROOT_PASSWORD"):
+    root_settings = ("ROOT_PASSWORD", "ALLOW_EMPTY_PASSWORD", "ALLOW_EMPTY_ROOT_PASSWORD")
+    if get("USER") and not (any(map(get, root_settings)) and get("ROOT_HOST") in ("", "%")):
         return DatabaseLogin(get("USER"), get("PASSWORD"), get("DATABASE"))
     return DatabaseLogin("root", get("ROOT_PASSWORD"), get("DATABASE"))
 

@@ -31,6 +31,7 @@ class StoreInventory(Struct):
     redis_patterns: Sequence[str] = ()
     omitted: list[str] = []
     failed: list[str] = []
+    http_services: list[str] = []  # Those that the plan does not ignore, and that may serve HTTP.
 
 
 def find_stores(
@@ -44,6 +45,8 @@ def find_stores(
         is_program = isinstance(adapter, ProgramSystem) and not adapter.is_database
         if is_ignored("*"):  # The pattern is `service.*`.
             continue
+        if not url or url.startswith("http"):
+            inventory.http_services.append(name)
         if isinstance(adapter, StubSystem):
             inventory.readers[name] = StubReader(name, cluster.stubs.calls, is_ignored)
         elif not is_program or (url and not url.startswith("http")):

@@ -32,6 +32,11 @@ from weaklink.harness.scenario.stores.tables import (
 )
 
 _LOGIN_ERRORS = (1044, 1045, 1049, 1130, 1698)
+_PRIVILEGE_ERRORS, _UNKNOWN_NAME_ERRORS = (1044, 1142), (1049, 1146)
+_LIMITED_LOGIN = (
+    "the server may hide tables from its login, which lacks `SELECT ON *.*`; grant that, or give "
+    "the service a login as root"
+)
 _SCHEMA_COUNTER = re.compile("Com_(create|alter|drop|rename)")
 _SESSION_SETTINGS = (
     "set session transaction isolation level repeatable read",
@@ -48,10 +53,6 @@ _IN_USER_SCHEMA = "table_schema not in ('mysql', 'sys', 'information_schema', 'p
 _LIST_TABLES = f"""
 select table_schema, table_name from information_schema.tables
 where {_IN_USER_SCHEMA} and table_type in ('BASE TABLE', 'SYSTEM VERSIONED') order by 1, 2
-"""
-_LIST_VISIBLE = f"select table_name from information_schema.tables where {_IN_USER_SCHEMA}"
-_FIND_GLOBAL_SELECT = """
-select 1 from information_schema.user_privileges where privilege_type = 'SELECT'
 """
 _LIST_COLUMNS = f"""
 select table_schema, table_name, column_name, column_key from information_schema.columns
@@ -80,7 +81,6 @@ class MySqlReader:
 
     def __init__(self, url: str, is_ignored: TableFilter) -> None:
         self.problems: set[str] = set()
-        self.visible: tuple[str, ...] | None = None  # None if the login can see every table.
         # The URL's query has options for the application's client library.
         self._url, self._is_ignored = urlsplit(url)._replace(query=""), is_ignored
         self._session: MySqlSession | None = None
@@ -96,8 +96,6 @@ class MySqlReader:
             ((running,),) = await session.execute(_COUNT_RUNNING)
             if self._may_have_new_schema(version):
                 self._definitions = await self._list_tables(session)
-                if not await session.execute(_FIND_GLOBAL_SELECT):
-                    self.visible = tuple(it for (it,) in await session.execute(_LIST_VISIBLE))
             await session.execute("start transaction with consistent snapshot, read only")
             self._tables = await self._read_tables(session) if self._definitions else {}
             await session.execute("rollback")
@@ -119,6 +117,8 @@ class MySqlReader:
             raise
         for statement in _SESSION_SETTINGS:
             await self._session.execute(statement)
+        if not await _may_read_any_database(self._session):
+            self.problems.add(_LIMITED_LOGIN)
         self._own_counters = await _read_counters(self._session, "session")
         return self._session
 
@@ -165,6 +165,19 @@ class MySqlReader:
         if self._session:
             self._session.close()
         self._session = self._version = None
+
+
+async def _may_read_any_database(session: MySqlSession) -> bool:
+    """Query a database that no grant names. Unlike the catalog, this accounts for roles."""
+    try:
+        await session.execute("select 1 from no_such_database.t")
+    except SqlStatementError as error:
+        code = cause.args[0] if isinstance(cause := error.__cause__, MySQLError) else None
+        if code in _PRIVILEGE_ERRORS:
+            return False
+        if code not in _UNKNOWN_NAME_ERRORS:
+            raise
+    return True
 
 
 async def _read_counters(session: MySqlSession, scope: str) -> Counter[str]:

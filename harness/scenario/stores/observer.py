@@ -66,7 +66,7 @@ class StoreObserver:
     @property
     def coverage(self) -> StoreCoverage:
         readers = self._inventory.readers
-        observed = (
+        observed = tuple(
             name
             for name, reader in readers.items()
             if name not in self._refusals
@@ -76,14 +76,13 @@ class StoreObserver:
         for name, reader in readers.items():
             failed += (f"a part of {name} cannot be read: {it}" for it in sorted(reader.problems))
         embedded = (name for name, it in readers.items() if isinstance(it, SqliteReader))
-        visible = ((name, getattr(it, "visible", None)) for name, it in readers.items())
         return StoreCoverage(
-            (*observed,),
+            observed,
             (*self._list_omissions(),),
             (*map(redact, failed),),
             (*embedded,),
             (*sorted(self._oversized),),
-            visible={name: it for name, it in visible if it is not None},
+            opaque=tuple(it for it in self._inventory.http_services if it not in observed),
         )
 
     def _list_omissions(self) -> Iterator[str]:

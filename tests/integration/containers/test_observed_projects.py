@@ -159,6 +159,14 @@ def test_second_numbered_database_is_compared_behind_a_forwarder(engine: EngineS
     assert "no-fault-injected" in result.stdout  # Weaklink's own SHOW is no step of the pool.
 
 
+@on_engines(DOCKER)
+def test_failed_command_keeps_the_logs_of_the_services(engine: EngineSession) -> None:
+    engine.write_files(SHOP | {"compose.yaml": f"services: {{web: {{{SERVER}, ports: [8000]}}}}"})
+    result = engine.run("weaklink", "sweep", "compose.yaml", *SWEEP)
+    pattern = result.stderr.partition("The services' logs: ")[2].strip()
+    assert any("code 501" in it.read_text() for it in engine.directory.glob(pattern))
+
+
 CARELESS_APP = """
 import http.server, sqlite3, urllib.request
 
@@ -185,6 +193,27 @@ def test_sqlite_outside_a_volume_and_a_repeated_call_are_gaps(engine: EngineSess
     output = engine.run("weaklink", "sweep", "plan.yaml", "--list", "--", "python", "e2e.py").stderr
     assert "writes the SQLite file /usage.db" in output and "file /data/kept.db" not in output
     assert "repeats its call POST /cards to pay" in output
+
+
+@on_engines(DOCKER)
+@pytest.mark.parametrize("ignored", ["", "pay.*"])
+def test_write_to_a_service_without_observed_data_is_a_gap(
+    engine: EngineSession, ignored: str
+) -> None:
+    services = """
+      app: {build: app, ports: [80], volumes: [/data]}
+      pay: {image: "python:3.13-alpine", command: python /pay.py, volumes: [./pay.py:/pay.py]}
+    """
+    files = {
+        "app/app.py": CARELESS_APP.replace("delete from t", "insert into t values (1)"),
+        "pay.py": CARELESS_APP.replace('"/data/kept.db", "/usage.db"', ""),
+        "compose.yaml": f"services:{services}",
+    }
+    engine.write_files(SHOP | files)
+    options = ("--list", f"--set=observe.ignore=[{ignored}]", "--", "python", "e2e.py")
+    output = engine.run("weaklink", "sweep", "compose.yaml", *options).stderr
+    assert "POST / normally: +1 " in output
+    assert ("app sends POST /cards to pay, whose data" in output) != bool(ignored)
 
 
 @on_engines(DOCKER)

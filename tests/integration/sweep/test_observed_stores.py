@@ -120,6 +120,18 @@ def test_sql_server(is_postgres: bool, tmp_path: Path) -> None:
         assert_login_is_refused(url.replace("@", "x:y@"))
 
 
+def test_mysql_login_is_reported_unless_it_can_read_every_database(tmp_path: Path) -> None:
+    with (
+        start_mariadb(tmp_path) as server,
+        watch(url := f"mysql://root@127.0.0.1:{server.port}") as root,
+        closing(root.run(MySqlSession.connect(url, NodeAddress("", "", {})))) as session,
+    ):
+        for scope in ("shop.*", "mysql.*", "*.*"):
+            root.run(session.execute(f"grant select on {scope} to u@127.0.0.1 identified by 'p'"))
+            with watch(url.replace("root", "u:p")) as watcher:
+                assert bool(watcher.observer.coverage.failed) == (scope != "*.*")
+
+
 @pytest.mark.needs("system: redis")
 def test_redis() -> None:
     with (

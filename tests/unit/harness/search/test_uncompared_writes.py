@@ -3,21 +3,43 @@
 import pytest
 
 from weaklink.harness.contracts.scenarios import StoreCoverage
-from weaklink.harness.contracts.steps import Step
-from weaklink.harness.search.scenario_model import find_uncompared_writes
+from weaklink.harness.contracts.steps import DISK, Step, StepEvent, StepKind
+from weaklink.harness.search.scenario_model import find_opaque_writes, find_uncompared_writes
+from weaklink.harness.search.sweep_databases import is_proxy
 
 
 @pytest.mark.parametrize(
     ("store", "label", "is_gap"),
     [
-        ("db", "INSERT INTO shop.orders", False),
-        ("db", "UPDATE events_*", False),
-        ("db", "UPDATE wallets", True),
-        ("other", "UPDATE wallets", False),
         ("ledger", "DECRBY", True),
         ("cache", "SET", False),
     ],
 )
 def test_only_a_write_to_unseen_data_is_a_gap(store: str, label: str, is_gap: bool) -> None:
-    stores = StoreCoverage(visible={"db": ("Orders", "events_7")}, unnamed=("ledger",))
+    stores = StoreCoverage(unnamed=("ledger",))
     assert any(find_uncompared_writes([Step("api", store, label)], stores)) == is_gap
+
+
+@pytest.mark.parametrize(
+    ("target", "kind", "is_gap"),
+    [
+        ("db", StepKind.WRITE, False),
+        ("db", StepKind.READ, True),
+        ("files", StepKind.WRITE, True),
+        (DISK, StepKind.WRITE, True),
+    ],
+)
+def test_service_without_observed_data_must_write_to_another(
+    target: str, kind: StepKind, is_gap: bool
+) -> None:
+    upload = StepEvent(Step("api", "files", "PUT /a"), StepKind.WRITE, 1, protocol="http")
+    events = [upload, StepEvent(Step("files", target, "a request"), kind, 1)]
+    stores = StoreCoverage(opaque=("files",))
+    assert any(find_opaque_writes([upload.step], events, stores)) == is_gap
+    assert not any(find_opaque_writes([upload.step], events, StoreCoverage()))
+
+
+@pytest.mark.parametrize("table", ["orders", "audit"])
+def test_database_that_writes_to_another_is_no_proxy(table: str) -> None:
+    steps = [Step("api", "a", "INSERT INTO orders"), Step("a", "b", f"INSERT INTO {table}")]
+    assert is_proxy("a", [StepEvent(it, StepKind.WRITE, 1) for it in steps]) == (table == "orders")

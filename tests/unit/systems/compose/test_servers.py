@@ -29,6 +29,8 @@ def find_url(service: dict[str, Any], model: ComposeModel = MODEL) -> str:
         ("postgres", "postgres -c port=1", "", "postgresql://postgres@h:1/postgres"),
         ("postgres", "", "PGPORT=2", "postgresql://postgres@h:2/postgres"),
         ("mysql", "", "MYSQL_USER=u MYSQL_ROOT_PASSWORD=r", "mysql://root:r@h:3306"),
+        ("mysql", "", "MYSQL_USER=u MYSQL_ALLOW_EMPTY_PASSWORD=1", "mysql://root@h:3306"),
+        ("mysql", "", "MYSQL_USER=u MYSQL_ROOT_PASSWORD=r MYSQL_ROOT_HOST=x", "mysql://u@h:3306"),
         ("mariadb", "--port=1", "MARIADB_USER=u MYSQL_PASSWORD=p", "mysql://u:p@h:1"),
         ("redis", "--requirepass p", "", "redis://:p@h:6379"),
         ("redis", "sh -c 'exec redis-server --requirepass $$P'", "P=p", "redis://:p@h:6379"),

@@ -198,3 +198,12 @@ def test_unusable_host_of_a_stub_gives_one_error(host: str, code: str) -> None:
     assert option_errors(lambda: build({"api": api}, services=stubs)) == [
         ("services.a.hosts", code)
     ]
+
+
+def test_random_root_password_is_replaced_with_a_known_one() -> None:
+    written = {"MARIADB_RANDOM_ROOT_PASSWORD": "1", "MYSQL_USER": "u", "MYSQL_PASSWORD": "p"}
+    services = SHOP | {"db": {"image": "mariadb", "environment": written}}
+    system = build(services, services={"api": {"environment": {"URL": "{db}"}}})
+    variables = get_variables(system, "db1")
+    assert not variables["MARIADB_RANDOM_ROOT_PASSWORD"] and variables["MYSQL_PASSWORD"] == "p"
+    assert f"//root:{variables['MARIADB_ROOT_PASSWORD']}@" in get_variables(system, "api1")["URL"]
