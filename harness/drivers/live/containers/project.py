@@ -77,6 +77,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.tcp_settings import select_tcp_sysctls
 from weaklink.harness.store.file_ownership import is_results_directory
 
+BUILD_ATTEMPTS = 3
 OUTPUT_TAIL_LINES = 15
 DEFAULT_HEALTH_TIMEOUT_S = 30.0  # As in Docker.
 BUILD_CONTAINER_PATTERN = re.compile(r"(?m)^ ---> Running in ([0-9a-f]{12})$")
@@ -268,11 +269,22 @@ class EngineProject:
                     "services": {service: {"image": image, "build": staged}},
                     "secrets": self._model.build_secrets,
                 }
-                self._run_compose(document, ["build"], f"build the image of {service}")
+                self._run_build(document, f"build the image of {service}")
 
     def _build_helper_image(self, image: str, build: Mapping[str, Any]) -> None:
         document = {"services": {"helper": {"image": image, "build": build}}}
-        self._run_compose(document, ["build"], "build Weaklink's helper image")
+        self._run_build(document, "build Weaklink's helper image")
+
+    def _run_build(self, document: Mapping[str, Any], action: str) -> None:
+        """Retry after a conflict, which containerd reports if two builds set one tag at once."""
+        for remaining in reversed(range(BUILD_ATTEMPTS)):
+            try:
+                self._run_compose(document, ["build"], action)
+            except InfrastructureError as error:
+                if not (remaining and '": already exists' in error.info.fields.get("log_tail", "")):
+                    raise
+            else:
+                return
 
     def _start_holder(self, node: NodeId, identity: NetworkIdentity) -> HelperContainer:
         supported = select_tcp_sysctls(self.workspace.helper.call(helper_main.list_ipv4_sysctls))
