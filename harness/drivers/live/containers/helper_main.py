@@ -328,17 +328,19 @@ class NameServer:
         )
         self.names: dict[str, str] = {}
         self.counts: dict[str, int] = {}
+        self._domains = [f".{it.lower().strip('.')}" for it in domains]
+        self._forwarded: dict[str, int] = {}
+        self._resolved = {"localhost", *self._own_names}
 
     def answer(self, query: bytes) -> bytes | None:
         """Return the response to a query (RFC 1035), or None if the engine must respond."""
-        labels, end = [], 12
-        while end < len(query) and (size := query[end]):
-            labels.append(query[end + 1 : end + 1 + size].decode(errors="replace"))
-            end += 1 + size
-        name, kind = ".".join(labels).lower(), query[end + 1 : end + 3]
+        name, kind, end = _parse_question(query)
         is_own = "." not in name or name in self._own_names or name.endswith(self._suffixes)
         is_full = name not in self.counts and len(self.counts) >= self.MAX_NAMES
         if is_own or is_full or len(query) < end + 5:
+            if is_own and kind == self.TYPE_A and len(self._forwarded) < self.MAX_NAMES:
+                name = self._remove_domain(name)
+                self._forwarded[name] = self._forwarded.get(name, 0) + 1
             return None
         record = b""
         if kind != self.TYPE_AAAA:  # It accompanies an A query, or an entry of /etc/hosts.
@@ -350,6 +352,27 @@ class NameServer:
             record = bytes.fromhex("c00c 0001 0001 00000000 0004") + socket.inet_aton(address)
         header = bytes.fromhex(f"8180 0001 {bool(record):04x} 0000 0000")
         return query[:2] + header + query[12 : end + 5] + record
+
+    def note_response(self, response: bytes) -> None:
+        """Remember a name for which the engine's response has an answer."""
+        if any(response[6:8]):
+            self._resolved.add(self._remove_domain(_parse_question(response)[0]))
+
+    def count_failures(self) -> dict[str, int]:
+        """Return the number of lookups of each name that the engine has never resolved."""
+        return {name: n for name, n in {**self._forwarded}.items() if name not in self._resolved}
+
+    def _remove_domain(self, name: str) -> str:
+        return min((name.removesuffix(it) for it in self._domains), key=len, default=name)
+
+
+def _parse_question(message: bytes) -> tuple[str, bytes, int]:
+    """Return the name and the type in a DNS message, and the offset of the name's last byte."""
+    labels, end = [], 12
+    while end < len(message) and (size := message[end]):
+        labels.append(message[end + 1 : end + 1 + size].decode(errors="replace"))
+        end += 1 + size
+    return ".".join(labels).lower(), message[end + 1 : end + 3], end
 
 
 @functools.cache
@@ -363,7 +386,9 @@ def _start_name_server(resolver: str, mark: int) -> int:
             upstream.settimeout(LOOKUP_TIMEOUT_S)
             upstream.connect((resolver, 53))
             upstream.send(query)
-            listener.sendto(upstream.recv(MAX_DATAGRAM_BYTES), client)
+            response = upstream.recv(MAX_DATAGRAM_BYTES)
+            NameServer.current.note_response(response)
+            listener.sendto(response, client)
 
     def serve_queries() -> None:
         while True:
@@ -393,8 +418,9 @@ def watch_lookups(own_names: list[str], network: str, mark: int) -> tuple[str, i
 
 
 def list_lookups() -> dict[str, Any]:
-    """Return the attributes of the `NameServer`."""
-    return {"names": {**NameServer.current.names}, "counts": {**NameServer.current.counts}}
+    """Return the attributes of the `NameServer`. The counts include the failed lookups."""
+    server = NameServer.current
+    return {"names": {**server.names}, "counts": server.count_failures() | server.counts}
 
 
 FUNCTIONS: dict[str, Callable[..., Any]] = {

@@ -27,6 +27,14 @@ def test_address_identifies_the_outside_name() -> None:
     assert [server.names[socket.inet_ntoa(it[-4:])] for it in responses] == names
 
 
+def test_short_name_is_outside_unless_the_engine_resolves_it() -> None:
+    server = NameServer(["db"], ["corp"])
+    for name in ("db.corp", "billing.corp", "billing", "peer.corp", "peer"):
+        server.answer(query := encode_query(name))
+        server.note_response(query[:7] + bytes([name == "peer"]) + query[8:])
+    assert server.count_failures() == {"billing": 2}
+
+
 def test_truncated_query_is_left_to_the_engine() -> None:
     query = encode_query("a.example")
     assert not any(NameServer([], []).answer(query[:end]) for end in range(len(query)))
