@@ -51,6 +51,7 @@ class GapCode(StrEnum):
     NO_OBSERVED_EFFECTS = "no-observed-effects"
     EFFECTS_MASKED = "effects-masked"
     REQUEST_NOT_SWEPT = "request-not-swept"
+    WORKER_NOT_SWEPT = "worker-not-swept"
     RACE_WITH_ONE_CLIENT = "race-with-one-client"
 
 

@@ -158,8 +158,9 @@ class StoreCoverage(Struct, frozen=True):
         embedded: The services whose commits are no requests to a server, as with SQLite.
         oversized: Each "service.table" of which only the number of rows is compared.
         durable: The Redis servers in containers that sync each write before they acknowledge it.
-        unnamed: The durable Redis servers that the plan neither observes nor ignores.
+        unnamed: The Redis servers with lasting data that the plan neither observes nor ignores.
         opaque: The services that may serve HTTP, have no observed data, and are not ignored.
+        workers: The programs that have no port, and are not ignored.
     """
 
     observed: tuple[str, ...] = ()
@@ -170,6 +171,7 @@ class StoreCoverage(Struct, frozen=True):
     durable: tuple[str, ...] = ()
     unnamed: tuple[str, ...] = ()
     opaque: tuple[str, ...] = ()
+    workers: tuple[str, ...] = ()
 
 
 class SurveyRecord(Struct, frozen=True, tag="survey"):

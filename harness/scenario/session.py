@@ -23,7 +23,7 @@ from weaklink.harness.properties.python_declarations import PythonDeclarations
 from weaklink.harness.scenario.cases import CaseRunner
 from weaklink.harness.scenario.clients import open_scenario
 from weaklink.harness.scenario.ports import StoreUnavailableError
-from weaklink.harness.scenario.stores.discovery import inspect_containers
+from weaklink.harness.scenario.stores.discovery import UnnamedRedisMonitor, inspect_containers
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
 from weaklink.harness.scenario.stores.observer import create_observer
 from weaklink.harness.scenario.survey import Survey
@@ -69,10 +69,12 @@ async def _run_session(
                 runner = CaseRunner(watcher, spec, periods, record, is_command=plan.has_command)
                 await runner.run(plan.time_limit)
                 return
-            survey = await Survey(watcher, spec, periods, is_command=plan.has_command).run()
+            rules = IgnoreRules(plan.observe.ignore)
+            redis = UnnamedRedisMonitor(watcher.cluster, plan.observe.redis, rules)
+            survey = await Survey(watcher, spec, periods, redis, is_command=plan.has_command).run()
         except StoreUnavailableError as error:
             raise InfrastructureError(str(error), code=ErrorCode.STORE_UNAVAILABLE) from error
-        rules, elapsed_s = IgnoreRules(plan.observe.ignore), watcher.now() / SECOND
+        elapsed_s = watcher.now() / SECOND
         stores = await inspect_containers(watcher.cluster, survey.stores, rules, elapsed_s)
         record(encode_scenario_record(replace(survey, stores=stores)))
         if environment.property_poller and survey.scripts:

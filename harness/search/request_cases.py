@@ -14,6 +14,7 @@ from weaklink.harness.contracts.steps import (
     CLIENTS,
     DISK,
     REPEATABLE_EFFECTS,
+    Step,
     StepAnchor,
     StepEffect,
     StepEvent,
@@ -29,7 +30,7 @@ BRIEF_DURATION = 100 * MS
 _UNCERTAIN_CALL_COST = -1  # No transaction can undo a call that its sender wrongly repeats.
 _SENDER_CRASHES = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER)
 _BACKLOG_EFFECTS = (StepEffect.TERMINATE, StepEffect.OUTAGE)
-_STATEMENT_FAILURES = (StepEffect.LOSE_REPLY, StepEffect.ERROR)
+_STATEMENT_FAILURES = (StepEffect.LOSE_REPLY, StepEffect.ERROR, StepEffect.RESET)
 
 
 class _FaultSite(Struct, frozen=True):
@@ -66,10 +67,12 @@ def list_request_cases(
     waiting |= sweep_cases.find_waiting_steps(traced)  # The deliveries.
     from_children = {it.step for it in model.recorded_steps if it.is_from_child}
     reads = {*filter(model.cannot_write, model.targets)}
+    empty_reads = _find_empty_reads(sites)
     cases: list[tuple[SweepCase, Hashable]] = []
     for site in sites:
         event = replace(site.event, is_from_child=site.event.step in from_children)
         effects = sweep_cases.list_effects(event, targets, depth)
+        effects += [StepEffect.RESET] * ((site.request, event.step) in empty_reads)
         if depth == 1 and event.kind is StepKind.WRITE and event.step.sender != CLIENTS:
             # One request can race with its own job, as when that is enqueued before the commit.
             effects += [StepEffect.HOLD] * (event.step.receiver != DISK)
@@ -86,6 +89,15 @@ def list_request_cases(
         if is_selected(case):
             distinct.setdefault(key, case)
     return [*distinct.values()]
+
+
+def _find_empty_reads(sites: Sequence[_FaultSite]) -> set[tuple[RequestId, Step]]:
+    """Return the reads of services that find nothing, and so have no reply that is a step."""
+    unanswered = Counter[tuple[RequestId, Step]]()
+    for site in (it for it in sites if not it.is_housekeeping):
+        if (event := site.event).kind is StepKind.READ and event.step.sender != CLIENTS:
+            unanswered[site.request, event.step] += -1 if event.is_reply else 1
+    return {key for key, count in unanswered.items() if count > 0}
 
 
 def _make_case(model: ScenarioModel, site: _FaultSite, placed: PlacedFault) -> SweepCase:

@@ -77,6 +77,7 @@ class ScenarioModel:
         }
         self._background = [it for survey in surveys for it in survey.background]
         self.profiles = {name: self._learn_profile(name) for name in self.samples}
+        self._surveyed = dict(self.profiles)
         self.targets = self._select_targets()
 
     def _learn_profile(self, name: RequestId) -> RequestProfile:
@@ -182,7 +183,42 @@ class ScenarioModel:
             gaps += self._find_target_gaps(name)
         if self.targets and all(map(self.is_read, self.targets)):
             gaps.append(_make_unobserved_gap("the scenario"))
+        gaps += self._find_idle_workers() if self.targets else ()
         return [*store_gaps, *dict.fromkeys(gaps)]
+
+    def _find_idle_workers(self) -> Iterator[Gap]:
+        """Yield a gap for each worker without a step. It may run on a schedule, or watch files."""
+        samples = (it for seen in self.samples.values() for it in seen)
+        steps = {it.step for sample in samples for it in self._list_caused(sample)}
+        active = {name for it in steps for name in (it.sender, it.receiver)}
+        for name in (it for it in self._survey.stores.workers if it not in active):
+            yield Gap(
+                GapCode.WORKER_NOT_SWEPT,
+                f"{name} has no port, and was not seen to work for any request",
+                "If it works later, shorten its interval, or raise the plan's `settle`. If it uses "
+                "only files, test it with a property and `weaklink fuzz`. If the scenario does not "
+                f"need it, {_suggest_ignoring(f'{name}.*')}",
+            )
+
+    def find_late_work(self) -> Iterator[Gap]:
+        """Yield a gap for each table whose new rows may have been processed only after the survey.
+
+        Such changes are masked to avoid false findings, so they get no faults and no comparison.
+        """
+        for name in self.targets:
+            reference = self._surveyed[name].reference
+            known = {it.key for it in (*dict(reference.expected), *reference.masked)}
+            inserts = (it.key for it, _ in reference.expected if it.key.kind is ChangeKind.INSERT)
+            filled = {(it.store, it.table) for it in inserts}
+            for key in sorted({it.key for it in self.profiles[name].reference.masked} - known):
+                if (key.store, key.table) in filled:
+                    yield Gap(
+                        GapCode.EFFECTS_MASKED,
+                        f"{name.label} inserts into {key.table}, which changes again later, so a "
+                        "periodic job may finish its work without faults",
+                        "Shorten the job's interval, or raise the plan's `settle`. If the table "
+                        f"does not matter, {_suggest_ignoring(key.table)}",
+                    )
 
     def _find_survey_gaps(self) -> Iterator[Gap]:
         """Yield a gap for a survey that did not pass. Cases under load do not excuse that."""
@@ -324,9 +360,9 @@ def find_uncompared_writes(writes: Sequence[Step], stores: StoreCoverage) -> Ite
         if (store := step.receiver) in stores.unnamed:
             yield Gap(
                 GapCode.STORE_NOT_OBSERVED,
-                f"{step.sender} writes to the durable Redis {store}, whose keys were not compared",
-                'Name them, as in `observe: {redis: ["*"]}`. If it has only queues and caches, add '
-                f'`observe: {{ignore: ["{store}.*"]}}`.',
+                f"{step.sender} writes to {store}, whose lasting Redis keys were not compared",
+                'Name them, as in `observe: {redis: ["*"]}`. If it has only queues and caches, '
+                + _suggest_ignoring(f"{store}.*"),
             )
 
 
@@ -345,9 +381,15 @@ def find_opaque_writes(
                 GapCode.STORE_NOT_OBSERVED,
                 f"{step.sender} sends {step.request} to {name}, whose data was not compared",
                 f"If {name} stores it, replace that service with a stub, or add a property. "
-                f'Otherwise add `observe: {{ignore: ["{name}.*"]}}` to the plan, or pass '
-                f"`--set 'observe.ignore=[{name}.*]'`.",
+                f"Otherwise {_suggest_ignoring(f'{name}.*')}",
             )
+
+
+def _suggest_ignoring(pattern: str) -> str:
+    return (
+        f'add `observe: {{ignore: ["{pattern}"]}}` to the plan, or pass '
+        f"`--set 'observe.ignore=[{pattern}]'`."
+    )
 
 
 def _list_repeated_calls(effects: Effects) -> set[TableKey]:

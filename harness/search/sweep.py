@@ -475,8 +475,10 @@ class _SweepSource(CaseSource[SweepResult]):
         assert self._scheduler is not None
         decided, events = self._scheduler.finish_task(task, run), []
         self._note_blocked_calls(run)
+        has_checks = self._has_data_checks or self._has_properties
+        late_work = [] if has_checks else [*self._model.find_late_work()]
         for case, result in decided.items():
-            gaps = (*result.gaps, *self._blocked_calls)  # They are saved for `--resume`.
+            gaps = (*result.gaps, *self._blocked_calls, *late_work)  # Saved for `--resume`.
             self._state.results[case.key] = replace(result, gaps=gaps)
             done = len(self._cases.keys() & self._state.results.keys())
             events.append(CaseFinished(report_case(case, result), done, len(self._cases)))

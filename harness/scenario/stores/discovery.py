@@ -32,6 +32,7 @@ class StoreInventory(Struct):
     omitted: list[str] = []
     failed: list[str] = []
     http_services: list[str] = []  # Those that the plan does not ignore, and that may serve HTTP.
+    workers: list[str] = []  # Those of them without a port.
 
 
 def find_stores(
@@ -47,6 +48,8 @@ def find_stores(
             continue
         if not url or url.startswith("http"):
             inventory.http_services.append(name)
+        if is_program and not adapter.node_settings.ports:
+            inventory.workers.append(name)
         if isinstance(adapter, StubSystem):
             inventory.readers[name] = StubReader(name, cluster.stubs.calls, is_ignored)
         elif not is_program or (url and not url.startswith("http")):
@@ -77,6 +80,42 @@ def _get_direct_url(cluster: ExternalCluster, node: NodeId) -> str:
     return node_url(adapter, address) if address and "client" in address.ports else ""
 
 
+class UnnamedRedisMonitor:
+    """Finds the Redis servers that hold data, in a plan without `observe.redis`.
+
+    A queue drains and a cache expires. Other keys that change between executions count as data.
+    """
+
+    def __init__(
+        self, cluster: ExternalCluster, patterns: Sequence[str], rules: IgnoreRules
+    ) -> None:
+        self._urls = {
+            url: name
+            for name, nodes in cluster.system.services.items()
+            for store, node in _name_stores(cluster, name, nodes).items()
+            if (url := _get_direct_url(cluster, node)).startswith("redis://")
+            and not (patterns or rules.is_ignored(name, "*") or rules.is_ignored(store, "*"))
+        }
+        self.changed: set[str] = set()
+
+    async def read_digests(self) -> dict[str, str | None]:
+        digests = {}
+        for url in self._urls:
+            reader = RedisReader(url, (), lambda *_: True)
+            try:
+                digests[url] = await reader.hash_lasting_keys()
+            finally:
+                await reader.close()
+        return digests
+
+    async def note_changes(self, before: Mapping[str, str | None]) -> None:
+        """Add the services to `changed` that have other digests now, or cannot be read."""
+        after = await self.read_digests()
+        self.changed |= {
+            self._urls[url] for url, it in after.items() if not it or it != before[url]
+        }
+
+
 async def inspect_containers(
     cluster: ExternalCluster, stores: StoreCoverage, rules: IgnoreRules, survey_time_s: float
 ) -> StoreCoverage:
@@ -102,7 +141,10 @@ async def inspect_containers(
         and not rules.is_ignored(it, "*")
     )
     return replace(
-        stores, unnamed=(*unnamed,), durable=(*durable,), failed=(*stores.failed, *missed)
+        stores,
+        unnamed=(*stores.unnamed, *unnamed),
+        durable=(*durable,),
+        failed=(*stores.failed, *missed),
     )
 
 

@@ -83,6 +83,7 @@ class StoreObserver:
             (*embedded,),
             (*sorted(self._oversized),),
             opaque=tuple(it for it in self._inventory.http_services if it not in observed),
+            workers=(*self._inventory.workers,),
         )
 
     def _list_omissions(self) -> Iterator[str]:

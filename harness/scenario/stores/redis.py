@@ -58,6 +58,19 @@ for index = 4, #ARGV do
 end
 return tables
 """
+_LASTING_KEYS_SCRIPT = """
+local digests = {}
+for database in string.gmatch(ARGV[1], '%d+') do
+  redis.call('SELECT', database)
+  for _, key in ipairs(redis.call('KEYS', '*')) do
+    if redis.call('TTL', key) == -1 then
+      digests[#digests + 1] = redis.sha1hex(key .. redis.call('DUMP', key))
+    end
+  end
+end
+table.sort(digests)
+return redis.sha1hex(table.concat(digests))
+"""
 
 
 class RedisReader:
@@ -81,8 +94,7 @@ class RedisReader:
     async def read(self) -> StoreTables:
         info = await self._execute("INFO")
         if (version := _VERSION_FIELDS.findall(info)) != self._version:
-            databases = " ".join(re.findall(r"(?m)^db(\d+):", info))
-            arguments = MAX_TABLE_ROWS, MAX_TABLE_BYTES, databases, *self._patterns
+            arguments = MAX_TABLE_ROWS, MAX_TABLE_BYTES, _list_databases(info), *self._patterns
             replies = await self._execute("EVAL", _SCRIPT, 0, *arguments)
             self._tables = {
                 TableId(pattern): self._make_table(pattern, *reply)
@@ -90,6 +102,14 @@ class RedisReader:
             }
             self._version = version
         return self._tables
+
+    async def hash_lasting_keys(self) -> str | None:
+        """Return a digest of all keys without an expiry and their values, or None on an error."""
+        try:
+            databases = _list_databases(await self._execute("INFO", "keyspace"))
+            return str(await self._execute("EVAL", _LASTING_KEYS_SCRIPT, 0, databases))
+        except (OSError, StoreAccessError):
+            return None
 
     async def is_durable(self) -> bool:
         """Return whether the server confirms that it syncs each write before acknowledging it."""
@@ -126,6 +146,10 @@ class RedisReader:
     async def close(self) -> None:
         self._version = []
         await self._client.close()
+
+
+def _list_databases(info: str) -> str:
+    return " ".join(re.findall(r"(?m)^db(\d+):", info))
 
 
 def _list_rows(key: str, kind: str, data: Any) -> Iterator[tuple[tuple[str, str], ...]]:

@@ -73,3 +73,48 @@ def test_only_a_check_of_data_excuses_a_write_without_effects() -> None:
     assert list_gaps("select 1", checkers=["availability"])[0] is GapCode.NO_OBSERVED_EFFECTS
     operations = {"write": {"post": "/", "expect": "ok"}}
     assert list_gaps("select 1", workload={"operations": operations}) == []
+
+
+def test_worker_without_a_step_is_a_gap_unless_it_is_ignored() -> None:
+    cron = {"command": [sys.executable, "-c", "import time; time.sleep(9999)"]}
+    system = {"services": {"app": {"command": [*APP, "select 1", INSERT]}, "cron": cron}}
+    assert list_gaps("", system=system) == [GapCode.WORKER_NOT_SWEPT]
+    assert list_gaps("", system=system, observe={"ignore": ["cron.*"]}) == []
+
+
+def make_counter(commands: str, interval_s: int = 99_999) -> dict[str, Any]:
+    script = str(Path(__file__).with_name("counter_app.py"))
+    command = [sys.executable, script, "{client}", "{data}", "{cache}", commands, str(interval_s)]
+    return {"services": {"app": {"command": command}, "cache": {"redis": {}}}}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("commands", "observe", "has_gap"),
+    [
+        ("DECR credits", {}, True),
+        ("DECR credits", {"redis": ["credits"]}, False),
+        ("DECR credits", {"ignore": ["cache.*"]}, False),
+        ("INCR rate; EXPIRE rate 600", {}, False),
+        ("SADD queues jobs; LPUSH jobs 1; RPOP jobs", {}, False),
+    ],
+)
+def test_redis_keys_that_last_and_change_must_be_named(
+    commands: str, observe: dict[str, Any], has_gap: bool
+) -> None:
+    gaps = list_gaps("", system=make_counter(commands), observe=observe)
+    assert gaps == [GapCode.STORE_NOT_OBSERVED] * has_gap
+
+
+@pytest.mark.slow
+def test_read_that_finds_nothing_gets_a_reset() -> None:
+    assert list_gaps("", system=make_counter("GET missing")) == []
+    cases = weaklink.sweep("plan.yaml", list_only=True, jobs=1).cases
+    assert any("reset the connection when app sends GET" in it.description for it in cases)
+
+
+@pytest.mark.slow
+def test_rows_that_a_job_finishes_after_the_survey_are_a_gap() -> None:
+    assert list_gaps("", system=make_counter("GET missing", interval_s=180), settle="2m") == []
+    result = weaklink.sweep("plan.yaml", effects=["outage", "silence"], jobs=1)
+    assert [it.code for it in result.gaps] == [GapCode.EFFECTS_MASKED], result.summary
