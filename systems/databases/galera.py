@@ -207,6 +207,7 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
             "first": "use mysql;\nflush privileges;\n"
             f"create database weaklink {clauses};\n"
             f"create user weaklink@'%' identified by '{self._password}';\n"
+            "grant select on *.* to weaklink@'%';\n"  # A sweep must know that no table is hidden.
             "grant all on weaklink.* to weaklink@'%';\n",
             "data/grastate.dat": "# GALERA saved state\nversion: 2.1\n"
             f"uuid:    {CLUSTER_UUID}\nseqno:   0\n"

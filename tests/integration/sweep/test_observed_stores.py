@@ -132,6 +132,15 @@ def test_mysql_login_is_reported_unless_it_can_read_every_database(tmp_path: Pat
                 assert bool(watcher.observer.coverage.failed) == (scope != "*.*")
 
 
+@pytest.mark.real
+def test_builtin_mariadb_hides_no_table() -> None:
+    with (
+        weaklink.start({"system": {"services": {"db": "galera"}}}) as cluster,
+        watch(cluster.url("db")) as watcher,
+    ):
+        assert not watcher.observer.coverage.failed
+
+
 @pytest.mark.needs("system: redis")
 def test_redis() -> None:
     with (
