@@ -133,6 +133,7 @@ def test_mysql_login_is_reported_unless_it_can_read_every_database(tmp_path: Pat
 
 
 @pytest.mark.real
+@pytest.mark.needs("system: galera")
 def test_builtin_mariadb_hides_no_table() -> None:
     with (
         weaklink.start({"system": {"services": {"db": "galera"}}}) as cluster,
