@@ -64,6 +64,7 @@ IO_BOUNDARY = (
     "weaklink.harness.scenario.gate_queue",
     "weaklink.harness.scenario.operations",
     "weaklink.harness.scenario.stores.observer",
+    "weaklink.harness.scenario.stores.uncompared",
     "weaklink.harness.scenario.cases",
     "weaklink.harness.scenario.probes",
     "weaklink.harness.scenario.session",

@@ -441,6 +441,12 @@ entry_option = click.option(
 @click.option(
     "--skip-effect", multiple=True, metavar="NAME", help="Omit this effect or error. Repeatable."
 )
+@click.option(
+    "--ignore",
+    multiple=True,
+    metavar="PATTERN",
+    help="Add a table, or 'SERVICE.*', to the plan's observe.ignore. Repeatable.",
+)
 @click.option("--fail-fast", is_flag=True, help="Stop at the first new finding.")
 @click.option("--isolated", is_flag=True, help="Start a new cluster for each case. This is slower.")
 @entry_option
@@ -471,6 +477,7 @@ def sweep(
     step: tuple[str, ...],
     effect: tuple[str, ...],
     skip_effect: tuple[str, ...],
+    ignore: tuple[str, ...],
     fail_fast: bool,
     isolated: bool,
     entry: str,
@@ -508,7 +515,15 @@ def sweep(
     )
     selection = CaseSelection(service, step, effect, skip_effect, request)
     sweep_options = SweepOptions(
-        depth, selection, resume, list_only, fail_fast, command, isolated, answer_or_prompt(entry)
+        depth,
+        selection,
+        resume,
+        list_only,
+        fail_fast,
+        command,
+        isolated,
+        answer_or_prompt(entry),
+        ignore,
     )
     return run_sweep(plan, options, sweep_options)
 

@@ -51,7 +51,7 @@ class GapCode(StrEnum):
     NO_OBSERVED_EFFECTS = "no-observed-effects"
     EFFECTS_MASKED = "effects-masked"
     REQUEST_NOT_SWEPT = "request-not-swept"
-    WORKER_NOT_SWEPT = "worker-not-swept"
+    SERVICE_NOT_SWEPT = "service-not-swept"
     RACE_WITH_ONE_CLIENT = "race-with-one-client"
 
 
@@ -86,7 +86,10 @@ class Gap(Struct, frozen=True):
 
     def to_finding(self) -> Finding:
         """Return the gap as the reason for an unknown verdict."""
-        accept = f"To pass without this check, add `accept_gaps: [{self.code}]` to the plan."
+        accept = (
+            f"To pass without this check, add `accept_gaps: [{self.code}]` to the plan, or use "
+            "--accept-gap."
+        )
         return Finding(self.code.value, self.message, remedy=f"{self.remedy}\n{accept}")
 
 

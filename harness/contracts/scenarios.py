@@ -18,6 +18,7 @@ from weaklink.harness.contracts.steps import Step, StepEvent, StepFault
 from weaklink.harness.history.op import WATCH, Op, observation
 
 SCENARIO_F, EFFECTS_CHECK = "scenario", "effects"
+FILES_TABLE = "volume-files"  # Stands for the files of a service in `observe.ignore`.
 
 
 class ClientReply(Struct, frozen=True):
@@ -160,7 +161,8 @@ class StoreCoverage(Struct, frozen=True):
         durable: The Redis servers in containers that sync each write before they acknowledge it.
         unnamed: The Redis servers with lasting data that the plan neither observes nor ignores.
         opaque: The services that may serve HTTP, have no observed data, and are not ignored.
-        workers: The programs that have no port, and are not ignored.
+        programs: The services that are neither databases nor stubs, and are not ignored.
+        written_files: Some of the other files than SQLite's that changed in each service's volumes.
     """
 
     observed: tuple[str, ...] = ()
@@ -171,7 +173,8 @@ class StoreCoverage(Struct, frozen=True):
     durable: tuple[str, ...] = ()
     unnamed: tuple[str, ...] = ()
     opaque: tuple[str, ...] = ()
-    workers: tuple[str, ...] = ()
+    programs: tuple[str, ...] = ()
+    written_files: dict[str, tuple[str, ...]] = {}
 
 
 class SurveyRecord(Struct, frozen=True, tag="survey"):

@@ -45,7 +45,7 @@ class ContainerDraft:
         ]:
             raise UserError("\n".join(errors))
         self.notes = [f"Left out {name}: {problem}." for name, problem in self._excluded.items()]
-        self._external = {it: _find_external_variables(project, it) for it in self._included}
+        self._external = {it: _replace_external(project, it) for it in self._included}
         self._additions: dict[str, dict[str, Any]] = {name: {} for name in self._included}
         self._services: dict[str, ServiceSummary] = {}
         self._node_count = 0
@@ -118,7 +118,7 @@ class ContainerDraft:
         if options.variables:
             yield f"Took {', '.join(options.variables)} from your shell, or used stand-ins."
         for variable in sorted({it for names in self._external.values() for it in names}):
-            yield f"Emptied {variable}, which points outside the project."
+            yield f"Replaced {variable}, which points outside the project, with a blocked address."
 
     def format_system(self) -> list[str]:
         lines = [*_format_sources(self.project), *_format_exclusions(self._excluded)]
@@ -128,13 +128,13 @@ class ContainerDraft:
 
     def _format_additions(self) -> Iterator[str]:
         for name, keys in self._additions.items():
-            emptied = {}
+            replaced = {}
             if external := self._external.get(name):
                 names = ", ".join(external)
                 yield f"# {BLANK}: replace the servers outside the project in {names}."
-                emptied["environment"] = keys.get("environment", {}) | dict.fromkeys(external, "")
-            if keys or emptied:
-                yield f"{format_flow(name)}: {format_flow(keys | emptied)}"
+                replaced["environment"] = keys.get("environment", {}) | external
+            if keys or replaced:
+                yield f"{format_flow(name)}: {format_flow(keys | replaced)}"
 
     def format_workload(self) -> list[str]:
         services = self._services
@@ -163,11 +163,25 @@ def _format_exclusions(excluded: Mapping[str, str]) -> Iterator[str]:
         yield f"  - {format_flow(name)}  {format_comment(problem, width=1000)[0]}"
 
 
-def _find_external_variables(project: ComposeProject, name: str) -> list[str]:
+def _replace_external(project: ComposeProject, name: str) -> dict[str, str]:
     groups = group_services(project.services, project.model)
     hosts = isolation.list_host_names(project.model) | {*groups.values()}
-    return [
-        variable
+    return {
+        variable: _make_blocked_address(variable, value)
         for variable, value in get_environment(project.services[name]).items()
         if any(isolation.check_variables(name, {variable: value}, hosts, ()))
-    ]
+    }
+
+
+def _make_blocked_address(variable: str, value: str) -> str:
+    """Keep only an address's scheme and port. An empty value could disable the calls unnoticed.
+
+    >>> _make_blocked_address("MAIL_URL", "smtp://me:12@mail.acme.com:587/?key=3")
+    'smtp://mail-url.example:587'
+    >>> _make_blocked_address("EMAIL_HOST", "mail.acme.com"), _make_blocked_address("DB", "host=a")
+    ('email-host.example', 'host=db.example')
+    """
+    host = "-".join(re.findall("[a-z0-9]+", variable.lower())) + ".example"
+    if parts := re.fullmatch(r"([\w+:]+://)?(?:.*@)?[\w.-]+(:\d+)?(?:[/?,;].*)?", value):
+        return f"{parts[1] or ''}{host}{parts[2] or ''}"
+    return f"host={host}"

@@ -16,6 +16,7 @@ from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.scenarios import encode_scenario_record
 from weaklink.harness.contracts.workload import copy_with
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
+from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
@@ -23,9 +24,10 @@ from weaklink.harness.properties.python_declarations import PythonDeclarations
 from weaklink.harness.scenario.cases import CaseRunner
 from weaklink.harness.scenario.clients import open_scenario
 from weaklink.harness.scenario.ports import StoreUnavailableError
-from weaklink.harness.scenario.stores.discovery import UnnamedRedisMonitor, inspect_containers
+from weaklink.harness.scenario.stores.discovery import find_stores, inspect_containers
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
-from weaklink.harness.scenario.stores.observer import create_observer
+from weaklink.harness.scenario.stores.observer import StoreObserver
+from weaklink.harness.scenario.stores.uncompared import UncomparedDataMonitor
 from weaklink.harness.scenario.survey import Survey
 from weaklink.harness.scenario.timing import choose_periods
 from weaklink.harness.scenario.watcher import ClusterWatcher
@@ -59,7 +61,10 @@ async def _run_session(
     assert spec is not None
     periods = choose_periods(plan, config.properties, is_simulated=is_simulated)
     async with AsyncExitStack() as cleanup:
-        observer = create_observer(plan, environment)
+        cluster, rules = environment.cluster, IgnoreRules(plan.observe.ignore)
+        assert isinstance(cluster, ExternalCluster)
+        inventory = find_stores(cluster, plan.observe.redis, rules)
+        observer = StoreObserver(inventory, rules)
         cleanup.push_async_callback(observer.close)
         client = await open_scenario(plan, python, config, environment, record)
         cleanup.push_async_callback(client.close)
@@ -69,9 +74,10 @@ async def _run_session(
                 runner = CaseRunner(watcher, spec, periods, record, is_command=plan.has_command)
                 await runner.run(plan.time_limit)
                 return
-            rules = IgnoreRules(plan.observe.ignore)
-            redis = UnnamedRedisMonitor(watcher.cluster, plan.observe.redis, rules)
-            survey = await Survey(watcher, spec, periods, redis, is_command=plan.has_command).run()
+            monitor = UncomparedDataMonitor(cluster.hosts, inventory, rules)
+            survey = await Survey(
+                watcher, spec, periods, monitor, is_command=plan.has_command
+            ).run()
         except StoreUnavailableError as error:
             raise InfrastructureError(str(error), code=ErrorCode.STORE_UNAVAILABLE) from error
         elapsed_s = watcher.now() / SECOND

@@ -21,7 +21,7 @@ from weaklink.harness.contracts.scenarios import (
 )
 from weaklink.harness.contracts.steps import CLIENTS, StepEvent, StepKind
 from weaklink.harness.scenario.ports import HeldRequest
-from weaklink.harness.scenario.stores.discovery import UnnamedRedisMonitor
+from weaklink.harness.scenario.stores.uncompared import UncomparedDataMonitor
 from weaklink.harness.scenario.timing import QUIET_TIME, WatchPeriods
 from weaklink.harness.scenario.traces import (
     RequestNamer,
@@ -54,11 +54,11 @@ class Survey:
         watcher: ClusterWatcher,
         spec: SessionSpec,
         periods: WatchPeriods,
-        redis: UnnamedRedisMonitor,
+        monitor: UncomparedDataMonitor,
         *,
         is_command: bool,
     ) -> None:
-        self._watcher, self._redis, self._is_command = watcher, redis, is_command
+        self._watcher, self._monitor, self._is_command = watcher, monitor, is_command
         self._window = spec.window or periods.window
         self._idle_time = max(_IDLE_WINDOWS * self._window, periods.settle)
         self._changed_at: dict[TableKey, Nanos] = {}  # In a period without requests.
@@ -108,7 +108,7 @@ class Survey:
             steps,
             idle_time,
             self._window,
-            replace(self._watcher.observer.coverage, unnamed=(*sorted(self._redis.changed),)),
+            self._monitor.extend_coverage(self._watcher.observer.coverage),
             self._failures,
             (*self._idle_commits,),
         )
@@ -137,22 +137,22 @@ class Survey:
         return watch.effects, (*firsts.values(),)
 
     async def _survey_script(self, script: str) -> None:
-        initial = await self._redis.read_digests()
+        initial = await self._monitor.take_checkpoint()
         first = await self._execute(script, None)
         if first.failure or not first.requests:
             self._failures[script] = first.failure or "it sent no HTTP request to the system"
             return
         self._warm_ups[script] = first
-        warm = await self._redis.read_digests()  # A warm-up may create the lasting keys of a queue.
+        warm = await self._monitor.take_checkpoint()  # A warm-up may create queues and fill caches.
         while self._scripts[script] is not Repeatability.NEVER:
             if samples := await self._sample(script, first):
                 self._samples[script] = samples
-                await self._redis.note_changes(warm)
+                await self._monitor.note_changes(warm)
                 return
             can_vary = self._scripts[script] is Repeatability.SAME_INPUTS and not self._is_command
             self._scripts[script] = Repeatability.NEW_INPUTS if can_vary else Repeatability.NEVER
         self._samples[script] = [first]
-        await self._redis.note_changes(initial)
+        await self._monitor.note_changes(initial)
 
     async def _sample(self, script: str, previous: _Execution | None) -> list[_Execution]:
         """Return further executions, or none if one of them does not repeat the warm-up."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from http import HTTPStatus
@@ -24,6 +25,7 @@ from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.effects import ChangeKind, Effects, TableChange, TableKey
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.scenarios import (
+    FILES_TABLE,
     Repeatability,
     RequestId,
     RequestObservation,
@@ -183,22 +185,38 @@ class ScenarioModel:
             gaps += self._find_target_gaps(name)
         if self.targets and all(map(self.is_read, self.targets)):
             gaps.append(_make_unobserved_gap("the scenario"))
-        gaps += self._find_idle_workers() if self.targets else ()
+        gaps += self._find_unswept_services() if self.targets else ()
+        gaps += (_make_file_gap(*it) for it in self._survey.stores.written_files.items())
         return [*store_gaps, *dict.fromkeys(gaps)]
 
-    def _find_idle_workers(self) -> Iterator[Gap]:
-        """Yield a gap for each worker without a step. It may run on a schedule, or watch files."""
-        samples = (it for seen in self.samples.values() for it in seen)
-        steps = {it.step for sample in samples for it in self._list_caused(sample)}
-        active = {name for it in steps for name in (it.sender, it.receiver)}
-        for name in (it for it in self._survey.stores.workers if it not in active):
+    def _find_unswept_services(self) -> Iterator[Gap]:
+        """Yield gaps for the programs without a step, and the links that only a warm-up used."""
+        links = self._list_links(it for seen in self.samples.values() for it in seen)
+        early = self._list_links(self._survey.warm_ups) - links
+        active = {name for link in links | early for name in link}
+        if idle := [it for it in self._survey.stores.programs if it not in active]:
             yield Gap(
-                GapCode.WORKER_NOT_SWEPT,
-                f"{name} has no port, and was not seen to work for any request",
-                "If it works later, shorten its interval, or raise the plan's `settle`. If it uses "
-                "only files, test it with a property and `weaklink fuzz`. If the scenario does not "
-                f"need it, {_suggest_ignoring(f'{name}.*')}",
+                GapCode.SERVICE_NOT_SWEPT,
+                f"no request was seen to cause work in {', '.join(idle)}",
+                "If a service works later, shorten its interval, or raise the plan's `settle`. If "
+                "it uses only files, test it with a property and `weaklink fuzz`. If the scenario "
+                f"does not need it, {_suggest_ignoring(*(f'{it}.*' for it in idle))}",
             )
+        for sender, receiver in sorted(it for it in early if it[0] != CLIENTS and it[1] != DISK):
+            yield Gap(
+                GapCode.REQUEST_NOT_SWEPT,
+                f"{sender} did not call {receiver} again after the first execution, so that link "
+                "got no faults",
+                "Turn off the cache of that call, or have the scenario use new inputs each time.",
+            )
+
+    def _list_links(self, requests: Iterable[RequestObservation]) -> set[tuple[str, str]]:
+        return {
+            (it.step.sender, it.step.receiver)
+            for request in requests
+            for it in request.steps
+            if it.kind is not StepKind.SETUP and get_step_key(it) not in self.idle_keys
+        }
 
     def find_late_work(self) -> Iterator[Gap]:
         """Yield a gap for each table whose new rows may have been processed only after the survey.
@@ -360,7 +378,7 @@ def find_uncompared_writes(writes: Sequence[Step], stores: StoreCoverage) -> Ite
         if (store := step.receiver) in stores.unnamed:
             yield Gap(
                 GapCode.STORE_NOT_OBSERVED,
-                f"{step.sender} writes to {store}, whose lasting Redis keys were not compared",
+                f"requests write to {store}, whose lasting Redis keys were not compared",
                 'Name them, as in `observe: {redis: ["*"]}`. If it has only queues and caches, '
                 + _suggest_ignoring(f"{store}.*"),
             )
@@ -385,11 +403,19 @@ def find_opaque_writes(
             )
 
 
-def _suggest_ignoring(pattern: str) -> str:
-    return (
-        f'add `observe: {{ignore: ["{pattern}"]}}` to the plan, or pass '
-        f"`--set 'observe.ignore=[{pattern}]'`."
+def _make_file_gap(service: str, files: Sequence[str]) -> Gap:
+    return Gap(
+        GapCode.STORE_NOT_OBSERVED,
+        f"files in a volume of {service} change, but were not compared: "
+        + join_truncated(files, _MAX_LISTED),
+        "Check them with a property. If they are only logs and caches, "
+        + _suggest_ignoring(f"{service}.{FILES_TABLE}"),
     )
+
+
+def _suggest_ignoring(*patterns: str) -> str:
+    options = " ".join(f"--ignore {shlex.quote(it)}" for it in patterns)
+    return f"pass `{options}`, or extend the plan's `observe.ignore`."
 
 
 def _list_repeated_calls(effects: Effects) -> set[TableKey]:

@@ -101,6 +101,7 @@ class SweepOptions(Struct, frozen=True):
         command: The command that replaces the plan's workload.
         is_isolated: Whether each case gets a new cluster.
         entry: The service of a Compose file that receives the requests.
+        ignore: Patterns to add to the plan's `observe.ignore`.
     """
 
     depth: int = 1
@@ -111,6 +112,7 @@ class SweepOptions(Struct, frozen=True):
     command: Sequence[str] = ()
     is_isolated: bool = False
     entry: EntryChoice = ""
+    ignore: Sequence[str] = ()
 
 
 class StepsRecorded(SearchEvent, frozen=True):
@@ -184,7 +186,7 @@ class _SweepSource(CaseSource[SweepResult]):
         assert plan.path is not None
         source = str(plan_loader.relative_to_cwd(plan.path))
         self._accepted = load_accepted(get_accepted_path(plan.path))
-        ignored = (*plan.observe.ignore, *self._accepted.ignore)
+        ignored = (*plan.observe.ignore, *self._accepted.ignore, *sweep.ignore)
         plan = replace(plan, observe=replace(plan.observe, ignore=ignored))
         system = ResolvedPlan(plan).system
         if not isinstance(system, ExternalSystem):
@@ -272,6 +274,9 @@ class _SweepSource(CaseSource[SweepResult]):
         yield StepsRecorded(len({(it.step, it.site) for it in self._recorded.steps}), len(cases))
         if self._options.list_only:
             return
+        for gap in self._get_coverage().scenario_gaps:  # The user may prefer to start again now.
+            if gap.code not in self._recording.accept_gaps:
+                yield SearchNotice(f"gap: {gap.message} [{gap.code}]\n  {gap.remedy}")
         yield from self._generate_case_batches(cases)
         if self._scheduler and not self.is_stopped:  # These are worse than cases not run.
             for case, result in self._scheduler.list_unconfirmed().items():

@@ -6,7 +6,9 @@ Helper containers run this module too, so it uses no third-party library.
 from __future__ import annotations
 
 import os
+import re
 import shutil
+import stat
 import time
 import zlib
 from collections.abc import Collection, Iterator, Sequence
@@ -86,17 +88,28 @@ class SqliteFinder:
 
 def find_written_databases(root: str, excluded: Collection[str], since: float) -> list[str]:
     """Return the databases that have changed `since` a time. Paths omit the prefix `root`."""
-    found, pending = set[str](), ["/"]
+    written = list_written_files(f"{root}/", {root + it for it in excluded}, since)
+    paths = {it.removesuffix("-wal") for it in written}
+    return sorted(it.removeprefix(root) for it in paths if _read(it, len(_MAGIC)) == _MAGIC)
+
+
+def list_written_files(root: str, excluded: Collection[str], since: float) -> Iterator[str]:
+    """Yield the regular files at or below `root` that have changed `since` a time."""
+    pending = [root]
     while pending:
-        with suppress(OSError), os.scandir(root + pending.pop()) as entries:
-            for entry in (it for it in entries if it.path.removeprefix(root) not in excluded):
-                with suppress(OSError):
-                    if entry.is_dir(follow_symlinks=False):
-                        pending.append(entry.path.removeprefix(root))
-                    elif entry.is_file(follow_symlinks=False) and entry.stat().st_mtime > since:
-                        if _read(path := entry.path.removesuffix("-wal"), len(_MAGIC)) == _MAGIC:
-                            found.add(path.removeprefix(root))
-    return sorted(found)
+        with suppress(OSError):
+            status = os.lstat(path := pending.pop())
+            if stat.S_ISDIR(status.st_mode):
+                children = (os.path.join(path, it) for it in os.listdir(path))
+                pending += (it for it in children if it not in excluded)
+            elif stat.S_ISREG(status.st_mode) and status.st_mtime > since:
+                yield path
+
+
+def is_database_file(path: str) -> bool:
+    """Return whether a file is a database, or its journal, WAL or WAL index."""
+    database = re.sub("-(journal|wal|shm)$", "", path)
+    return os.path.isfile(database) and _read(database, len(_MAGIC)) == _MAGIC
 
 
 def _may_be_database(name: str) -> bool:

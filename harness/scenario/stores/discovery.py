@@ -31,15 +31,16 @@ class StoreInventory(Struct):
     redis_patterns: Sequence[str] = ()
     omitted: list[str] = []
     failed: list[str] = []
+    unnamed_redis: dict[str, str] = {}  # The service of each URL, without `observe.redis`.
     http_services: list[str] = []  # Those that the plan does not ignore, and that may serve HTTP.
-    workers: list[str] = []  # Those of them without a port.
+    programs: dict[str, Sequence[NodeId]] = {}
 
 
 def find_stores(
     cluster: ExternalCluster, redis_patterns: Sequence[str], rules: IgnoreRules
 ) -> StoreInventory:
     """Return the stores of an open cluster, without connecting to them."""
-    system, inventory, programs = cluster.system, StoreInventory({}, redis_patterns), {}
+    system, inventory = cluster.system, StoreInventory({}, redis_patterns)
     for name, nodes in (system.services or {system.name: system.nodes}).items():
         adapter, is_ignored = system.service_of(nodes[0]), partial(rules.is_ignored, name)
         url = _get_direct_url(cluster, nodes[0])
@@ -48,8 +49,6 @@ def find_stores(
             continue
         if not url or url.startswith("http"):
             inventory.http_services.append(name)
-        if is_program and not adapter.node_settings.ports:
-            inventory.workers.append(name)
         if isinstance(adapter, StubSystem):
             inventory.readers[name] = StubReader(name, cluster.stubs.calls, is_ignored)
         elif not is_program or (url and not url.startswith("http")):
@@ -60,9 +59,11 @@ def find_stores(
                         partial(rules.is_ignored, store),
                     )
                     _add_server(inventory, store, url, is_ignored)
+                    if url.startswith("redis://") and not redis_patterns:
+                        inventory.unnamed_redis[url] = name
         else:
-            programs[name] = nodes
-    for name, source in _list_sqlite_sources(cluster, programs, inventory):
+            inventory.programs[name] = nodes
+    for name, source in _list_sqlite_sources(cluster, inventory.programs, inventory):
         inventory.readers[name] = SqliteReader(source, partial(rules.is_ignored, name))
     return inventory
 
@@ -78,42 +79,6 @@ def _name_stores(
 def _get_direct_url(cluster: ExternalCluster, node: NodeId) -> str:
     adapter, address = cluster.system.service_of(node), cluster.network.direct_addresses.get(node)
     return node_url(adapter, address) if address and "client" in address.ports else ""
-
-
-class UnnamedRedisMonitor:
-    """Finds the Redis servers that hold data, in a plan without `observe.redis`.
-
-    A queue drains and a cache expires. Other keys that change between executions count as data.
-    """
-
-    def __init__(
-        self, cluster: ExternalCluster, patterns: Sequence[str], rules: IgnoreRules
-    ) -> None:
-        self._urls = {
-            url: name
-            for name, nodes in cluster.system.services.items()
-            for store, node in _name_stores(cluster, name, nodes).items()
-            if (url := _get_direct_url(cluster, node)).startswith("redis://")
-            and not (patterns or rules.is_ignored(name, "*") or rules.is_ignored(store, "*"))
-        }
-        self.changed: set[str] = set()
-
-    async def read_digests(self) -> dict[str, str | None]:
-        digests = {}
-        for url in self._urls:
-            reader = RedisReader(url, (), lambda *_: True)
-            try:
-                digests[url] = await reader.hash_lasting_keys()
-            finally:
-                await reader.close()
-        return digests
-
-    async def note_changes(self, before: Mapping[str, str | None]) -> None:
-        """Add the services to `changed` that have other digests now, or cannot be read."""
-        after = await self.read_digests()
-        self.changed |= {
-            self._urls[url] for url, it in after.items() if not it or it != before[url]
-        }
 
 
 async def inspect_containers(

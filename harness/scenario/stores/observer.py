@@ -12,12 +12,9 @@ from msgspec import Struct
 from weaklink.harness.base.log import redact
 from weaklink.harness.contracts.effects import ChangeKind, Effects, TableChange
 from weaklink.harness.contracts.scenarios import StoreCoverage
-from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
-from weaklink.harness.drivers.live.external_cluster import ExternalCluster
-from weaklink.harness.plan.schema import Plan
-from weaklink.harness.scenario.ports import EffectObserver, StoreUnavailableError
+from weaklink.harness.scenario.ports import StoreUnavailableError
 from weaklink.harness.scenario.stores.changes import TableComparer, merge_changes
-from weaklink.harness.scenario.stores.discovery import StoreInventory, find_stores
+from weaklink.harness.scenario.stores.discovery import StoreInventory
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
 from weaklink.harness.scenario.stores.redis import RedisReader
 from weaklink.harness.scenario.stores.sqlite import CommitCounter, SqliteReader
@@ -33,14 +30,6 @@ from weaklink.harness.scenario.stores.values import ValueFormatter
 
 READ_TIMEOUT_S = 10.0
 FIRST_READ_TIMEOUT_S = 60.0  # The first read fetches every table.
-
-
-def create_observer(plan: Plan, environment: LiveEnvironment) -> EffectObserver:
-    """Return the observer of an open environment. It connects for its first snapshot."""
-    cluster, rules = environment.cluster, IgnoreRules(plan.observe.ignore)
-    if not isinstance(cluster, ExternalCluster):
-        return StoreObserver(StoreInventory(), rules)
-    return StoreObserver(find_stores(cluster, plan.observe.redis, rules), rules)
 
 
 class StoreSnapshot(Struct, frozen=True):
@@ -83,7 +72,7 @@ class StoreObserver:
             (*embedded,),
             (*sorted(self._oversized),),
             opaque=tuple(it for it in self._inventory.http_services if it not in observed),
-            workers=(*self._inventory.workers,),
+            programs=(*self._inventory.programs,),
         )
 
     def _list_omissions(self) -> Iterator[str]:

@@ -28,6 +28,12 @@ class VolumeSqliteSource:
         find = helper_main.find_sqlite_files
         return dict(await helper.call_async(find, self._roots, self._excluded))
 
+    async def find_other_files(self, age_s: float) -> tuple[str, ...]:
+        """Return some of the files that are no part of a database, and were written in `age_s`."""
+        helper = await run_in_thread(self._project.get_storage_helper)
+        find = helper_main.find_other_files
+        return tuple(await helper.call_async(find, self._roots, self._excluded, age_s))
+
     @asynccontextmanager
     async def copy(self, path: str) -> AsyncIterator[str]:
         with tempfile.TemporaryDirectory(dir=self._project.directory) as directory:

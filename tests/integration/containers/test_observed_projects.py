@@ -196,7 +196,7 @@ def test_sqlite_outside_a_volume_and_a_repeated_call_are_gaps(engine: EngineSess
 
 
 @on_engines(DOCKER)
-@pytest.mark.parametrize("ignored", ["", "pay.*"])
+@pytest.mark.parametrize("ignored", ["other.*", "pay.*"])
 def test_write_to_a_service_without_observed_data_is_a_gap(
     engine: EngineSession, ignored: str
 ) -> None:
@@ -210,10 +210,47 @@ def test_write_to_a_service_without_observed_data_is_a_gap(
         "compose.yaml": f"services:{services}",
     }
     engine.write_files(SHOP | files)
-    options = ("--list", f"--set=observe.ignore=[{ignored}]", "--", "python", "e2e.py")
+    options = ("--list", f"--ignore={ignored}", "--", "python", "e2e.py")
     output = engine.run("weaklink", "sweep", "compose.yaml", *options).stderr
     assert "POST / normally: +1 " in output
-    assert ("app sends POST /cards to pay, whose data" in output) != bool(ignored)
+    assert ("app sends POST /cards to pay, whose data" in output) != (ignored == "pay.*")
+
+
+HIDDEN_WORK_APP = """
+import contextlib, functools, http.server, os, smtplib, sqlite3, urllib.request
+
+load_flags = functools.cache(lambda: urllib.request.urlopen("http://flags:8000").read())
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        db = sqlite3.connect("/data/db")
+        db.executescript("create table if not exists t (n); insert into t values (1)")
+        open("/data/invoice.pdf", "ab").write(load_flags())
+        with contextlib.suppress(OSError):
+            smtplib.SMTP(os.environ["EMAIL_HOST"])
+        self.send_response(204)
+        self.end_headers()
+
+http.server.ThreadingHTTPServer(("", 80), Handler).serve_forever()
+"""
+
+
+@on_engines(DOCKER, REMOTE_TCP)
+def test_work_that_gets_no_fault_or_no_comparison_is_a_gap(engine: EngineSession) -> None:
+    services = f"""
+      app: {{build: app, ports: [80], volumes: [/data], environment: [EMAIL_HOST=smtp.acme.test]}}
+      flags: {{{SERVER}}}
+      cron: {{{SERVER}}}
+    """
+    files = {"app/app.py": HIDDEN_WORK_APP, "compose.yaml": f"services:{services}"}
+    engine.write_files(SHOP | files)
+    sweep, scenario = ("weaklink", "sweep", "compose.yaml", "--list"), ("--", "python", "e2e.py")
+    output = engine.run(*sweep, *scenario).stderr
+    assert "cause work in cron [" in output and "not compared: invoice.pdf [" in output
+    assert "app did not call flags again" in output
+    assert "hosts: [email-host.example], stub: smtp" in output
+    output = engine.run(*sweep, "--ignore=cron.*", "--ignore=app.volume-files", *scenario).stderr
+    assert output.count("possible gap") == 2
 
 
 @on_engines(DOCKER)

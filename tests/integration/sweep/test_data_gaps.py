@@ -78,7 +78,7 @@ def test_only_a_check_of_data_excuses_a_write_without_effects() -> None:
 def test_worker_without_a_step_is_a_gap_unless_it_is_ignored() -> None:
     cron = {"command": [sys.executable, "-c", "import time; time.sleep(9999)"]}
     system = {"services": {"app": {"command": [*APP, "select 1", INSERT]}, "cron": cron}}
-    assert list_gaps("", system=system) == [GapCode.WORKER_NOT_SWEPT]
+    assert list_gaps("", system=system) == [GapCode.SERVICE_NOT_SWEPT]
     assert list_gaps("", system=system, observe={"ignore": ["cron.*"]}) == []
 
 

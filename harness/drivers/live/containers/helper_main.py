@@ -18,6 +18,7 @@ from contextlib import suppress
 from typing import Any
 
 MAX_MESSAGE_BYTES = 1024
+MAX_LISTED_FILES = 100
 POLL_INTERVAL_S = 0.02
 SIGNAL_TIMEOUT_S = 10.0
 TCP_LISTEN = "0A"
@@ -284,6 +285,16 @@ def find_sqlite_files(roots: list[str], excluded: list[str]) -> dict[str, str]:
     return finder.find_versions()
 
 
+def find_other_files(roots: list[str], excluded: list[str], age_s: float) -> list[str]:
+    """Return the names of some recently written files that are no part of an SQLite database."""
+    from weaklink.harness.drivers.live.sqlite_files import is_database_file, list_written_files
+
+    since = time.time() - age_s
+    paths = (it for root in roots for it in list_written_files(root, excluded, since))
+    others = (it for it in paths if not (it.endswith(".pyc") or is_database_file(it)))
+    return sorted(map(os.path.basename, others))[:MAX_LISTED_FILES]
+
+
 def find_unmounted_databases(mounts: list[str], age_s: float) -> list[str]:
     """Return the SQLite files that this PID namespace's container has written outside `mounts`."""
     from weaklink.harness.drivers.live.sqlite_files import find_written_databases
@@ -428,7 +439,7 @@ FUNCTIONS: dict[str, Callable[..., Any]] = {
     for function in (
         *(serve_sockets, identify_files, read_page_size, list_ipv4_sysctls, list_sockets),
         *(run_command, run_with_control_pipe, signal_others, kill_sender, extract),
-        find_unmounted_databases,
+        *(find_unmounted_databases, find_other_files),
         *(mirror, ensure_exists, clear, fill, release, find_sqlite_files, send_sqlite_file),
         *(write_file, append_to_file, read_files_ending_with, watch_lookups, list_lookups),
     )
