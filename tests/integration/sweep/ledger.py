@@ -9,6 +9,7 @@ import threading
 import time
 import urllib.request
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
 from urllib.parse import urlsplit
 
 
@@ -73,6 +74,7 @@ if __name__ == "__main__":
         HTTPServer(("", int(port)), HttpHandler).serve_forever()
     other: socketserver.BaseServer
     if transport == "unix":
+        Path(target).unlink(missing_ok=True)  # From an earlier run.
         other = socketserver.ThreadingUnixStreamServer(target, LineHandler)
     else:
         other = socketserver.ThreadingTCPServer(("", 7100), LineHandler)

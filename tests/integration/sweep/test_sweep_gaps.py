@@ -47,6 +47,7 @@ def write_plan(transport: str, target: str = "{ledger}", **api: Any) -> None:
         "system": {"services": services},
         "workload": {"operations": {"book": {"post": "/{id=unique}", "service": "api"}}},
         "checkers": ["availability"],
+        "observe": {"ignore": ["ledger.*"]},  # Some modes do not use it.
         "accept_gaps": ["no-observed-effects"],
         "driver": "sim",
         "concurrency": 1,
@@ -79,7 +80,7 @@ def test_simulated_traffic_is_a_gap_if_clients_cause_it(transport: str, gaps: li
     write_plan(transport)
     assert list_gaps_of_recording() == gaps
     state = json.loads(Path("results/sweeps/plan/sweep.json").read_text())
-    assert any("ledger" in note for note in state["notes"]) == (transport == "heartbeat")
+    assert any("to ledger" in note for note in state["notes"]) == (transport == "heartbeat")
 
 
 @pytest.mark.real
