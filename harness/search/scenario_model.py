@@ -303,6 +303,12 @@ class ScenarioModel:
         if compared:  # Otherwise it is a read, or has a gap already.
             events = [it for sample in seen for it in sample.steps]
             yield from find_opaque_writes(set.intersection(*writes), events, self._survey.stores)
+        if services := find_alternating_services(writes):
+            yield Gap(
+                GapCode.WRITE_NOT_REACHED,
+                f"{name.label} alternates between {', '.join(services)}, so a fault can miss them",
+                "Route the scenario to one at a time, or make them replicas of one service.",
+            )
         counts = Counter(step for steps in writes for step in steps)
         unique = [sorted(it for it in steps if counts[it] == 1) for steps in writes]
         if all(unique) and unique[1:]:
@@ -372,6 +378,19 @@ def _list_surveys(run: RunResult) -> list[SurveyRecord]:
     return [it for it in run.scenario_records if isinstance(it, SurveyRecord)]
 
 
+def find_alternating_services(executions: Sequence[set[Step]]) -> list[str]:
+    """Return the services that take turns to send or receive a write that every execution has."""
+    regular = set.intersection(*executions)
+    irregular = [steps - regular for steps in executions]
+    sent = set.intersection(*({(it.sender, it.request) for it in steps} for steps in irregular))
+    received = set.intersection(
+        *({(it.receiver, it.request) for it in steps} for steps in irregular)
+    )
+    steps = set.union(*irregular)
+    receivers = {it.receiver for it in steps if (it.sender, it.request) in sent}
+    return sorted(receivers | {it.sender for it in steps if (it.receiver, it.request) in received})
+
+
 def find_uncompared_writes(writes: Sequence[Step], stores: StoreCoverage) -> Iterator[Gap]:
     """Yield a gap for each write to durable data that no snapshot includes."""
     for step in writes:
@@ -392,7 +411,11 @@ def find_opaque_writes(
     Such a service is stateless, or stores the data where no snapshot includes it.
     """
     onward = (it.step for it in events if it.kind in (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE))
-    ends = {*stores.opaque} - {it.sender for it in onward if it.receiver not in (it.sender, DISK)}
+    redis_links = {(it.step.sender, it.step.receiver) for it in events if it.protocol == "redis"}
+    users = Counter(receiver for _, receiver in redis_links)  # A queue also has a consumer.
+    unseen = {DISK, *(name for name, count in users.items() if count == 1)} - {*stores.observed}
+    forwarders = {it.sender for it in onward if it.receiver not in (it.sender, *unseen)}
+    ends = {*stores.opaque} - forwarders
     for step in sorted({it.step for it in events if it.protocol in ("http", "http2")}):
         if step in writes and (name := step.receiver) in ends:
             yield Gap(

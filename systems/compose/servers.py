@@ -15,6 +15,7 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
+from weaklink.harness.contracts.containers import DATABASE_PROTOCOLS
 from weaklink.systems.compose.loader import (
     ComposeModel,
     ServiceConfig,
@@ -182,6 +183,11 @@ def find_endpoint(
             )
             return Endpoint(tuple(dict.fromkeys((port, *declared))), _format_url(kind, login), name)
     return Endpoint(declared, HTTP_URL.replace("http", protocol or "http"))
+
+
+def is_database_program(name: str) -> bool:
+    """Return whether a program is a server whose data a sweep could compare."""
+    return any(re.fullmatch(_SERVER_KINDS[it].program_pattern, name) for it in DATABASE_PROTOCOLS)
 
 
 def find_project_logins(model: ComposeModel) -> dict[str, DatabaseLogin]:

@@ -84,21 +84,18 @@ def _get_direct_url(cluster: ExternalCluster, node: NodeId) -> str:
 async def inspect_containers(
     cluster: ExternalCluster, stores: StoreCoverage, rules: IgnoreRules, survey_time_s: float
 ) -> StoreCoverage:
-    """Add the durable Redis servers, and the SQLite files that a survey could not observe."""
+    """Add the durable Redis servers, and the databases that a survey could not observe."""
     if cluster.hosts.kind != "containers":
         return stores
-    from weaklink.harness.scenario.stores.volumes import describe_unmounted_databases
+    from weaklink.harness.scenario.stores.volumes import describe_hidden_databases
 
     durable, missed = [], []
     for name, nodes in cluster.system.services.items():
         if all([await _is_durable_redis(_get_direct_url(cluster, it)) for it in nodes]):
             durable.append(name)
-        adapter = cluster.system.service_of(nodes[0])
-        if isinstance(adapter, ProgramSystem) and not (
-            adapter.is_database or rules.is_ignored(name, "*")
-        ):
+        if name in stores.programs:
             for node in (it for it in nodes if it in cluster.view().up):
-                missed += await describe_unmounted_databases(cluster.hosts, node, survey_time_s)
+                missed += await describe_hidden_databases(cluster.hosts, node, survey_time_s)
     unnamed = (
         it
         for it in durable

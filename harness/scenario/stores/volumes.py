@@ -15,6 +15,7 @@ from weaklink.harness.drivers.live.containers.project import EngineProject
 from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.drivers.live.sqlite_files import FILE_SUFFIXES
 from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.compose.servers import is_database_program
 
 
 class VolumeSqliteSource:
@@ -64,13 +65,18 @@ def list_volume_sources(
             yield name, VolumeSqliteSource(hosts.project, roots, [*owners])
 
 
-async def describe_unmounted_databases(hosts: HostGroup, node: NodeId, age_s: float) -> list[str]:
-    """Describe each SQLite file that a container has written in `age_s`, and no source has."""
+async def describe_hidden_databases(hosts: HostGroup, node: NodeId, age_s: float) -> list[str]:
+    """Describe the servers in a program's container, and its SQLite files that no source has."""
     assert isinstance(hosts, ContainerHosts)
     try:
-        paths = await run_in_thread(hosts.project.find_unmounted_databases, node, age_s)
+        paths, programs = await run_in_thread(hosts.project.inspect_node, node, age_s)
     except InfrastructureError as error:
         return [f"the files of {node} could not be searched for SQLite databases: {error}"]
-    return [
+    servers = [
+        f"{node} also runs {it}, which is compared and gets faults only as a separate service"
+        for it in programs
+        if is_database_program(it)
+    ]
+    return servers + [
         f"{node} writes the SQLite file {it}, which can be read only in a volume" for it in paths
     ]

@@ -331,5 +331,6 @@ def test_sweep_finds_the_double_charge_on_a_cluster(dask: LocalDaskCluster, tmp_
     assert main(["sweep", plan, "--dask-scheduler", dask.address]) == 1
     results = json.loads(Path("results/sweeps/shop/sweep.json").read_text())["results"].values()
     failed = [case for case in results if case["status"] != "passed"]
-    assert sorted(case["description"].split()[0] for case in failed) == ["delay", "lose"]
+    faults = (case["description"].removeprefix("POST /orders: ") for case in failed)
+    assert sorted(it.split()[0] for it in faults) == ["delay", "lose"]
     assert any(Path("results", case["directory"], "failure.md").is_file() for case in failed)

@@ -241,15 +241,18 @@ def test_work_that_gets_no_fault_or_no_comparison_is_a_gap(engine: EngineSession
       app: {{build: app, ports: [80], volumes: [/data], environment: [EMAIL_HOST=smtp.acme.test]}}
       flags: {{{SERVER}}}
       cron: {{{SERVER}}}
+      omnibus: {{build: omnibus}}
     """
     files = {"app/app.py": HIDDEN_WORK_APP, "compose.yaml": f"services:{services}"}
+    files["omnibus/Dockerfile"] = "FROM redis:7\nCMD redis-server --bind 127.0.0.1 & httpd -f"
     engine.write_files(SHOP | files)
     sweep, scenario = ("weaklink", "sweep", "compose.yaml", "--list"), ("--", "python", "e2e.py")
     output = engine.run(*sweep, *scenario).stderr
-    assert "cause work in cron [" in output and "not compared: invoice.pdf [" in output
-    assert "app did not call flags again" in output
+    assert "cause work in cron, omnibus [" in output and "not compared: invoice.pdf [" in output
+    assert "app did not call flags again" in output and "omnibus1 also runs redis-server" in output
     assert "hosts: [email-host.example], stub: smtp" in output
-    output = engine.run(*sweep, "--ignore=cron.*", "--ignore=app.volume-files", *scenario).stderr
+    ignored = (f"--ignore={it}" for it in ("cron.*", "omnibus.*", "app.volume-files"))
+    output = engine.run(*sweep, *ignored, *scenario).stderr
     assert output.count("possible gap") == 2
 
 

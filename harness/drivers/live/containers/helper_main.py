@@ -295,11 +295,16 @@ def find_other_files(roots: list[str], excluded: list[str], age_s: float) -> lis
     return sorted(map(os.path.basename, others))[:MAX_LISTED_FILES]
 
 
-def find_unmounted_databases(mounts: list[str], age_s: float) -> list[str]:
-    """Return the SQLite files that this PID namespace's container has written outside `mounts`."""
+def inspect_container(mounts: list[str], age_s: float) -> tuple[list[str], list[str]]:
+    """Return the SQLite files written outside `mounts` in this PID namespace, and its programs."""
     from weaklink.harness.drivers.live.sqlite_files import find_written_databases
 
-    return find_written_databases("/proc/1/root", {"/proc", "/sys", *mounts}, time.time() - age_s)
+    programs = set()
+    for pid in filter(str.isdecimal, os.listdir("/proc")):
+        with suppress(OSError), open(f"/proc/{pid}/comm", errors="replace") as file:
+            programs.add(file.read().strip())
+    excluded = {"/proc", "/sys", *mounts}
+    return find_written_databases("/proc/1/root", excluded, time.time() - age_s), sorted(programs)
 
 
 def send_sqlite_file(stream: socket.socket, path: str) -> None:
@@ -439,7 +444,7 @@ FUNCTIONS: dict[str, Callable[..., Any]] = {
     for function in (
         *(serve_sockets, identify_files, read_page_size, list_ipv4_sysctls, list_sockets),
         *(run_command, run_with_control_pipe, signal_others, kill_sender, extract),
-        *(find_unmounted_databases, find_other_files),
+        *(inspect_container, find_other_files),
         *(mirror, ensure_exists, clear, fill, release, find_sqlite_files, send_sqlite_file),
         *(write_file, append_to_file, read_files_ending_with, watch_lookups, list_lookups),
     )

@@ -458,8 +458,8 @@ class EngineProject:
             *(self._locate_copy(it["source"]) for it in copies if not it.get("read_only")),
         ]
 
-    def find_unmounted_databases(self, node: NodeId, age_s: float) -> list[str]:
-        """Return the SQLite files outside those mounts that a running node has written recently.
+    def inspect_node(self, node: NodeId, age_s: float) -> tuple[list[str], list[str]]:
+        """Return a node's recently written SQLite files outside those mounts, and its programs.
 
         Raises:
             InfrastructureError: If its container is not running.
@@ -469,8 +469,9 @@ class EngineProject:
         read_only = (it for it in spec.config.get("volumes", ()) if it["type"] == "bind")
         mounts = [os.path.normpath(it["target"]) for it in (*disks, *spec.copies, *read_only)]
         settings = {"PidMode": f"container:{self.containers[node]}", "CapAdd": ["SYS_PTRACE"]}
-        find = helper_main.find_unmounted_databases
-        return [*self.helpers.call_once(find, mounts, age_s, **settings)]
+        inspect = helper_main.inspect_container
+        paths, programs = self.helpers.call_once(inspect, mounts, age_s, **settings)
+        return paths, programs
 
     def start_volume_helper(self, volumes: Iterable[str]) -> HelperContainer:
         """Start a helper that has each volume at /volumes/NAME, or raise InfrastructureError."""
