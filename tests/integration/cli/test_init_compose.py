@@ -94,9 +94,10 @@ def test_service_that_cannot_be_isolated_is_excluded(capsys: pytest.CaptureFixtu
     assert "Left out proxy: it mounts the engine's socket" in capsys.readouterr().out
 
 
-def test_variable_that_points_outside_the_project_is_emptied() -> None:
+def test_variable_that_points_outside_the_project_is_replaced() -> None:
     services = generate_plan("outside-database.yaml")["system"]["services"]
-    assert services["api"] == services["worker"] == {"environment": {"DATABASE_URL": ""}}
+    blocked = {"DATABASE_URL": "postgresql://database-url.example"}
+    assert services["api"] == services["worker"] == {"environment": blocked}
     assert "hunter2" not in PLAN.read_text()
 
 
