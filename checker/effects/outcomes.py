@@ -116,6 +116,8 @@ def classify_case(
         return ()
     profile = profiles[case.faulted.request]
     forms = confirm_numeric_origins(profile.reference.forms, case.probe_effects)
+    if case.earlier_effects:  # A database's crash can align sequences that were apart before.
+        forms = confirm_numeric_origins(forms, case.earlier_effects)
     profile = replace(profile, reference=replace(profile.reference, forms=forms))
     if case.retry and needs_retry(profile, case.faulted):  # Later masks can make it needless.
         own = classify_retry(profile, case.faulted, case.retry)

@@ -222,6 +222,7 @@ class CaseRecord(Struct, frozen=True, omit_defaults=True, tag="case"):
         has_recovered: Whether a probe worked in the end, or None if probes show nothing.
         probe_time: How long the probes took.
         probe_effects: What the same request did in the probe that worked.
+        earlier_effects: What it did in its last execution before the fault, if there was one.
         has_failed_check: Whether a property did not hold afterwards, or a node has failed.
         is_spoiled: Whether a property held until the retry, which it does not expect.
     """
@@ -236,6 +237,7 @@ class CaseRecord(Struct, frozen=True, omit_defaults=True, tag="case"):
     has_recovered: bool | None = None
     probe_time: Nanos = 0
     probe_effects: Effects = ()
+    earlier_effects: Effects = ()
     has_failed_check: bool = False
     is_spoiled: bool = False
 

@@ -183,6 +183,7 @@ class CaseRunner:
     async def _run_case(self, case: CaseSpec) -> CaseRecord:
         script, cluster = case.request.script, self._watcher.cluster
         crashes = cluster.count_crashes()
+        earlier = self._prober.latest_effects.get(case.request, ())
         result, has_finished = await self._run_faulted_script(case)
         for node in () if self._is_final else cluster.count_crashes() - crashes:
             with suppress(InfrastructureError):  # A restart can outlast a shared cluster's probes.
@@ -201,7 +202,7 @@ class CaseRunner:
                 result = probed if probed.failed_probes else result
         if result.has_recovered:
             effects = self._prober.latest_effects.get(case.request, ())
-            result = replace(result, probe_effects=effects)
+            result = replace(result, probe_effects=effects, earlier_effects=earlier)
         await self._check_properties()
         problems = cluster.node_failures, cluster.infrastructure_errors, cluster.broken_connections
         return replace(result, has_failed_check=self._has_broken_property or any(problems))

@@ -33,10 +33,12 @@ def change(table: str, row: RowChange) -> TableChange:
     return TableChange(TableKey("db", table, kind), 1, (row,))
 
 
-def list_deviations(samples: list[Effects], faulted: Effects, probe: Effects = ()) -> list[str]:
+def list_deviations(
+    samples: list[Effects], faulted: Effects, probe: Effects = (), earlier: Effects = ()
+) -> list[str]:
     profile = RequestProfile(REQUEST, 201, learn_reference(samples))
     observed = RequestObservation(REQUEST, ClientReply(201), faulted)
-    case = CaseRecord("key", "a fault", observed, probe_effects=probe)
+    case = CaseRecord("key", "a fault", observed, probe_effects=probe, earlier_effects=earlier)
     return [str(it) for found in classify_case({REQUEST: profile}, case) for it in found.deviations]
 
 
@@ -148,3 +150,11 @@ def test_reversed_transfer_is_a_deviation(suffixes: str) -> None:
     assert list_deviations(samples, correct) == []
     (deviation,) = list_deviations(samples, transfer(f"ann{suffixes[3]}", f"bo{suffixes[3]}", -5))
     assert "the payer where balance falls" in deviation
+
+
+def test_sequences_that_a_crash_aligns_again_are_no_copies() -> None:
+    samples = [place_order(n, n, n, 500 + n) for n in (2, 3, 4)]
+    earlier, probe = place_order(36, 37, 36, 505), place_order(67, 67, 67, 507)
+    assert not list_deviations(samples, place_order(37, 38, 37, 506), probe, earlier)
+    assert list_deviations(samples, place_order(37, 38, 37, 506), probe, samples[-1])
+    assert list_deviations(samples, place_order(37, 38, 36, 506), probe, earlier)
