@@ -173,10 +173,8 @@ def _make_difference(
     """Rank a difference. A call or a deletion is harder to undo than an unused row."""
     order, kinds = [*EffectOutcome], {it.key.kind for it in deviations}
     rank = 2 * order.index(outcome)
-    if outcome in (EffectOutcome.LEFTOVERS, EffectOutcome.EXTRA) and kinds & {
-        ChangeKind.CALL,
-        ChangeKind.DELETE,
-    }:
+    is_irreversible = bool(kinds & {ChangeKind.CALL, ChangeKind.DELETE})
+    if is_irreversible and outcome in (EffectOutcome.LEFTOVERS, EffectOutcome.EXTRA):
         rank = 2 * order.index(EffectOutcome.CHANGED) + 1
     ordered = sorted(
         deviations,

@@ -162,7 +162,7 @@ class StoreCoverage(Struct, frozen=True):
         unnamed: The Redis servers with lasting data that the plan neither observes nor ignores.
         opaque: The services that may serve HTTP, have no observed data, and are not ignored.
         programs: The services that are neither databases nor stubs, and are not ignored.
-        written_files: Some of the other files than SQLite's that changed in each service's volumes.
+        written_files: Examples of the non-SQLite files that changed in each service's volumes.
     """
 
     observed: tuple[str, ...] = ()

@@ -502,7 +502,7 @@ class _SweepSource(CaseSource[SweepResult]):
         for note in run.notes:
             if note.code is NoteCode.SERVICE_UNREACHABLE and note not in usual:
                 remedy = f"{note.message} If only faults cause calls, accept `stub-not-called`."
-                message = "a call that the runs without faults did not make was blocked"
+                message = "a call to an outside server occurred only under faults, and was blocked"
                 self._blocked_calls = [Gap(GapCode.CALL_BLOCKED, message, remedy)]
 
     def _announce(self, decided: Mapping[SweepCase, CaseResult]) -> list[SearchEvent]:

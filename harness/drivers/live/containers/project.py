@@ -459,7 +459,7 @@ class EngineProject:
         ]
 
     def inspect_node(self, node: NodeId, age_s: float) -> tuple[list[str], list[str]]:
-        """Return a node's recently written SQLite files outside those mounts, and its programs.
+        """Return a node's recently written SQLite files outside its mounts, and its programs.
 
         Raises:
             InfrastructureError: If its container is not running.
