@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.support.builders.histories import build_history, fault_op
+from tests.support.compose_files import require_compose
 from tests.support.fakes.nemesis_cluster import (
     FakeFaultCluster,
     make_fault_package,
@@ -80,6 +81,7 @@ def test_maelstrom_program_is_rejected() -> None:
 
 
 def test_container_is_rejected(tmp_path: Path) -> None:
+    require_compose()
     file = tmp_path / "compose.yaml"
     file.write_text("services: {api: {image: api, ports: ['80']}}")
     plan = {
