@@ -18,11 +18,11 @@ from __future__ import annotations
 import sysconfig
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
-from difflib import get_close_matches
 from traceback import walk_tb
 from typing import Any, NamedTuple, Self, TypedDict, Unpack
 
 from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.suggestions import find_suggestion
 
 
 class ErrorFields(TypedDict, total=False):
@@ -331,15 +331,16 @@ IS_DEFINITE_FAILURE: dict[str, bool] = {
 
 
 def suggest_spelling(name: str, candidates: Collection[str]) -> str:
-    """Return a hint for an unknown name: the closest candidate, or else all candidates.
+    """Return a hint for an unknown name: the candidate that was meant, or else all candidates.
 
     >>> suggest_spelling("zookeper", ["craq", "zookeeper"])
     "did you mean 'zookeeper'?"
     >>> suggest_spelling("xyz", ["craq", "raft"])
     'one of craq, raft'
     """
-    matches = get_close_matches(name, sorted(candidates), n=1)
-    return f"did you mean {matches[0]!r}?" if matches else f"one of {', '.join(sorted(candidates))}"
+    if suggestion := find_suggestion(name, candidates):
+        return suggestion.question
+    return f"one of {', '.join(sorted(candidates))}"
 
 
 # Replaces the middle of a long string. harness/plan/redaction.py looks for partial secrets on both

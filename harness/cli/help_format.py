@@ -8,6 +8,8 @@ from typing import Any
 
 import click
 
+from weaklink.harness.base.suggestions import find_suggestion
+
 YAML_SUFFIXES = (".yaml", ".yml")
 # Section title -> command names, in the order of `weaklink --help`.
 COMMAND_SECTIONS = {
@@ -31,6 +33,15 @@ argument = partial(click.argument, cls=DescribedArgument)
 
 class SectionedGroup(click.Group):
     """Lists commands by section, each with the whole first paragraph of its help."""
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        """Look up a subcommand. For an unknown one, replace Click's suggestion with Weaklink's."""
+        name = args[0]
+        if name in self.commands or ctx.resilient_parsing:
+            return super().resolve_command(ctx, args)
+        if suggestion := find_suggestion(name, self.commands):
+            raise click.UsageError(f"No such command {name!r}: {suggestion.question}", ctx)
+        raise click.UsageError(f"No such command {name!r}.", ctx)
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         """Write the list of subcommands in `--help`, grouped into titled sections."""

@@ -23,6 +23,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_USAGE,
 )
 from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet, write_traceback
+from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.cli.global_options import COMPLETION_VARIABLE
 from weaklink.harness.compat.command_renames import REMOVED_OPTIONS, translate_arguments
 
@@ -99,8 +100,8 @@ def _invoke_command(
     except click.exceptions.Exit as exit_request:
         return exit_request.exit_code
     except click.ClickException as error:
-        if isinstance(error, click.NoSuchOption) and error.option_name in REMOVED_OPTIONS:
-            error = click.UsageError(REMOVED_OPTIONS[error.option_name], error.ctx)
+        if isinstance(error, click.NoSuchOption):
+            error = click.UsageError(_describe_unknown_option(error), error.ctx)
         if wants_json:
             _print_json_error(UserError(error.format_message()), EXIT_USAGE)
         buffer = io.StringIO()
@@ -124,6 +125,18 @@ def _invoke_command(
         if wants_json:
             _print_json_error(error, EXIT_ERROR)
         return _print_error(_report_internal_error(error), EXIT_ERROR)
+
+
+def _describe_unknown_option(error: click.NoSuchOption) -> str:
+    """Return the message for an unknown option, with Weaklink's suggestion instead of Click's."""
+    name = error.option_name
+    if name in REMOVED_OPTIONS:
+        return REMOVED_OPTIONS[name]
+    params = error.ctx.command.get_params(error.ctx) if error.ctx else []
+    options = [option for param in params for option in param.opts if option.startswith("--")]
+    if suggestion := find_suggestion(name, options):
+        return f"No such option {name!r}: {suggestion.question}"
+    return f"No such option {name!r}."
 
 
 def _print_json_error(error: BaseException, exit_code: int) -> None:

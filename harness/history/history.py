@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from difflib import get_close_matches
 from functools import cached_property
 from io import BytesIO
 from itertools import chain, islice
@@ -22,6 +21,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import HistoryError, SourceLocation
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.base.json_errors import describe_lone_surrogate
+from weaklink.harness.base.suggestions import find_misspelling
 from weaklink.harness.history.nemesis_pairing import NemesisPairing
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import (
@@ -579,14 +579,14 @@ def _misspelled_field_hint(error: str, fields: Any) -> str:
     """Return a hint such as " (found `typ` instead)" for a missing-field error, or "".
 
     `error` is the JSON decoder's message, and `fields` are the keys of the rejected object. The
-    hint names the unknown key that is most similar to the missing field.
+    hint names the unknown key that resembles the missing field.
     """
     _, is_missing, name = error.partition("missing required field ")
     unknown_fields = (
         [field for field in fields if field not in Op.__struct_fields__] if is_missing else []
     )
-    matches = get_close_matches(name.strip("`"), unknown_fields, n=1)
-    return f" (found `{matches[0]}` instead)" if matches else ""
+    misspelling = find_misspelling(name.strip("`"), unknown_fields)
+    return f" (found `{misspelling}` instead)" if misspelling else ""
 
 
 def validate_op_types(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from difflib import get_close_matches
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
@@ -26,6 +25,7 @@ from weaklink.harness.base.options import (
     describe_value,
     dump_options,
 )
+from weaklink.harness.base.suggestions import find_misspelling
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.gaps import GapCode
@@ -93,13 +93,11 @@ def _parse_component(
         if option in data:
             return ComponentSpec(name, dict(data))
     keys = [key, *implied]
-    close = [
-        (typo, expected)
-        for expected in keys
-        for typo in get_close_matches(expected, list(data), n=1)
-    ]
-    hint = f"; is {close[0][0]!r} a misspelling of {close[0][1]!r}?" if close else ""
-    message = f"expected a mapping with {' or '.join(map(repr, keys))}{hint}"
+    message = f"expected a mapping with {' or '.join(map(repr, keys))}"
+    for expected in keys:
+        if misspelling := find_misspelling(expected, map(str, data)):
+            message += f"; is {misspelling!r} meant to be {expected!r}?"
+            break
     raise OptionError((), message, OptionCode.MISSING_KEY)
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -18,6 +17,7 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, Options, convert_fields
+from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.contracts.containers import EntryChoice
 from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.plan.schema import Plan
@@ -222,7 +222,7 @@ def find_plan_files(name: str) -> list[Path]:
                 return [plan_file]
             known_names.add(plan_file.stem)
     hint = f"; {suggest_spelling(path.stem, known_names)}" if known_names else ""
-    if len(known_names) > MAX_PLANS_IN_HINT and not get_close_matches(path.stem, known_names, n=1):
+    if len(known_names) > MAX_PLANS_IN_HINT and not find_suggestion(path.stem, known_names):
         hint = "; `weaklink list` shows the available plans"
     message = f"no such file{hint}"
     raise PlanError.from_location(SourceLocation(name), message, OptionCode.UNREADABLE_FILE)

@@ -7,7 +7,6 @@ compare that with the system's capabilities, and yield errors with paths from th
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from difflib import get_close_matches
 
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import (
@@ -17,6 +16,7 @@ from weaklink.harness.base.options import (
     collect_errors,
     raise_errors,
 )
+from weaklink.harness.base.suggestions import find_misspelling
 from weaklink.harness.client.op_templates import OperationTemplate
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.checker import Verdict
@@ -92,8 +92,8 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
         supported = supported or "only custom operations"
         message = f"{plan.system.name!r} does not support {unsupported}: it supports {supported}"
         for f in sorted(missing):
-            if similar := get_close_matches(f, sorted(system.supports), n=1):
-                message += f" (is {similar[0]!r} meant to be {f!r}?)"
+            if similar := find_misspelling(f, sorted(system.supports)):
+                message += f" (is {similar!r} meant to be {f!r}?)"
         yield OptionError(("workload",), message, OptionCode.UNSUPPORTED)
     if isinstance(system, ExternalSystem) and workload.keys > 1:
         keyless = system.client_settings.keyless_operations

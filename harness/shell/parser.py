@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from difflib import get_close_matches
 
 from msgspec import Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, suggest_spelling
+from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.shell.command_set_interface import CommandSet, CommandUsage, ShellRequest
 
@@ -178,8 +178,8 @@ def format_help(usages: Sequence[CommandUsage]) -> str:
 
 def _suggest_command(verb: str, command_set: CommandSet) -> str:
     """Return a hint for an unknown command: the most similar name, or a pointer to `help`."""
-    matches = get_close_matches(verb.lower(), command_names(command_set), n=1)
-    return f"did you mean {matches[0]!r}?" if matches else "`help` lists them"
+    suggestion = find_suggestion(verb, command_names(command_set))
+    return suggestion.question if suggestion else "`help` lists them"
 
 
 def _parse_node(args: Sequence[str], nodes: Sequence[NodeId]) -> NodeId:

@@ -13,6 +13,7 @@ from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
 )
+from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.contracts.system import System, all_node_ids, check_node, union_members
@@ -127,9 +128,10 @@ def _suggest_kinds(unknown: str, kinds: Mapping[str, MessageKind]) -> str:
     similar = get_close_matches(unknown, sorted(kinds), n=MAX_SUGGESTED_KINDS)
     system_module = next(iter(kinds.values())).type.__module__  # a system's own messages come first
     rest = sorted(kinds, key=lambda name: (kinds[name].type.__module__ != system_module, name))
-    suggestion = f"did you mean {similar[0]!r}? " if similar else ""
     known = join_truncated(dict.fromkeys([*similar, *rest]), MAX_SUGGESTED_KINDS)
-    return f"{suggestion}Known: {known}"
+    if suggestion := find_suggestion(unknown, kinds):
+        return f"{suggestion.question} Known: {known}"
+    return f"Known: {known}"
 
 
 def list_message_kinds(system: System) -> dict[str, MessageKind]:
