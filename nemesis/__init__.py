@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from weaklink.harness.contracts.nemesis import FAULT_ALIASES
 from weaklink.nemesis import (
     backup_restore,
     clock,
@@ -32,7 +33,6 @@ if __name__ != "weaklink.nemesis":  # Imported from a checkout's root, as a seco
 REGISTRY: dict[str, Callable[[Any], FaultDefinition]] = {
     "partition": network.partition_fault,
     "packet": network.packet_fault,
-    "slow": network.packet_fault,  # A delay is the default of `packet`.
     "http": http_requests.http_fault,
     "reset": connection_reset.reset_fault,
     "step": steps.step_fault,
@@ -54,3 +54,4 @@ REGISTRY: dict[str, Callable[[Any], FaultDefinition]] = {
     "corrupt": disk.corrupt_fault,
     "corrupt-file": file_corruption.corrupt_file_fault,
 }
+REGISTRY |= {alias: REGISTRY[name] for alias, name in FAULT_ALIASES.items()}

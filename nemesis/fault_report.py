@@ -40,6 +40,7 @@ def complete_start(
     skip_reason: str,
     evidence: Mapping[str, Any] | None = None,
     blocked: Mapping[NodeId, Sequence[NodeId]] | None = None,
+    groups: Sequence[tuple[NodeId, ...]] = (),
 ) -> Op:
     """Return the history record that reports the result of `op`, which starts a fault.
 
@@ -54,6 +55,7 @@ def complete_start(
         skip_reason: Why the fault was skipped, if no action gives a reason.
         evidence: Counts that show the fault's effect. The default is the sum over `results`.
         blocked: Maps each node to the nodes whose messages it drops.
+        groups: The nodes of each group, for a partition with `groups`.
     """
     applied = any(result.applied for result in results)
     reasons = dict.fromkeys(result.reason for result in results if result.reason)
@@ -69,6 +71,7 @@ def complete_start(
             blocked={node: tuple(blocked[node]) for node in sorted(blocked) if blocked[node]}
             if applied and blocked
             else {},
+            groups=tuple(groups) if applied else (),
             evidence=dict(sum_evidence(results) if evidence is None else evidence),
         ),
     )

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from random import Random
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.harness.base.durations import MS, format_duration
 from weaklink.harness.base.options import Duration, OptionCode, OptionError, Probability
+from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     CUT,
@@ -43,6 +44,7 @@ class LinkNemesis:
         self._targets: tuple[NodeId, ...] = ()
         self._description = self._skip_reason = ""
         self._blocked: Mapping[NodeId, Sequence[NodeId]] = {}
+        self._groups: Sequence[tuple[NodeId, ...]] = ()
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Return the action that starts or heals the fault, or none if it does not apply."""
@@ -61,6 +63,22 @@ class LinkNemesis:
         `tag` labels the action, so that the fault can be healed later.
         """
         raise NotImplementedError
+
+    def _resolve_links(
+        self, links: Sequence[DirectedLink], view: ClusterView, rng: Random
+    ) -> tuple[DirectedLink, ...]:
+        """Replace each role in `links` with one node. Return no links if a role has no node."""
+        names = list(dict.fromkeys(end for link in links for end in link))
+        roles = [name for name in names if name in ROLE_TARGETS]
+        if not roles:
+            return tuple(links)
+        named_nodes = [name for name in names if target.is_node_name(name)]
+        groups = target.resolve_groups([named_nodes, *([role] for role in roles)], view, rng)
+        if not groups:
+            self._skip_reason = target.explain_no_match(names)
+            return ()
+        node_of = {role: nodes[0] for role, nodes in zip(roles, groups[1:], strict=True)}
+        return tuple((node_of.get(source, source), node_of.get(end, end)) for source, end in links)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Return the history entry that completes the network fault operation `op`.
@@ -83,11 +101,13 @@ class LinkNemesis:
             description=self._description,
             skip_reason=self._skip_reason,
             blocked=self._blocked,
+            groups=self._groups,
         )
 
 
 def _explain_no_links(spec: Any, view: ClusterView) -> str:
-    if spec in ROLE_TARGETS or spec == "primaries" or target.is_symbolic_group(spec):
+    has_groups = target.is_symbolic_group(spec) or target.has_form(spec, target.GROUPS)
+    if spec in ROLE_TARGETS or spec == "primaries" or has_groups:
         return target.explain_no_match(spec)
     n = len(view.nodes)
     return f"{n} node{'s are' if n != 1 else ' is'} too few for {spec}"
@@ -96,16 +116,21 @@ def _explain_no_links(spec: Any, view: ClusterView) -> str:
 class PartitionNemesis(LinkNemesis):
     """Partitions the network according to a grudge, or cuts exactly the given `links`.
 
-    With `clients`, the isolated side is also cut off from the clients.
+    With `clients`, the isolated side is also cut off from the clients. With the `direction`
+    "inbound" or "outbound", only the messages to or from that side are dropped.
     """
 
     kind = "partition"
     required_actions: frozenset[type] = frozenset({DropLinks, HealLinks})
     disturbs = frozenset({CUT})
 
-    def __init__(self, *, clients: bool = False, links: Sequence[DirectedLink] = ()) -> None:
+    def __init__(
+        self, *, clients: bool = False, links: Sequence[DirectedLink] = (), direction: str = "both"
+    ) -> None:
         super().__init__()
-        self._clients, self._links = clients, tuple(links)
+        self._clients = clients
+        self._links = tuple(links)
+        self._direction = direction
 
     def _plan_start(self, op: Op, tag: str, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Return the action that cuts the partition's links, or nothing if there are none.
@@ -113,10 +138,17 @@ class PartitionNemesis(LinkNemesis):
         `tag` labels the action, so that the partition can be healed later.
         """
         if self._links:
-            pairs = dict.fromkeys(" - ".join(sorted(link)) for link in self._links)
+            links = self._resolve_links(self._links, view, rng)
+            pairs = dict.fromkeys(" - ".join(sorted(link)) for link in links)
             self._targets, self._description = (), ", ".join(pairs)
-            return [DropLinks(tag, self._links)]
+            return [DropLinks(tag, links)] if links else []
+        if target.has_form(op.value["targets"], target.GROUPS):
+            return self._plan_groups(target.list_groups(op.value["targets"]), tag, view, rng)
         grudge, isolated = _build_grudge(op.value["targets"], view, rng)
+        if self._direction == "inbound":
+            grudge = {node: grudge[node] for node in grudge if node in isolated}
+        elif self._direction == "outbound":
+            grudge = {node: grudge[node] for node in grudge if node not in isolated}
         links = grudge_to_links(grudge)
         if not links and self._clients and isolated:
             self._targets, self._blocked = isolated, {}
@@ -132,6 +164,22 @@ class PartitionNemesis(LinkNemesis):
             self._description += ", clients too"
         return [DropLinks(tag, links)]
 
+    def _plan_groups(
+        self, entries: Sequence[Sequence[str]], tag: str, view: ClusterView, rng: Random
+    ) -> Sequence[Action]:
+        """Return the action that cuts all links between groups, or nothing if a group is empty."""
+        groups = target.resolve_groups(entries, view, rng)
+        if not groups or not all(groups):
+            return []
+        grudge = split_grudge(*groups)
+        largest = max(groups, key=lambda group: len(set(group) & set(view.nodes)))
+        self._groups = groups
+        self._targets = tuple(sorted(grudge.keys() - set(largest)))
+        self._description = " | ".join(f"[{' '.join(group)}]" for group in groups)
+        if ungrouped := [node for node in (*view.nodes, *view.managers) if node not in grudge]:
+            self._description += f", all still connected to {' '.join(ungrouped)}"
+        return [DropLinks(tag, grudge_to_links(grudge))]
+
 
 def cuts_any_link(
     spec: Any, nodes: Sequence[NodeId], managers: Sequence[NodeId], *, clients: bool = False
@@ -142,6 +190,9 @@ def cuts_any_link(
     """
     all_nodes = frozenset((*nodes, *managers))
     view = ClusterView(tuple(nodes), tuple(managers), all_nodes, frozenset(), {})
+    if target.has_form(spec, target.GROUPS):
+        names = [name for _, name in target.names_with_paths(spec)]
+        return "all" not in names and len(names) <= len(all_nodes)
     if target.is_symbolic_group(spec):
         return clients or ("all" not in spec and len(spec) < len(all_nodes))
     is_role = spec in (*ROLE_TARGETS, "primaries", TRIGGER_NODE)
@@ -222,14 +273,14 @@ class PacketNemesis(LinkNemesis):
         `tag` labels the action, so that the fault can be healed later.
         """
         nodes: tuple[NodeId, ...] = ()
-        links: Sequence[DirectedLink] = self._links
-        if not links:
+        links: Sequence[DirectedLink] = self._resolve_links(self._links, view, rng)
+        if not self._links:
             nodes, _ = target.select_nodes(op, view, rng)
             links = self._incident_links(nodes, view)
         if not links:
             return []
         scope = " ".join(nodes) or ", ".join(f"{a} to {b}" for a, b in links)
-        self._targets, self._description = nodes, f"{scope}: {_describe_effects(self._effects)}"
+        self._targets, self._description = nodes, f"{scope}: {describe_effects(self._effects)}"
         return [ShapeLinks(tag, tuple(links), **self._effects)]
 
     def _incident_links(self, nodes: Sequence[NodeId], view: ClusterView) -> list[DirectedLink]:
@@ -244,7 +295,7 @@ class PacketNemesis(LinkNemesis):
         return list(links)
 
 
-def _describe_effects(effects: Mapping[str, Any]) -> str:
+def describe_effects(effects: Mapping[str, Any]) -> str:
     """Describe packet effects for a report, such as "delay 50 ms ± 10 ms, loss 10%"."""
     parts = []
     delay, jitter = effects.get("delay", 0), effects.get("jitter", 0)
@@ -262,7 +313,8 @@ class LinkFaultOptions(FaultOptions):
 
     Attributes:
         links: The links to affect, in both directions, as pairs of nodes, services or `clients`.
-            Cannot be combined with `targets` or `clients`.
+            `partition` and `packet` also accept roles. Cannot be combined with `targets` or
+            `clients`.
         clients: Whether the links between the targets and the clients are affected too. The
             default is false for `partition`, and true for the other faults.
     """
@@ -274,11 +326,11 @@ class LinkFaultOptions(FaultOptions):
         """Return both directions of each pair in `links`, without duplicates."""
         return [*dict.fromkeys(link for a, b in self.links or () for link in ((a, b), (b, a)))]
 
-    def _check_links(self, targets: object) -> Iterator[OptionError]:
+    def _check_links(self, targets: object, roles: Sequence[str] = ()) -> Iterator[OptionError]:
         """Yield an error for each invalid pair of nodes in the fault's `links` option.
 
         `targets` is the value of the fault's `targets` option. Setting `links` together with
-        `targets` or `clients` is also an error.
+        `targets` or `clients` is also an error. `roles` may stand for nodes.
         """
         if self.links is UNSET:
             return
@@ -286,8 +338,13 @@ class LinkFaultOptions(FaultOptions):
             message = "cannot be combined with `targets` or `clients`"
             yield OptionError(("links",), message, OptionCode.CONFLICT)
         for a, b in self.links:
-            if not all(target.is_node_name(end) or end == CLIENTS for end in (a, b)):
+            words = (CLIENTS, *roles)
+            if unknown := [end for end in (a, b) if not (target.is_node_name(end) or end in words)]:
                 message = f"expected two nodes such as [n1, n2], got [{a}, {b}]"
+                if suggestion := find_suggestion(unknown[0], words):
+                    message += f"; {suggestion.question}"
+                elif roles:
+                    message += ". An end may also be `clients`, or a role such as `leader`"
                 yield OptionError(("links",), message, OptionCode.UNKNOWN_NAME)
             elif a == b:
                 yield OptionError(("links",), f"{a} has no link to itself")
@@ -298,37 +355,69 @@ class LinkFaultOptions(FaultOptions):
         return super().effective_targets() if targets is UNSET else targets
 
 
+_PartitionTarget = str | list[str] | dict[str, list[str]]
+
+
 class PartitionOptions(LinkFaultOptions):
     """Partition the network.
 
     Attributes:
         targets: The nodes to isolate, as for other faults; a shape (`majorities-ring`, `bridge`,
             `one-way`); or a grudge, which maps each node to the nodes whose messages it drops.
-            Each injection picks one entry of a list.
+            `{together: [n1, n2]}` isolates several nodes as one group, and `{one_of: [...]}` picks
+            one entry for each injection.
+        groups: The groups into which the network splits, such as `[[n1, n2], [n3, n4], [n5]]` or
+            `[[leader, follower], [others]]`. A node that is in no group keeps all its links.
+            Cannot be combined with `targets`, `links` or `clients`.
+        direction: With `inbound`, only the messages from other nodes to the targets are dropped.
+            With `outbound`, only those from the targets to other nodes are.
     """
 
-    targets: (
-        str | dict[str, list[str]] | list[str | list[str] | dict[str, list[str]]] | UnsetType
-    ) = UNSET
+    targets: str | list[_PartitionTarget] | dict[str, list[_PartitionTarget]] | UnsetType = UNSET
+    groups: Annotated[list[str | list[str]], Meta(min_length=2)] | UnsetType = UNSET
+    direction: Literal["both", "inbound", "outbound"] = "both"
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error for each invalid or conflicting option of a partition fault."""
         yield from super().find_errors()
-        yield from self._check_links(self.targets)
+        yield from self._check_links(self.targets, ROLE_TARGETS)
         if self.targets is not UNSET:
             yield from target.find_errors(self.targets, PARTITION_SHAPES)
+        if self.groups is not UNSET:
+            yield from target.find_group_errors(self.groups)
+            if self.targets is not UNSET or self.links is not UNSET or self.clients:
+                message = "cannot be combined with `targets`, `links` or `clients`"
+                yield OptionError((target.GROUPS,), message, OptionCode.CONFLICT)
+        if self.direction != "both" and (self.links or self.clients or not self._has_one_side()):
+            message = (
+                "requires `targets` that select the nodes to isolate, without `clients`. For a "
+                "single link, write `targets: {n1: [n2]}` instead: n1 drops the messages from n2"
+            )
+            yield OptionError(("direction",), message, OptionCode.CONFLICT)
+
+    def _has_one_side(self) -> bool:
+        """Return whether each alternative target is exactly the side that will be isolated."""
+        shapes = (*PARTITION_SHAPES, "majority", "primaries")
+        return not any(
+            isinstance(spec, dict) or target.split_service(spec)[1] in shapes
+            for spec in target.list_alternatives(self.effective_targets())
+        )
 
     def effective_targets(self) -> Any:
-        """Return what the partition targets: its `links` as text, or else its `targets` option.
+        """Return what the partition targets: its `groups`, its `links` as text, or its `targets`.
 
-        If neither is set, the target is the node that fired the trigger, or one random node.
+        If none is set, the target is the node that fired the trigger, or one random node.
         """
+        if self.groups is not UNSET:
+            return {target.GROUPS: self.groups}
         return self._links_or_targets(self.targets)
 
 
 def partition_fault(options: PartitionOptions) -> FaultDefinition:
     """Define the `partition` fault, which cuts network links."""
-    nemesis = PartitionNemesis(links=options.directed_links(), clients=bool(options.clients))
+    nemesis = PartitionNemesis(
+        links=options.directed_links(), clients=bool(options.clients), direction=options.direction
+    )
     return FaultDefinition(nemesis, "start-partition", "stop-partition")
 
 
@@ -356,7 +445,7 @@ class PacketOptions(LinkFaultOptions):
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error for each invalid or conflicting option of a packet fault."""
         yield from super().find_errors()
-        yield from self._check_links(self.targets)
+        yield from self._check_links(self.targets, ROLE_TARGETS)
         if self.targets is not UNSET:
             yield from target.find_errors(self.targets)
         if self.duplicate_delay is not UNSET and not self.duplicate:
@@ -406,15 +495,16 @@ def packet_fault(options: PacketOptions) -> FaultDefinition:
 Grudge = dict[NodeId, tuple[NodeId, ...]]  # Maps a node to the nodes whose messages it drops.
 
 
-def split_grudge(left: Sequence[NodeId], right: Sequence[NodeId]) -> Grudge:
-    """Return a partition that cuts all links between `left` and `right`, both ways.
+def split_grudge(*groups: Sequence[NodeId]) -> Grudge:
+    """Return a partition that cuts all links between the disjoint `groups`, both ways.
 
     The result (a grudge) maps each node to the nodes whose messages it drops.
     """
-    return {
-        **{node: tuple(right) for node in left},
-        **{node: tuple(left) for node in right},
-    }
+    grudge: Grudge = {}
+    for group in groups:
+        outside = tuple(node for other in groups if other is not group for node in other)
+        grudge.update(dict.fromkeys(group, outside))
+    return grudge
 
 
 def one_way_grudge(node: NodeId, others: Sequence[NodeId], rng: Random) -> Grudge:
@@ -474,7 +564,7 @@ def _find_two_sides(
     for node in sorted(grudge):
         far = sorted(grudge[node])
         near = [n for n in all_nodes if n not in far]
-        if grudge == split_grudge(near, far) or grudge == split_grudge(far, near):
+        if grudge == split_grudge(near, far):
             return sorted((near, far), key=len)
     return []
 

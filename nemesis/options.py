@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -12,7 +12,8 @@ from weaklink.harness.contracts.nemesis import TRIGGER_NODE, Nemesis
 from weaklink.harness.injection.triggers import ScheduleOptions
 from weaklink.nemesis import target
 
-NodeTargets = str | list[str | list[str]]
+_Alternative = str | list[str] | dict[Literal["together"], list[str]]
+NodeTargets = str | list[_Alternative] | dict[Literal["one_of", "together"], list[_Alternative]]
 
 
 class FaultDefinition(Struct, frozen=True):
@@ -43,9 +44,9 @@ class TargetedOptions(FaultOptions):
 
     Attributes:
         targets: A node (`n1`), a role (`leader`), a count (`one`, `minority`, `all`) or a
-            service (`db`, `db.leader`). Each injection picks one entry of a list; a list of node
-            names, or a nested list, is hit together. The default is `one`, or `trigger-node` if
-            the fault has a `trigger`.
+            service (`db`, `db.leader`). `{together: [head, tail]}` affects several at once, and
+            `{one_of: [head, tail]}` picks one for each injection. The default is `one`, or
+            `trigger-node` if the fault has a `trigger`.
     """
 
     targets: NodeTargets | UnsetType = UNSET

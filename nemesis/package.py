@@ -123,6 +123,7 @@ def schedule_fault(
     """
     cycle: FaultCycle = getattr(fault.nemesis, "fault_cycle", default_fault_cycle)
     default_duration: Nanos | None = getattr(fault.nemesis, "default_duration", None)
+    max_duration = FOREVER if default_duration is None else default_duration
     start_ops = (
         _make_nemesis_op(fault.start_f, {"package": name, "targets": t})
         for t in target.cycle_targets(targets, rng)
@@ -135,23 +136,17 @@ def schedule_fault(
     if schedule.trigger is not UNSET:
         duration = _require_duration(schedule, default_duration, "trigger")
         ops = _schedule_on_trigger(start_ops, stop_op, schedule, duration, rng, cycle)
-    elif schedule.at is not UNSET:
-        duration = _require_duration(schedule, default_duration, "at")
-        if schedule.every is not UNSET and schedule.every <= duration:
+    elif schedule.start_time is not None:
+        duration = schedule.duration or max_duration
+        every = schedule.every or None
+        if every and every <= _require_duration(schedule, default_duration, "every"):
             raise OptionError(("every",), "must be longer than `duration`", OptionCode.OUT_OF_RANGE)
         ops = _schedule_at_fixed_times(
-            start_ops, stop_op, schedule.at, duration, schedule.every or None, cycle
+            start_ops, stop_op, schedule.start_time, duration, every, cycle
         )
     else:
         mean_gap = schedule.interval or interval
-        ops = _schedule_randomly(
-            start_ops,
-            stop_op,
-            mean_gap,
-            rng,
-            FOREVER if default_duration is None else default_duration,
-            cycle,
-        )
+        ops = _schedule_randomly(start_ops, stop_op, mean_gap, rng, max_duration, cycle)
     return NemesisPackage(name, fault.nemesis, PackageThread(gen.to_generator(ops), name), stop_op)
 
 

@@ -2,18 +2,23 @@
 
 `find_errors` validates the targets, `cycle_targets` picks one for each injection, and
 `select_nodes` resolves it when the fault starts.
+
+A plan writes alternatives as `{one_of: [...]}`, and targets that are affected at once as
+`{together: [...]}`. A bare list means either, depending on its entries. `list_alternatives` removes
+these differences: in its result, as in the history, a list is always affected together.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import product
 from random import Random
 from typing import Any
 
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
+from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     COUNT_TARGETS,
@@ -27,14 +32,13 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
-ROLE_SYNONYMS = {
-    "primary": "leader",
-    "master": "leader",
-    "replica": "follower",
-    "backup": "follower",
-}
 # Each selects one node, so repeating it selects another.
 SINGLE_NODE_TARGETS = (*ROLE_TARGETS, "one")
+_KEYWORDS = (*ROLE_TARGETS, *COUNT_TARGETS, TRIGGER_NODE)
+ONE_OF = "one_of"
+TOGETHER = "together"
+GROUPS = "groups"  # The option of a partition that lists its groups.
+OTHERS = "others"  # In `groups`, all nodes that no other entry selects.
 
 
 def get_targets(options: Mapping[str, Any]) -> Any:
@@ -43,7 +47,14 @@ def get_targets(options: Mapping[str, Any]) -> Any:
     If the option is absent, the default is "one", meaning one random node. For a fault with a
     `trigger`, the default is instead the node on which the triggering event occurs.
     """
+    if GROUPS in options:
+        return {GROUPS: options[GROUPS]}
     return options.get("targets", TRIGGER_NODE if "trigger" in options else "one")
+
+
+def has_form(target: Any, key: str) -> bool:
+    """Return whether `target` is a mapping with `key`: `ONE_OF`, `TOGETHER` or `GROUPS`."""
+    return isinstance(target, dict) and key in target
 
 
 def select_nodes(
@@ -65,27 +76,57 @@ def find_errors(targets: Any, shapes: Sequence[str] = ()) -> Iterator[OptionErro
     """Yield the errors in a fault's `targets`, whose structure the options struct has validated.
 
     Args:
-        targets: One target, or a list from which each injection picks one. A target is a node, a
-            role, a count, a list of these that are hit together, or a grudge.
+        targets: One target, or alternatives from which each injection picks one. A target is a
+            node, a role, a count, several of these together, or a grudge.
         shapes: Additional words that this fault accepts as a target.
     """
-    keywords = (*ROLE_TARGETS, *COUNT_TARGETS, TRIGGER_NODE)
-    is_choice = isinstance(targets, list) and not _is_group(targets)
-    for index, target in enumerate(list_alternatives(targets)):
-        path: OptionPath = ("targets", index) if is_choice else ("targets",)
-        if isinstance(target, dict):
-            yield from _check_grudge(path, target)
-        elif isinstance(target, list):
-            yield from _check_group(path, target, keywords, shapes)
+    path: OptionPath = ("targets",)
+    if has_form(targets, ONE_OF):
+        if len(targets) > 1 or not targets[ONE_OF]:
+            yield OptionError(path, f"expected only the key `{ONE_OF}`, with at least one target")
+        for index, target in enumerate(targets[ONE_OF]):
+            yield from _check_target((*path, ONE_OF, index), _simplify(target), shapes)
+    elif isinstance(targets, list) and not _is_group(targets):
+        for index, target in enumerate(targets):
+            yield from _check_target((*path, index), _simplify(target), shapes)
+            if isinstance(target, str) and target in targets[:index]:
+                message = (
+                    f"{target} appears twice in an ambiguous list. To affect all entries at once, "
+                    "write {together: [...]}. To pick one for each injection, write {one_of: [...]}"
+                )
+                yield OptionError((*path, index), message)
+    else:
+        yield from _check_target(path, targets, shapes)
+
+
+def find_group_errors(groups: Sequence[str | list[str]]) -> Iterator[OptionError]:
+    """Yield the errors in the `groups` of a partition, such as a node that is in two of them."""
+    for index, group in enumerate(groups):
+        if not group:
+            yield OptionError((GROUPS, index), "expected at least one node")
+    names = [name for _, name in names_with_paths(groups)]
+    if repeated := [name for name in names if is_node_name(name) and names.count(name) > 1]:
+        message = f"{repeated[0]} appears twice. To keep it connected to all groups, leave it out"
+        yield OptionError((GROUPS,), message)
+        return
+    for error in _check_group((), names, (*_KEYWORDS, OTHERS), ()):
+        yield OptionError((GROUPS,), error.message, error.code)
+
+
+def _check_target(path: OptionPath, target: Any, shapes: Sequence[str]) -> Iterator[OptionError]:
+    if has_form(target, TOGETHER):
+        names = target[TOGETHER]
+        if len(target) == 1 and all(isinstance(name, str) for name in names):
+            yield from _check_group((*path, TOGETHER), names, _KEYWORDS, shapes)
         else:
-            yield from _check_keyword(path, split_service(target)[1], (*keywords, *shapes))
-        if is_choice and isinstance(targets[index], str) and target in targets[:index]:
-            message = (
-                f"{target} appears twice in a list from which each injection picks one entry. To "
-                f"target several nodes together, write [[{target}, ...]]. To have it picked more "
-                f"often, write [{target}, [{target}], ...]"
-            )
+            message = f"expected only the key `{TOGETHER}`, with a list of nodes, roles or counts"
             yield OptionError(path, message)
+    elif isinstance(target, dict):
+        yield from _check_grudge(path, target)
+    elif isinstance(target, list):
+        yield from _check_group(path, target, _KEYWORDS, shapes)
+    else:
+        yield from _check_keyword(path, split_service(target)[1], (*_KEYWORDS, *shapes))
 
 
 def _check_keyword(
@@ -96,11 +137,13 @@ def _check_keyword(
     `path` is the target's location in the fault's options, for the error.
     """
     if keyword not in keywords and not is_node_name(keyword):
-        hint = (
-            f"did you mean {ROLE_SYNONYMS[keyword]!r}?"
-            if keyword in ROLE_SYNONYMS
-            else suggest_spelling(keyword, set(keywords))
-        )
+        hint = suggest_spelling(keyword, set(keywords))
+        if find_suggestion(keyword, [CLIENTS]):
+            hint = (
+                "a target is a node. To cut clients off, partition `links: [[clients, n1]]`. To "
+                "pause or crash the clients of a workload such as `lock`, give the workload a "
+                "`pause_probability` or `crash_probability` instead"
+            )
         yield OptionError(path, f"unknown target {keyword!r}: {hint}", OptionCode.UNKNOWN_NAME)
 
 
@@ -132,6 +175,14 @@ def _check_group(
 
 def _check_grudge(path: OptionPath, grudge: Mapping[str, Sequence[str]]) -> Iterator[OptionError]:
     """Yield the errors in `grudge`, which maps each node to the nodes whose messages it drops."""
+    if not any(map(is_node_name, grudge)):
+        message = (
+            "expected {together: [...]}, {one_of: [...]}, or a mapping such as {n1: [n2]}, in "
+            "which n1 drops the messages from n2. To split the nodes into groups, replace "
+            "`targets` with `groups: [[n1, n2], [n3]]`"
+        )
+        yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
+        return
     yield from _check_nodes(path, list(grudge))
     for node, blocked in grudge.items():
         if nodes := [name for name in blocked if name != CLIENTS]:
@@ -148,7 +199,7 @@ def _check_nodes(path: OptionPath, names: Sequence[str]) -> Iterator[OptionError
         if not is_node_name(name):
             message = f"expected a node's name such as n1, got {name!r}"
             yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
-    if len(set(names)) < len(names):
+    if all(map(is_node_name, names)) and len(set(names)) < len(names):
         yield OptionError(path, f"a node is named twice in {' '.join(names)}")
 
 
@@ -196,7 +247,9 @@ def expand_services(
         return [node for name in names for node in services.get(str(name), [name])]
 
     def expand_target(target: Any) -> Any:
-        if isinstance(target, dict) and all(isinstance(it, list) for it in target.values()):
+        if has_form(target, ONE_OF) or has_form(target, TOGETHER):
+            return {key: expand_target(entries) for key, entries in target.items()}
+        if isinstance(target, dict) and all(isinstance(names, list) for names in target.values()):
             grudge: dict[NodeId, list[Any]] = {}
             for name, blocked in target.items():
                 for node in list_nodes([name]):
@@ -212,8 +265,9 @@ def expand_services(
         return list(map(list, product(*(services.get(end, [end]) for end in pair))))
 
     expanded = dict(options)
-    if "targets" in options:
-        expanded["targets"] = expand_target(options["targets"])
+    for option in ("targets", GROUPS):
+        if option in options:
+            expanded[option] = expand_target(options[option])
     if isinstance(links := options.get("links"), list):
         expanded["links"] = [link for pair in links for link in expand_link(pair)]
     return expanded
@@ -233,28 +287,58 @@ def names_with_paths(targets: Any, path: OptionPath = ()) -> Iterator[tuple[Opti
         for index, entry in enumerate(targets):
             yield from names_with_paths(entry, (*path, index))
     elif isinstance(targets, dict):
-        for node, blocked in targets.items():
-            yield (*path, node), node
-            yield from names_with_paths(blocked, (*path, node))
+        for key, entries in targets.items():
+            if key not in (ONE_OF, TOGETHER, GROUPS):
+                yield (*path, key), key
+            yield from names_with_paths(entries, (*path, key))
 
 
 def list_alternatives(targets: Any) -> list[Any]:
     """Return the alternative targets, of which each injection picks one.
 
-    A list of node names is a single target, and so is a list that repeats one keyword.
+    A bare list of node names is a single target, and so is one that repeats a keyword.
 
+    >>> list_alternatives({"one_of": ["n1", {"together": ["head", "tail"]}]})
+    ['n1', ['head', 'tail']]
     >>> list_alternatives(["leader", ["one"]]), list_alternatives(["follower", "follower"])
     (['leader', 'one'], [['follower', 'follower']])
     """
-    if not isinstance(targets, list) or _is_group(targets):
-        return [targets]
-    is_singleton = [
-        isinstance(entry, list) and len(entry) == 1 and not is_node_name(entry[0])
-        for entry in targets
-    ]
-    return [
-        entry[0] if unwrap else entry for entry, unwrap in zip(targets, is_singleton, strict=True)
-    ]
+    if has_form(targets, ONE_OF):
+        entries = targets[ONE_OF]
+    elif isinstance(targets, list) and not _is_group(targets):
+        entries = targets
+    else:
+        entries = [targets]
+    return [_simplify(entry[TOGETHER] if has_form(entry, TOGETHER) else entry) for entry in entries]
+
+
+def _simplify(target: Any) -> Any:
+    """Replace a list that has a single keyword with that keyword."""
+    if isinstance(target, list) and len(target) == 1 and not is_node_name(target[0]):
+        return target[0]
+    return target
+
+
+def to_explicit_form(targets: Any) -> Any:
+    """Return targets with the same meaning, but with `one_of` and `together` for bare lists.
+
+    >>> to_explicit_form(["leader", ["n1", "n2"], ["n3"]])
+    {'one_of': ['leader', {'together': ['n1', 'n2']}, 'n3']}
+    """
+    entries = []
+    for target in list_alternatives(targets):
+        if not isinstance(target, list):
+            entries.append(target)
+        elif len(target) == 1:
+            entries.append(target[0])
+        else:
+            entries.append({TOGETHER: target})
+    return entries[0] if len(entries) == 1 else {ONE_OF: entries}
+
+
+def list_groups(target: Mapping[str, Any]) -> list[list[str]]:
+    """Return the entries of each group of a partition. A plan may write a single one bare."""
+    return [[group] if isinstance(group, str) else group for group in target[GROUPS]]
 
 
 def find_representative_nodes(options: Mapping[str, Any], system: System) -> list[NodeId]:
@@ -295,6 +379,8 @@ def bind_trigger_node(targets: Any, node: NodeId) -> Any:
     """
     if isinstance(targets, list):
         return [bind_trigger_node(entry, node) for entry in targets]
+    if isinstance(targets, dict):
+        return {key: bind_trigger_node(entries, node) for key, entries in targets.items()}
     return node if targets == TRIGGER_NODE else targets
 
 
@@ -319,7 +405,8 @@ def resolve_nodes(
     running and connected. `primaries` are all nodes that claim to be leader or head, in any epoch.
     """
     if isinstance(target, list):
-        return _resolve_group(target, view, rng, eligible)
+        groups = resolve_groups([target], view, rng, eligible)
+        return groups[0] if groups else ()
     if is_node_name(target):
         return (target,)
     if target == "primaries":
@@ -341,38 +428,59 @@ def resolve_nodes(
     return tuple(sorted(rng.sample(settled if len(settled) >= count else pool, count)))
 
 
-def _resolve_group(
-    group: Sequence[str], view: ClusterView, rng: Random, eligible: Sequence[NodeId] | None
-) -> tuple[NodeId, ...]:
-    """Return the nodes for a list of targets that are hit together, such as `[leader, one]`.
+def resolve_groups(
+    groups: Sequence[Sequence[str]],
+    view: ClusterView,
+    rng: Random,
+    eligible: Sequence[NodeId] | None = None,
+) -> list[tuple[NodeId, ...]]:
+    """Return the nodes of each list of targets, such as `[leader, one]`.
 
     Each entry selects different nodes. Counts such as `one` are sampled from `eligible`, or from
     all replicas if it is None. The result is empty if any entry matches no node.
     """
-    selected: set[NodeId] = {*filter(is_node_name, group)}
-    symbolic = [split_service(target) for target in group if not is_node_name(target)]
-    # Resolve counts last, because they can use any node that is left.
-    for service, keyword in sorted(symbolic, key=lambda pair: pair[1] in COUNT_TARGETS):
-        service_view = view.for_service(service) if service else view
-        if keyword in ROLE_TARGETS:
-            holders = [
-                node for node in _find_role_holders(keyword, service_view) if node not in selected
-            ]
-            nodes: Sequence[NodeId] = [rng.choice(holders)] if holders else []
-        else:
-            candidates = (
-                [*filter(service_view.is_running, service_view.nodes)] if service else eligible
-            )
-            remaining = [
-                node
-                for node in (service_view.nodes if candidates is None else candidates)
-                if node not in selected
-            ]
-            nodes = resolve_nodes(keyword, service_view, rng, remaining)
+    entries = [(index, name) for index, group in enumerate(groups) for name in group]
+    group_of: dict[NodeId, int] = {}
+    for index, name in sorted(entries, key=lambda entry: _resolution_order(entry[1])):
+        nodes = _resolve_entry(name, group_of, view, rng, eligible)
         if not nodes:
-            return ()
-        selected.update(nodes)
-    return tuple(sorted(selected))
+            return []
+        group_of.update(dict.fromkeys(nodes, index))
+    return [
+        tuple(sorted(node for node in group_of if group_of[node] == index))
+        for index in range(len(groups))
+    ]
+
+
+def _resolution_order(name: str) -> int:
+    """Return a sort key that puts last the entries which can use any node that is left."""
+    keyword = split_service(name)[1]
+    if is_node_name(name):
+        return 0
+    if keyword == OTHERS:
+        return 3
+    return 2 if keyword in COUNT_TARGETS else 1
+
+
+def _resolve_entry(
+    name: str,
+    taken: Collection[NodeId],
+    view: ClusterView,
+    rng: Random,
+    eligible: Sequence[NodeId] | None,
+) -> Sequence[NodeId]:
+    service, keyword = split_service(name)
+    if service:
+        view = view.for_service(service)
+        eligible = [node for node in view.nodes if view.is_running(node)]
+    if keyword == OTHERS:
+        nodes = view.nodes if service else (*view.nodes, *view.managers)
+        return [node for node in nodes if node not in taken]
+    if keyword in ROLE_TARGETS:
+        holders = [node for node in _find_role_holders(keyword, view) if node not in taken]
+        return [rng.choice(holders)] if holders else []
+    candidates = view.nodes if eligible is None else eligible
+    return resolve_nodes(keyword, view, rng, [node for node in candidates if node not in taken])
 
 
 def explain_no_match(target: Any) -> str:
@@ -383,6 +491,8 @@ def explain_no_match(target: Any) -> str:
     """
     if target in ROLE_TARGETS:
         return f"no node has the role {target}"
+    if has_form(target, GROUPS):
+        return "there are too few nodes for its groups now"
     if isinstance(target, list):
         return f"there are too few nodes for {' and '.join(target)} now"
     return "no node is a primary" if target == "primaries" else "no eligible node is left"

@@ -6,6 +6,7 @@ Each name maps to a "module:factory" reference, which is imported on first use. 
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 if __name__ != "weaklink.systems":  # Importing it from a checkout's root would make a second copy.
@@ -69,6 +70,8 @@ class SystemTraits(NamedTuple):
         runs_project_files: Whether its commands may use any file of the user's project.
         named_after_program: Whether its display name comes from the program in its options.
         plan_defines_client: Whether the plan defines the client's operations and the state dump.
+        node_kinds: What the nodes other than replicas are, by the prefix of their names.
+        role_descriptions: What a role selects, where its name could mislead.
     """
 
     first_node_number: int = 1
@@ -76,9 +79,19 @@ class SystemTraits(NamedTuple):
     runs_project_files: bool = False
     named_after_program: bool = False
     plan_defines_client: bool = False
+    node_kinds: Mapping[str, str] = {}
+    role_descriptions: Mapping[str, str] = {}
 
 
 _TRAITS = {
+    "craq": SystemTraits(
+        node_kinds={"m": "configuration manager", "z": "coordination server"},
+        role_descriptions={
+            "leader": "the leader of the coordination servers (not a replica)",
+            "follower": "a random replica",
+            "manager": "the active configuration manager",
+        },
+    ),
     "maelstrom": SystemTraits(first_node_number=0, named_after_program=True),
     "program": SystemTraits(
         runs_project_files=True, named_after_program=True, plan_defines_client=True

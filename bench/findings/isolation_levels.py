@@ -19,7 +19,7 @@ from weaklink.checker.transactions.isolation_levels import LEVELS, implied_level
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
+from weaklink.harness.plan.schema import UNLIMITED_RATE, ComponentSpec, Plan, Thresholds
 from weaklink.harness.runner.run import run_plan
 
 PAGE_PATH = Path(__file__).resolve().parents[2] / "docs" / "findings" / "isolation-levels.md"
@@ -119,6 +119,7 @@ def _run_case(
         time_limit=seconds * SECOND,
         recovery_time=2 * SECOND,
         concurrency=9,
+        rate=UNLIMITED_RATE,
         seed=seed,
         thresholds=Thresholds(min_ok_ops_during_faults=0),
     )

@@ -58,6 +58,10 @@ _STOPPING_OPS = frozenset(
 ) - {"start-partition"}
 # The kinds that must reach every target. Others act on links, or choose among their targets.
 _PER_NODE_KINDS = frozenset({"kill", "pause", "restart", "upgrade", "replace", "clock", "disk"})
+_UNSYNCED_REMEDY = (
+    "To leave data unsynced for longer, add the fault `{fault: slow-disk, targets: all, at: 0s}`, "
+    "or repeat this one with `every`."
+)
 _OVERLAP_REMEDY = "Change the faults' `at`, `duration` or `targets`, so that they do not overlap."
 
 
@@ -97,7 +101,7 @@ class FaultsAppliedChecker:
         packages = sorted(_events_by_package(history).items())
         kinds = {kind for (kind, _), _ in packages}
         problems = [
-            _not_scheduled_finding(kind) for kind in self._expected_kinds if kind not in kinds
+            _not_scheduled_finding(kind, kind) for kind in self._expected_kinds if kind not in kinds
         ]
         data, faults = {}, find_fault_intervals(history)
         for (kind, package), fault_events in packages:
@@ -180,14 +184,17 @@ def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
     return metrics | dict(sorted(counts.items()))
 
 
-def _not_scheduled_finding(kind: str) -> Finding:
+def _not_scheduled_finding(kind: str, name: str) -> Finding:
     remedy = (
         "`weaklink sweep --list` shows the steps, and the errors that each can get. Compare the "
         "fault's `request`, and its `error`, which is 503 by default. Also check that no other "
         "fault stops the request first."
     )
     return FindingCode.FAULT_NOT_SCHEDULED.finding(
-        _describe_not_scheduled([kind]), remedy=remedy if kind == "step" else "", fault=kind
+        _describe_not_scheduled([name]),
+        remedy=remedy if kind == "step" else "",
+        fault=kind,
+        name=name,
     )
 
 
@@ -201,7 +208,7 @@ def _describe_not_scheduled(kinds: Sequence[str]) -> str:
 def _describe_problems(problems: Sequence[Finding]) -> str:
     """Join the findings' messages, with a single clause for all faults that never started."""
     late = [problem for problem in problems if problem.code == FindingCode.FAULT_NOT_SCHEDULED]
-    kinds = [*dict.fromkeys(str(problem.identity["fault"]) for problem in late)]
+    kinds = [*dict.fromkeys(str(problem.details["name"]) for problem in late)]
     messages = (
         _describe_not_scheduled(kinds) if problem in late else problem.message
         for problem in problems
@@ -223,7 +230,8 @@ def _check_package(
     """
     starts = list(filter(_is_start, fault_events))
     if not starts:
-        return _not_scheduled_finding(kind)  # The final heal ran, but no fault started.
+        # The final heal ran, but no fault started.
+        return _not_scheduled_finding(kind, fault_events[0].name)
     if not counts["installed"]:
         reasons = (
             ", ".join(filter(None, dict.fromkeys(map(_failure_reason, starts))))
@@ -238,17 +246,21 @@ def _check_package(
         ]
         return _not_applied_finding(kind, starts, problem, obstacles)
     if counts["to be wiped"] and not counts["wiped"]:
-        message = f"{kind} was configured to wipe disks, but wiped none"
+        message = f"{starts[0].name} was configured to wipe disks, but wiped none"
         return FindingCode.FAULT_WITHOUT_EFFECT.finding(message, fault=kind)
     for fault in (kind, *sorted({event.f for event in starts})):
+        name = starts[0].name if fault == kind else fault
         no_effect_text, *counters = REQUIRED_EVIDENCE.get(fault, ("",))
         if counters and not any(counts[name] for name in counters):
             if all(_is_start(event) or _lacks_report(event) for event in fault_events):
-                message = f"{fault} was never healed, so there is no evidence that it had an effect"
+                message = f"{name} was never healed, so there is no evidence that it had an effect"
                 return FindingCode.FAULT_NOT_HEALED.finding(message, fault=fault)
             applied = counts["installed"]
-            message = f"{fault} was applied {_format_times(applied)} but {no_effect_text}"
-            return FindingCode.FAULT_WITHOUT_EFFECT.finding(message, fault=fault, applied=applied)
+            message = f"{name} was applied {_format_times(applied)} but {no_effect_text}"
+            remedy = _UNSYNCED_REMEDY if "synced" in counters else ""
+            return FindingCode.FAULT_WITHOUT_EFFECT.finding(
+                message, remedy=remedy, fault=fault, applied=applied
+            )
     return None
 
 
@@ -333,7 +345,7 @@ def _may_explain_skip(fault: FaultInterval, start: NemesisEvent) -> bool:
 def _not_applied_finding(
     kind: str, starts: Sequence[NemesisEvent], problem: str, obstacles: Sequence[FaultInterval]
 ) -> Finding:
-    message = f"{starts[0].f if kind in ('clock', 'disk') else kind} {problem}"
+    message = f"{starts[0].name} {problem}"
     if obstacles:
         message += f": it overlapped with `{obstacles[0].name}` on {' '.join(obstacles[0].nodes)}"
     return FindingCode.FAULT_NOT_APPLIED.finding(

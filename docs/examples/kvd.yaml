@@ -13,8 +13,8 @@ system:
 driver: live
 workload: {name: register, keys: 3}
 nemesis:
-  - {fault: kill, targets: [leader], interval: 2s}
-  - {fault: partition, targets: [leader, one], interval: 1s}
+  - {fault: kill, targets: leader, interval: 2s}
+  - {fault: partition, targets: {one_of: [leader, one]}, interval: 1s}
 time_limit: 8s
 rate: 40
 concurrency: 6

@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.contracts.nemesis import FAULT_KINDS, KILL_POINT, find_fault_kind
+from weaklink.harness.contracts.nemesis import KILL_POINT, find_fault_kind, get_fault_name
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import WATCH, Op
 
@@ -39,6 +39,7 @@ class NemesisEvent(Struct, frozen=True):
         delay: How long the operation waited.
         delayed_by: The package that it last waited for, "" for its own, or `KILL_POINT`.
         remaining: The nodes that a rolling fault has yet to reach.
+        groups: For a partition with `groups`, the nodes of each group.
     """
 
     f: str
@@ -57,6 +58,12 @@ class NemesisEvent(Struct, frozen=True):
     delay: Nanos = 0
     delayed_by: str = ""
     remaining: tuple[str, ...] = ()
+    groups: Sequence[Sequence[str]] = ()
+
+    @property
+    def name(self) -> str:
+        """The plan's word for the fault, such as "kill" or "crash"."""
+        return get_fault_name(self.kind, self.f, self.package)
 
     @property
     def lateness(self) -> str:
@@ -83,6 +90,7 @@ class FaultInterval(Struct, frozen=True):
         short_labels: Alternatives to `label` for narrow spaces, longest first.
         is_permanent: Whether the fault is a change that was never undone, such as an upgrade. The
             interval is then the time that it took to apply.
+        groups: For a partition with `groups`, the nodes of each group.
     """
 
     kind: str
@@ -98,6 +106,7 @@ class FaultInterval(Struct, frozen=True):
     epoch: str = ""
     short_labels: tuple[str, ...] = ()
     is_permanent: bool = False
+    groups: Sequence[Sequence[str]] = ()
 
     @property
     def effect_end(self) -> Nanos:
@@ -106,13 +115,8 @@ class FaultInterval(Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        """The fault's display name, such as "kill" or "slow-disk".
-
-        This is the fault's kind, unless several different operations can start that kind of fault.
-        Then it is the name of the operation that started this one.
-        """
-        kind = next((kind for kind in FAULT_KINDS if kind.name == self.kind), None)
-        return self.f if self.f and kind is not None and len(kind.start_ops) > 1 else self.kind
+        """The plan's word for the fault, such as "kill", "crash" or "slow-disk"."""
+        return get_fault_name(self.kind, self.f, self.package)
 
 
 def nemesis_events(history: History) -> list[NemesisEvent]:
@@ -158,6 +162,7 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
         delay=sum(delay for delay in delays if isinstance(delay, int)),
         delayed_by=str(report.get("delayed_by") or ""),
         remaining=tuple(map(str, remaining)) if isinstance(remaining, list | tuple) else (),
+        groups=report.get("groups", ()) if "package" in request else (),
     )
 
 
@@ -288,7 +293,13 @@ def _make_fault_interval(event: NemesisEvent, end: Nanos, ended: bool) -> FaultI
     if interval.kind == "step":  # Its description is a whole phrase.
         label = event.description or label
     short_label = " ".join((interval.name, *event.nodes))
-    return replace(interval, label=label, detail=event.description, short_labels=(short_label,))
+    return replace(
+        interval,
+        label=label,
+        detail=event.description,
+        short_labels=(short_label,),
+        groups=event.groups,
+    )
 
 
 class QuorumLoss(Struct, frozen=True):
@@ -355,9 +366,15 @@ def find_quorum_losses(faults: Sequence[FaultInterval], nodes: Sequence[str]) ->
 def unavailable_nodes(fault: FaultInterval, nodes: Sequence[str]) -> list[str]:
     """Return the members of `nodes` that a fault made unavailable.
 
-    For a partition that splits the cluster in two, these are the nodes on the smaller side. Other
-    partitions, such as a ring, make no node unavailable.
+    For a partition that splits the cluster in two, these are the nodes on the smaller side. For one
+    with `groups`, they are those that cannot reach a majority. Other partitions, such as a ring,
+    make no node unavailable.
     """
+    if fault.groups:
+        groups = [[node for node in nodes if node in group] for group in fault.groups]
+        ungrouped = len(nodes) - sum(map(len, groups))
+        minorities = [group for group in groups if 2 * (len(group) + ungrouped) <= len(nodes)]
+        return [node for group in minorities for node in group]
     targets = [node for node in nodes if node in fault.nodes]
     if fault.f != "start-partition":
         return targets

@@ -228,9 +228,13 @@ def _parse_signed_duration(value: str | float) -> Nanos:
 DURATION_PATTERN = r"(\s*\d+(\.\d+)?\s*(ns|us|ms|s|m|h))+\s*"
 
 
+class _DurationType(ScalarType):
+    """The type of a duration, which a plan may write as a number of seconds."""
+
+
 def _duration_type(parse: Callable[[Any], Nanos], sign: str = "", **bounds: float) -> ScalarType:
     schema = {"type": ["string", "number"], "pattern": f"^{sign}{DURATION_PATTERN}$", **bounds}
-    return ScalarType("a duration such as 10s", schema, parse, serialize_duration)
+    return _DurationType("a duration such as 10s", schema, parse, serialize_duration)
 
 
 Duration = Annotated[int, _duration_type(partial(_parse_duration, 0), minimum=0)]
@@ -315,6 +319,18 @@ def default_options(cls: type[Struct]) -> dict[str, Any]:
         for key, option in _struct_shape(cls).fields.items()
         if not option.is_required and option.default is not UNSET
     }
+
+
+def is_duration_option(cls: type[Struct], key: str) -> bool:
+    """Return whether the struct `cls` has an option named `key` that takes a duration."""
+    option = _struct_shape(cls).fields.get(key)
+    if option is None:
+        return False
+    shapes = option.shape.members if isinstance(option.shape, UnionShape) else [option.shape]
+    return any(
+        isinstance(shape, ScalarShape) and isinstance(shape.scalar, _DurationType)
+        for shape in shapes
+    )
 
 
 def options_type(factory: Callable[..., object]) -> type[Options] | None:

@@ -18,6 +18,7 @@ class NoteCode(StrEnum):
     NODE_ALWAYS_FAILED = "node-always-failed"
     READS_ALWAYS_EMPTY = "reads-always-empty"
     READS_NOT_CHECKED = "reads-not-checked"
+    STALE_READS_PERMITTED = "stale-reads-permitted"
     DUPLICATE_DELIVERIES = "duplicate-deliveries"
     NO_MAJORITY = "no-majority"
     FAULT_DELAYED = "fault-delayed"

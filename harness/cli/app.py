@@ -12,6 +12,7 @@ from typing import Any
 
 import click
 
+from weaklink.harness.cli.completion import complete_plan
 from weaklink.harness.cli.global_options import (
     completion_option,
     quiet_option,
@@ -38,6 +39,7 @@ plans_argument = argument(
     required=True,
     metavar="PLAN...",
     help="Plan files, directories of plans, or plan names.",
+    shell_complete=complete_plan,
 )
 run_argument = argument(
     "run", metavar="RUN", help="A run directory, or `latest` for the newest run."
@@ -330,6 +332,7 @@ def chaos(
     required=True,
     metavar="SYSTEM|PLAN...",
     help="Base plans, or system names such as raft or etcd.",
+    shell_complete=complete_plan,
 )
 @max_time_option
 @time_limit_option
@@ -394,7 +397,12 @@ entry_option = click.option(
     "weaklink sweep shop.yaml --driver sim --depth 2 --resume",
     "weaklink sweep shop.yaml --service worker --effect 429 --fail-fast",
 )
-@argument("plan", metavar="FILE", help="A Compose file, a plan file or a plan name.")
+@argument(
+    "plan",
+    metavar="FILE",
+    help="A Compose file, a plan file or a plan name.",
+    shell_complete=complete_plan,
+)
 @argument(
     "command",
     nargs=-1,
@@ -809,16 +817,23 @@ def github(results_dir: Path, upload_images: bool, issues: bool) -> int:
     return commands.publish_to_github(results_dir, upload_images=upload_images, file_issues=issues)
 
 
-@register_command("weaklink validate plans/raft")
+@register_command("weaklink validate plans/raft", "weaklink validate --explain craq-kill-tail")
 @plans_argument
 @driver_option
 @set_option
-def validate(plans: tuple[str, ...], driver: str | None, set_: tuple[str, ...]) -> int:
+@click.option(
+    "--explain",
+    is_flag=True,
+    help="Also print each plan's text, and what will happen to which nodes and when.",
+)
+def validate(
+    plans: tuple[str, ...], driver: str | None, set_: tuple[str, ...], explain: bool
+) -> int:
     """Check plans for errors without running them."""
     from weaklink.harness.cli.commands import list_plans
     from weaklink.harness.runner.plan_loader import PlanOverrides
 
-    list_plans.validate_plans(plans, PlanOverrides(driver, set_options=set_))
+    list_plans.validate_plans(plans, PlanOverrides(driver, set_options=set_), explain=explain)
     return 0
 
 
@@ -1150,16 +1165,23 @@ def maelstrom_test(
     return commands.run_maelstrom_test(MaelstromFlags(**flags), as_json=json)
 
 
-@register_command("weaklink list", name="list")
+@register_command("weaklink list", "weaklink list craq kill", "weaklink list faults", name="list")
+@argument(
+    "words",
+    nargs=-1,
+    metavar="[WORD...]",
+    help="List only what contains all these words. A plan matches by its name, title, system, "
+    "workload and faults.",
+)
 @click.option(
     "--plans",
     type=Path,
     metavar="DIRECTORY",
     help="List the plans in this directory. Default: ./plans and the bundled plans.",
 )
-def list_command(plans: Path | None) -> int:
+def list_command(words: tuple[str, ...], plans: Path | None) -> int:
     """List the plans, systems, workloads, faults, checkers and models."""
     from weaklink.harness.cli.commands import list_plans
 
-    list_plans.list_all(plans)
+    list_plans.list_all(plans, words)
     return 0

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.log import is_quiet
-from weaklink.harness.contracts.nemesis import find_fault_kind
+from weaklink.harness.contracts.nemesis import find_fault_kind, get_fault_name
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.nemesis_pairing import NemesisPairing
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
@@ -53,13 +53,14 @@ class RunProgress:
         if kind is None:
             return
         report = op.value if isinstance(op.value, dict) else {}
-        key = (kind.name, str(report.get("package", "")))
+        package = str(report.get("package", ""))
+        key = (kind.name, package)
         if op.f in kind.end_ops:
             self._active_faults.pop(key, None)
         elif report.get("state") != "skipped":
             targets = " ".join(str(node) for node in report.get("targets", ()))
             description = report.get("description") or targets
-            name = op.f if len(kind.start_ops) > 1 else kind.name
+            name = get_fault_name(kind.name, op.f, package)
             self._active_faults[key] = f"{name} {description}".strip()
 
     @property
@@ -116,7 +117,8 @@ class RunProgressLines:
         self._last_write = now
         self._progress.update(ops)
         remaining = format_time_left(status.now, self._total)
-        text = f"{self._progress.counts_text}, faults: {self._progress.faults_text}, {remaining}"
+        faults = self._progress.faults_text
+        text = f"{self._progress.counts_text}, active faults: {faults}, {remaining}"
         self._out.write(f"{self._label}: {text}\n")
         self._out.flush()
 

@@ -38,6 +38,7 @@ from weaklink.harness.plan.schema import Plan, format_hosts
 from weaklink.harness.report.evidence import (
     describe_caveats,
     describe_evidence,
+    describe_faults,
     describe_gap_counts,
 )
 from weaklink.harness.report.warnings import (
@@ -143,7 +144,7 @@ def format_checks(
     """Format a table of the checks with their verdicts and reasons, followed by the evidence.
 
     Auxiliary checks that are valid as expected, and have nothing to report, are omitted. Unless the
-    run passed, only the warnings, gaps and disabled checks of the evidence are shown.
+    run passed, only the faults, warnings, gaps and disabled checks of the evidence are shown.
     """
     repeated = _find_repeated_unknowns(results)
     rows = {
@@ -160,6 +161,8 @@ def format_checks(
         evidence = replace(evidence, gaps=gaps)
         has_passed = bool(results) and not any(check.exit_code for check in results.values())
         more = describe_evidence(evidence, brief=True) if has_passed else describe_caveats(evidence)
+        if evidence.faults and not has_passed:
+            more = {"faults": describe_faults(evidence.faults, brief=True), **more}
         for label, lines in more.items():
             rows.setdefault(label, []).extend(lines)  # A check may have the same name.
     return format_rows(rows)

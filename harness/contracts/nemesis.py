@@ -592,6 +592,7 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
         remaining: For a rolling fault, the nodes that it has yet to affect or to roll back.
         delay: How long the operation waited, in nanoseconds.
         delayed_by: The package that it last waited for, or else `KILL_POINT`.
+        groups: For a partition with `groups`, the nodes of each group.
     """
 
     fault: str
@@ -605,8 +606,11 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
     remaining: tuple[NodeId, ...] = ()
     delay: Nanos = 0
     delayed_by: str = ""
+    groups: tuple[tuple[NodeId, ...], ...] = ()
 
 
+# Other names that a plan may use for a fault. Reports repeat the name that the plan used.
+FAULT_ALIASES = {"crash": "kill", "slow": "packet"}
 CUSTOM_FAULT = "fault"  # The kind of all user-defined faults.
 
 
@@ -654,6 +658,19 @@ FAULT_KINDS: tuple[FaultKind, ...] = (
         ("heal-disk",),
     ),
 )
+
+
+def get_fault_name(kind: str, f: str, package: str) -> str:
+    """Return the plan's word for a fault, given its kind, start operation and package name.
+
+    >>> get_fault_name("kill", "kill", "crash-2"), get_fault_name("disk", "slow-disk", "")
+    ('crash', 'slow-disk')
+    """
+    alias = package.partition("-")[0]
+    if FAULT_ALIASES.get(alias) == kind:
+        return alias
+    known = find_fault_kind(f)
+    return f if known and f in known.start_ops and len(known.start_ops) > 1 else kind
 
 
 def find_fault_kind(f: str) -> FaultKind | None:

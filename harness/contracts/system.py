@@ -147,6 +147,8 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
         excluded_faults: The fault kinds that generated plans must not use, each with the reason.
         demotes_wiped_members: Whether a member that lost its disk leaves the reported members
             until it has caught up. Faults then know when another member can be wiped safely.
+        linearizable_read_mode: If the system is configured to permit stale reads, the `read_mode`
+            that would make them linearizable. A run that is not linearizable shows it as a hint.
     """
 
     states: frozenset[str] = frozenset()
@@ -157,6 +159,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
     supports_relays: bool = True
     excluded_faults: Mapping[str, str] = {}
     demotes_wiped_members: bool = False
+    linearizable_read_mode: str = ""
 
 
 @plugin

@@ -126,8 +126,9 @@ class ScheduleOptions(Options):
         interval: The mean time between a start and a stop, and until the next start. The default
             is the plan's `nemesis_interval`. With a `trigger`, the mean rest between injections.
         at: The time of the first injection, from the start of the run.
-        duration: How long the fault lasts once it is applied. Requires `at` or `trigger`.
-        every: The time between the starts of two injections. Requires `at`.
+        duration: How long the fault lasts once it is applied. Requires `at`, `every` or `trigger`.
+            With only `at`, a fault lasts until the end of the run.
+        every: The time between the starts of two injections, and by default until the first.
         trigger: The event that starts the fault: a node takes a role (`leader`), enters a state
             (`joining`) or does something (`{sends: InstallSnapshot}`). A list means any of its
             entries.
@@ -155,10 +156,19 @@ class ScheduleOptions(Options):
         for key, alternatives in _REQUIRED_KEYS.items():
             if key in given - conflicting and given.isdisjoint(alternatives):
                 message = "requires " + " or ".join(f"`{other}`" for other in alternatives)
+                if key == "duration" and "interval" in given:
+                    message += ". `interval` chooses random durations, so replace it with `every`"
                 yield OptionError((key,), message, OptionCode.MISSING_KEY)
         for path, name in self.written_triggers():
             verb = trigger_verb(name)  # An event may also be written as text: "logs elected".
             yield from _check_pattern(verb, name.removeprefix(f"{verb} "), path)
+
+    @property
+    def start_time(self) -> int | None:
+        """The time of the first injection in nanoseconds, or None if it is not fixed."""
+        if self.at is not UNSET:
+            return self.at
+        return self.every or None
 
     def trigger_names(self) -> list[str]:
         """Return the events that start this fault, as normalized strings like "sends vote"."""
@@ -183,13 +193,13 @@ _EXCLUSIVE_KEYS = (
     ("at", "trigger"),
     ("every", "trigger"),
     ("interval", "at"),
+    ("interval", "every"),
     ("interval", "not_before"),
 )
 _REQUIRED_KEYS = {
     "trigger_delay": ("trigger",),
     "not_before": ("trigger",),
-    "duration": ("at", "trigger"),
-    "every": ("at",),
+    "duration": ("at", "every", "trigger"),
 }
 
 

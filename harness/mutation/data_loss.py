@@ -37,10 +37,12 @@ class DataLoss(Mutation):
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
         super().__init__(plan, read_ops)
         self.start_time = 0
-        targets = [fault.options.get("targets") for fault in plan.nemesis]
-        names = [
-            name for entry in targets for name in (entry if isinstance(entry, list) else [entry])
-        ]
+        names: list[object] = []
+        for fault in plan.nemesis:
+            targets = fault.options.get("targets")
+            if isinstance(targets, dict):
+                targets = targets.get("one_of")
+            names += targets if isinstance(targets, list) else [targets]
         self._needs_majority = "all" in names or "majority" in names
 
     @classmethod

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -51,6 +52,8 @@ LOCAL_HOST_KINDS = ("local", "namespaces")
 # These limits exceed what any machine can run. They keep a typo from exhausting its memory.
 MAX_CLIENTS, MAX_NODES, MAX_RUNS = 10_000, 100, 1_000_000
 MIN_RATE = 0.0001  # Operations per second.
+DEFAULT_RATE = 100.0
+UNLIMITED_RATE = math.inf
 MAX_NAME_LENGTH = 80
 # Entries of results/ that the directory of a plan must not replace.
 RESERVED_NAMES = (
@@ -87,6 +90,8 @@ def _parse_component(
     if key in data:
         if not isinstance(data[key], str):
             message = f"expected a name, got {describe_value(data[key])}"
+            if key == "fault":
+                message += "; give each fault its own entry, or let `weaklink fuzz` choose faults"
             raise OptionError((key,), message, OptionCode.WRONG_TYPE)
         return ComponentSpec(data[key], {k: v for k, v in data.items() if k != key})
     for option, name in implied.items():
@@ -142,10 +147,15 @@ def _parse_concurrency(data: int | str) -> int:
     return ClientsPerNode(data[:-1])
 
 
-def _parse_rate(rate: float) -> float:
-    """Validate a plan's `rate`, in operations per second. 0 means unlimited."""
+def _parse_rate(rate: float | str) -> float:
+    """Parse a plan's `rate`: operations per second, or "unlimited"."""
+    if rate == "unlimited":
+        return UNLIMITED_RATE
+    if isinstance(rate, str):
+        message = f"expected a number of operations per second or unlimited, got {rate!r}"
+        raise OptionError((), message, OptionCode.WRONG_TYPE)
     if rate and rate < MIN_RATE:
-        message = f"expected 0, or at least {MIN_RATE} per second, got {rate}"
+        message = f"expected unlimited, or at least {MIN_RATE} per second, got {rate}"
         raise OptionError((), message, OptionCode.OUT_OF_RANGE)
     return float(rate)
 
@@ -213,7 +223,15 @@ _FaultSpec = Annotated[ComponentSpec, _component_type("fault", {})]
 _PlanName = Annotated[
     str, ScalarType("a name", {"type": "string", "maxLength": MAX_NAME_LENGTH}, _parse_name)
 ]
-_Rate = Annotated[float, ScalarType("a number", {"type": "number", "minimum": 0}, _parse_rate)]
+_Rate = Annotated[
+    float,
+    ScalarType(
+        "a number or unlimited",
+        {"type": ["number", "string"], "minimum": 0, "pattern": "^unlimited$"},
+        _parse_rate,
+        lambda rate: "unlimited" if rate == UNLIMITED_RATE else rate,
+    ),
+]
 _Concurrency = Annotated[
     int,
     ScalarType(
@@ -386,7 +404,8 @@ class PlanDocument(Options, kw_only=False):
         nemesis_interval: The mean time between faults that do not set a schedule.
         time_limit: How long the workload runs.
         concurrency: The number of clients, or a number per node such as `2n`.
-        rate: Operations per second over all clients. 0 means as fast as possible.
+        rate: Operations per second over all clients, or `unlimited`. The default is 100, or 20 for
+            custom operations.
         burst_on_role_change: How many operations run ten times as fast after a node's role changes.
         pinned_clients: Clients that only use the nodes which faults affect.
         ops: An explicit schedule of operations, instead of a rate.
@@ -429,7 +448,7 @@ class PlanDocument(Options, kw_only=False):
     nemesis_interval: PositiveDuration = 10 * SECOND
     time_limit: PositiveDuration = 20 * SECOND
     concurrency: _Concurrency = 10
-    rate: _Rate = 0.0
+    rate: _Rate | None = None
     burst_on_role_change: _NonNegative = 0
     pinned_clients: PinnedClients = PinnedClients()
     ops: tuple[ScheduledOp, ...] | None = None
@@ -473,6 +492,17 @@ class Plan(PlanDocument):
     shell_variables: Mapping[str, str | None] = {}
     debug: tuple[str, Nanos] | None = None
     is_smoke: bool = False
+
+    def resolve_rate(self, workload_rate: float) -> float:
+        """Return the operations per second at which the plan runs, or `UNLIMITED_RATE`.
+
+        Args:
+            workload_rate: The workload's own default, or 0 if it has none.
+        """
+        if self.rate is None:
+            return workload_rate or DEFAULT_RATE
+        # Runs that were saved before there was a default rate have 0, and must replay unchanged.
+        return self.rate or workload_rate or UNLIMITED_RATE
 
     @property
     def final_read_delay(self) -> Nanos:
@@ -568,7 +598,7 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
         document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
     unused = ("burst_on_role_change", "pinned_clients", "overrides", "python_path", "secrets")
     omitted = [key for key in (*unused, "record_steps", "sweep_session") if not getattr(plan, key)]
-    omitted += [key for key in ("recovery_time", "settle") if getattr(plan, key) is None]
+    omitted += [key for key in ("rate", "recovery_time", "settle") if getattr(plan, key) is None]
     for key in (*omitted, *(("title", "description") if compact else ())):
         document.pop(key, None)
     header = f"# Run again with: {command}\n" if command else ""

@@ -6,8 +6,9 @@ much a passing verdict is worth.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Mapping, Sequence
+from string import digits
+from textwrap import shorten
 
 from msgspec.structs import astuple
 
@@ -22,15 +23,21 @@ from weaklink.harness.store.run_evidence import FaultCount, RunEvidence
 from weaklink.harness.store.run_result import CheckOutcome
 
 # A brief description adds up the operations, or omits the faults' targets, if there are more.
-MAX_BRIEF_OPERATIONS, MAX_BRIEF_FAULTS = 5, 4
+MAX_BRIEF_OPERATIONS = 5
+MAX_BRIEF_FAULTS = 10
+MAX_BRIEF_WIDTH = 100
 
 
 def collect_evidence(
-    plan: Plan, history: History, outcomes: Mapping[str, CheckOutcome]
+    plan: Plan,
+    history: History,
+    outcomes: Mapping[str, CheckOutcome],
+    node_kinds: Mapping[str, str] = {},
 ) -> RunEvidence:
     """Summarize what a run tested: its operations, faults, warnings and disabled checks.
 
     The facts come from the plan, the history and the `data` of each check's outcome.
+    `node_kinds` says what the nodes other than replicas are, by the prefix of their names.
     """
     faults = find_fault_intervals(history)
     valid = {
@@ -41,7 +48,7 @@ def collect_evidence(
     availability = valid.pop("availability").data if "availability" in valid else {}
     return RunEvidence(
         operations=count_operations(history, faults),
-        faults=_count_faults(plan, faults),
+        faults=_count_faults(plan, faults, node_kinds),
         properties={
             name: str(outcome.data.get("evidence") or "holds")
             for name, outcome in valid.items()
@@ -64,7 +71,9 @@ def collect_evidence(
     )
 
 
-def _count_faults(plan: Plan, faults: Sequence[FaultInterval]) -> tuple[FaultCount, ...]:
+def _count_faults(
+    plan: Plan, faults: Sequence[FaultInterval], node_kinds: Mapping[str, str]
+) -> tuple[FaultCount, ...]:
     """Count the faults by name and target, in the order of their first occurrence."""
     links = {
         package: " ".join(f"{a}<->{b}" for a, b in spec.options["links"])
@@ -77,14 +86,59 @@ def _count_faults(plan: Plan, faults: Sequence[FaultInterval]) -> tuple[FaultCou
     def describe_target(fault: FaultInterval) -> str:
         if link := links.get(fault.package or fault.kind):
             return link
-        if services and fault.nodes:
+        if services and fault.nodes and not fault.groups:
             return "+".join(sorted({_find_service(node, services) for node in fault.nodes}))
         if fault.nodes and set(fault.nodes) < set(fault.target.split()):  # Some were skipped.
-            return " ".join(fault.nodes)
-        return fault.target
+            return "+".join(fault.nodes)
+        return "+".join(fault.target.split())
 
-    counts = Counter((fault.name, describe_target(fault)) for fault in faults)
-    return tuple(FaultCount(name, target, count) for (name, target), count in counts.items())
+    injections: dict[tuple[str, str], list[str]] = {}
+    for fault in faults:
+        target = describe_target(fault)
+        affected = _describe_affected(fault, node_kinds)
+        injections.setdefault((fault.name, target), []).append(affected)
+    return tuple(
+        FaultCount(name, target, len(texts), tuple(dict.fromkeys(filter(None, texts))))
+        for (name, target), texts in injections.items()
+    )
+
+
+def _describe_affected(fault: FaultInterval, node_kinds: Mapping[str, str]) -> str:
+    kinds = {node: node_kinds.get(node.rstrip(digits)) for node in fault.nodes}
+    if fault.kind not in ("partition", "packet"):
+        return "+".join(f"{node} ({kind})" if kind else node for node, kind in kinds.items())
+    detail = fault.detail.replace(": ", " with ")  # As in "n1 with loss 10%".
+    remarks = ", ".join(f"{node} is a {kind}" for node, kind in kinds.items() if kind)
+    return f"{detail} ({remarks})" if remarks else detail
+
+
+def describe_faults(faults: Sequence[FaultCount], *, brief: bool = False) -> list[str]:
+    """Return a line for each fault and target, with the nodes that it affected.
+
+    A `brief` description shortens long lines, and adds up the faults by name if there are many.
+
+    >>> describe_faults([FaultCount("crash", "tail", 3, ("n3", "n2"))])
+    ['crash tail x3: n3; n2']
+    """
+    if brief and len(faults) > MAX_BRIEF_FAULTS:
+        faults = _merge_by_name(faults)
+    lines = []
+    for fault in faults:
+        line = f"{fault.fault} {fault.target} x{fault.count:,}"
+        affected = "; ".join(fault.affected)
+        if affected and affected != fault.target:
+            line += f": {affected}"
+        lines.append(shorten(line, MAX_BRIEF_WIDTH, placeholder=" ...") if brief else line)
+    return [sanitize_line(line) for line in lines]
+
+
+def _merge_by_name(faults: Sequence[FaultCount]) -> list[FaultCount]:
+    merged = []
+    for name in dict.fromkeys(fault.fault for fault in faults):
+        same = [fault for fault in faults if fault.fault == name]
+        affected = dict.fromkeys(text for fault in same for text in fault.affected)
+        merged.append(FaultCount(name, "", sum(fault.count for fault in same), tuple(affected)))
+    return merged
 
 
 def _find_service(node: str, services: Sequence[str]) -> str:
@@ -105,17 +159,13 @@ def describe_evidence(evidence: RunEvidence, *, brief: bool = False) -> dict[str
     if brief and len(operations) > MAX_BRIEF_OPERATIONS:
         totals = map(sum, zip(*map(astuple, operations.values()), strict=True))
         operations = {f"{len(operations)} types": OperationCounts(*totals)}
-    fault_counts: Counter[str] = Counter()
-    for fault in faults:
-        target = "" if brief and len(faults) > MAX_BRIEF_FAULTS else fault.target
-        fault_counts[f"{fault.fault} {target}".strip()] += fault.count
-    fault_text = ", ".join(f"{name} x{count:,}" for name, count in fault_counts.items())
+    fault_lines = describe_faults(faults, brief=brief) or ["none"]
     rows = {
         "operations": [
             f"{name}: {_describe_counts(counts, has_faults=bool(faults))}"
             for name, counts in operations.items()
         ],
-        "faults": [fault_text or "none"] if faults or operations else [],
+        "faults": fault_lines if faults or operations else [],
         "properties": [f"{name}: {text}" for name, text in evidence.properties.items()],
         "checks": [f"{name}: {text}" for name, text in evidence.checks.items()],
         "recovery": [evidence.recovery] if evidence.recovery else [],

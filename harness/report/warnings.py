@@ -196,6 +196,24 @@ def warn_duplicate_deliveries(results: Mapping[str, CheckResult]) -> list[RunNot
     return [RunNote(NoteCode.DUPLICATE_DELIVERIES, message)]
 
 
+def warn_weak_reads(
+    plan: Plan, results: Mapping[str, CheckResult], linearizable_read_mode: str
+) -> list[RunNote]:
+    """Return a note if a run fails linearizability, which its `read_mode` does not promise."""
+    result = results.get("linearizable")
+    is_invalid = result is not None and result.verdict == Verdict.INVALID
+    if not (linearizable_read_mode and is_invalid) or "linearizable" in plan.expect:
+        return []
+    component = "workload" if "read_mode" in plan.workload.options else "system"
+    message = (
+        f"with its current `read_mode`, {plan.system.name} permits stale reads. For linearizable "
+        f"reads, give the {component} `read_mode: {linearizable_read_mode}` "
+        f"(--set {component}.read_mode={linearizable_read_mode}). To demonstrate stale reads, add "
+        "`expect: {linearizable: invalid}`"
+    )
+    return [RunNote(NoteCode.STALE_READS_PERMITTED, message)]
+
+
 def warn_lost_majority(history: History, nodes: Sequence[NodeId]) -> list[RunNote]:
     """Return a warning if faults took down a majority of nodes and no client was served."""
     ok_times = sorted(op.time for op in history.ops if op.type == OK)

@@ -35,6 +35,7 @@ from weaklink.harness.plan.parser import ParsedPlan, PlanSource, parse_plan
 from weaklink.harness.plan.schema import LogRules, Plan
 from weaklink.harness.plan.yaml_source import FieldOverride
 from weaklink.harness.properties.python_declarations import PythonDeclarations, find_declarations
+from weaklink.harness.runner.ambiguities import warn_about_ambiguities
 from weaklink.harness.runner.components import build_driver, build_upgraded_system
 from weaklink.harness.runner.plan_builder import BuiltPlan, PlanBuilder
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
@@ -77,7 +78,7 @@ class RunnableTest(Struct, frozen=True):
 def load_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ()) -> Plan:
     """Read and validate a plan, without importing anything that it names.
 
-    Each deprecated key gives a PlanDeprecationWarning.
+    Each deprecated key gives a PlanDeprecationWarning, and each ambiguous value a PlanWarning.
 
     Args:
         source: A YAML file, or a mapping with the same content.
@@ -86,12 +87,18 @@ def load_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ())
     Raises:
         PlanError: With every problem, each with its line and its path.
     """
-    return _build_parsed(parse_plan(source, overrides).warn(), imports_plugins=False).plan
+    parsed = parse_plan(source, overrides).warn()
+    plan = _build_parsed(parsed, imports_plugins=False).plan
+    warn_about_ambiguities(plan, parsed.tree)
+    return plan
 
 
 def load_built_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ()) -> BuiltPlan:
     """Load a plan like `load_plan`, and also import and build its components for a run."""
-    return _build_for_run(parse_plan(source, overrides).warn())
+    parsed = parse_plan(source, overrides).warn()
+    built = _build_for_run(parsed)
+    warn_about_ambiguities(built.plan, parsed.tree)
+    return built
 
 
 def validate_for_sweep(parsed: ParsedPlan) -> Plan:
@@ -127,7 +134,7 @@ def load_system(
 
 
 def load_saved_plan(path: Path, overrides: Sequence[str | FieldOverride] = ()) -> BuiltPlan:
-    """Load a saved plan like `load_built_plan`, but without deprecation warnings.
+    """Load a saved plan like `load_built_plan`, but without warnings.
 
     The user did not write a saved plan, so there is nothing to update.
     """

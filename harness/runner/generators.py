@@ -16,7 +16,7 @@ from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.generator.work_limits import until_event_limit, until_outage
 from weaklink.harness.mutation.op_semantics import find_custom_read_ops, is_read
-from weaklink.harness.plan.schema import Plan
+from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan
 from weaklink.harness.properties.watch_periods import LIVE_LASTING_FAULT_WATCH, SIMULATED_MAX_DELAY
 from weaklink.harness.runner.driver_options import get_max_events
 from weaklink.harness.runner.lasting_faults import awaits_late_recovery, has_connection_errors
@@ -107,10 +107,10 @@ def _client_generators(plan: Plan, workload: Workload, timeout: Nanos) -> tuple[
     If the plan spells out each operation in `ops`, the final reads repeat until one succeeds or
     `timeout` passes.
     """
-    rate = plan.rate or workload.rate
-    interval = round(SECOND / rate) if rate else 0
+    rate = plan.resolve_rate(workload.rate)
+    interval = round(SECOND / rate)
     if plan.ops is None:
-        if not rate:
+        if rate == UNLIMITED_RATE:
             return workload.generator, workload.final_generator
         paced = gen.stagger(interval, workload.generator, random_stream(plan.seed, "stagger"))
         if plan.burst_on_role_change:

@@ -26,11 +26,14 @@ from weaklink.harness.runner.repro_command import executable_name
 from weaklink.workloads import WORKLOADS_BY_SYSTEM
 
 FAULT_BY_NEMESIS: Mapping[str, Mapping[str, Any]] = {  # The values of --nemesis.
-    "partition": {"fault": "partition", "targets": ["one", "majority", "majorities-ring"]},
+    "partition": {
+        "fault": "partition",
+        "targets": {"one_of": ["one", "majority", "majorities-ring"]},
+    },
     "one-way": {"fault": "partition", "targets": "one-way"},
     "ring": {"fault": "partition", "targets": "majorities-ring"},
-    "kill": {"fault": "kill", "targets": ["one", "minority", "all"]},
-    "pause": {"fault": "pause", "targets": ["one", "minority", "all"]},
+    "kill": {"fault": "kill", "targets": {"one_of": ["one", "minority", "all"]}},
+    "pause": {"fault": "pause", "targets": {"one_of": ["one", "minority", "all"]}},
     "slow": {"fault": "packet", "delay": "500ms", "jitter": "200ms", "clients": False},
     "lossy": {"fault": "packet", "loss": 0.2, "clients": False},
     "double": {"fault": "packet", "duplicate": 0.5, "clients": False},

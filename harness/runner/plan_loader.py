@@ -13,12 +13,12 @@ from weaklink.harness.base.errors import (
     SourceLocation,
     UserError,
     ValidationIssue,
-    suggest_spelling,
 )
 from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, Options, convert_fields
 from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.contracts.containers import EntryChoice
+from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.ssh_target import mask_passwords
@@ -29,7 +29,7 @@ from weaklink.harness.runner.plan_builder import BuiltPlan
 
 T = TypeVar("T")
 
-MAX_PLANS_IN_HINT = 20  # An error message lists at most this many plan names.
+MAX_PLANS_IN_HINT = 8  # An error message lists at most this many plan names.
 USER_PLANS_DIR = Path("plans")
 # The same relative path works in a checkout and in an installed package.
 BUNDLED_PLANS_DIR = Path(__file__).resolve().parents[2] / "plans"
@@ -215,17 +215,33 @@ def find_plan_files(name: str) -> list[Path]:
         return plans
     if path.exists():
         return [path]
-    known_names = set()
     for root in plan_search_roots():
         for plan_file in list_plans_recursively(root):
             if _has_name(plan_file, root, name):
                 return [plan_file]
-            known_names.add(plan_file.stem)
-    hint = f"; {suggest_spelling(path.stem, known_names)}" if known_names else ""
-    if len(known_names) > MAX_PLANS_IN_HINT and not find_suggestion(path.stem, known_names):
-        hint = "; `weaklink list` shows the available plans"
-    message = f"no such file{hint}"
+    message = f"no such file or plan; {_suggest_plans(path)}"
     raise PlanError.from_location(SourceLocation(name), message, OptionCode.UNREADABLE_FILE)
+
+
+def _suggest_plans(missing: Path) -> str:
+    word = missing.stem
+    neighbors = {path.stem: path for path in list_plans_in(missing.parent)}
+    if word in neighbors:
+        return f"did you mean '{neighbors[word]}'?"
+    names = sorted({path.stem for path in list_named_plans()})
+    related = [name for name in names if f"-{word}-" in f"-{name}-"]
+    if len(related) > 1:
+        related.sort(key=lambda name: (not name.startswith(word), len(name)))
+        listed = join_truncated(related, MAX_PLANS_IN_HINT)
+        return f"`weaklink list {word}` describes the plans {listed}"
+    if suggestion := find_suggestion(word, [*neighbors, *names]):
+        return f"did you mean '{neighbors.get(suggestion.name, suggestion.name)}'?"
+    return "`weaklink list` shows the available plans"
+
+
+def list_named_plans() -> list[Path]:
+    """Return the plans that can be run by name: those under ./plans, and the bundled ones."""
+    return [path for root in plan_search_roots() for path in list_plans_recursively(root)]
 
 
 def plan_search_roots() -> list[Path]:

@@ -39,6 +39,7 @@ from weaklink.harness.store.run_result import (
     CheckOutcome,
     compare_all_with_expected,
 )
+from weaklink.systems import get_system_traits
 
 
 class RecheckedRun(Struct, frozen=True):
@@ -66,7 +67,9 @@ class RecheckedRun(Struct, frozen=True):
 
     def collect_evidence(self) -> tuple[RunEvidence, tuple[str, ...]]:
         """Return the evidence, and a note if it is empty because the time limit was reached."""
-        collect = partial(collect_evidence, self.run.plan, self.run.history, self.outcomes)
+        plan = self.run.plan
+        node_kinds = get_system_traits(plan.system.name).node_kinds
+        collect = partial(collect_evidence, plan, self.run.history, self.outcomes, node_kinds)
         try:
             return collect() if self.budget is None else run_within_limits(self.budget, collect), ()
         except LimitExceeded as error:

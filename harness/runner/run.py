@@ -69,6 +69,7 @@ from weaklink.harness.report.warnings import (
     warn_lost_majority,
     warn_unchecked_reads,
     warn_uniform_failures,
+    warn_weak_reads,
 )
 from weaklink.harness.runner import build, plan_info, run_gaps, seeded_bugs
 from weaklink.harness.runner.check_suite import CheckSuite, note_omissions
@@ -101,6 +102,7 @@ from weaklink.harness.store.run_result import (
     get_main_remedy,
     primary_failures,
 )
+from weaklink.systems import get_system_traits
 
 _DEFAULT_OPTIONS = RunOptions()
 # A replay is abandoned at this fraction of the worker's time limit, to leave time for the report.
@@ -525,6 +527,7 @@ def _build_run_result(
     verdicts = _summarize_verdicts(run, check_results, started, start)
     plan, history, outcomes = run.plan, run.history, verdicts.results
     system = run.test.driver_config.system
+    node_kinds = get_system_traits(plan.system.name).node_kinds
     return replace(
         verdicts,
         reproduce=command,
@@ -539,7 +542,7 @@ def _build_run_result(
         traffic=find_undecoded_traffic(history.ops if plan.tracks_steps else ()),
         scenario_records=find_scenario_records(history.ops) if plan.sweep_session else (),
         assertion_coverage=node_reports.assertion_coverage(history),
-        evidence=collect_evidence(plan, history, outcomes),
+        evidence=collect_evidence(plan, history, outcomes, node_kinds),
         changed_settings=(
             tuple(system.changed_settings()) if isinstance(system, ReportsSettings) else ()
         ),
@@ -581,6 +584,7 @@ def _collect_notes(
         yield from warn_unchecked_reads(history)  # Faults excuse all of them.
     if not system.services:  # Each service may be available without a majority.
         yield from warn_lost_majority(history, system.nodes)
+    yield from warn_weak_reads(plan, check_results, system.capabilities.linearizable_read_mode)
     yield from warn_delayed_faults(history)
     yield from warn_duplicate_deliveries(check_results)
     if not hash_seed.is_hash_seed_fixed() and plan_info.simulates_user_code(plan, system):

@@ -33,6 +33,7 @@ from weaklink.harness.contracts.nemesis import (
     CORRUPT_FILE,
     CUSTOM_FAULT,
     EXTERNAL_SYSTEM_ACTIONS,
+    FAULT_ALIASES,
     QUORUM_SAFE,
     ROLE_TARGETS,
     Backup,
@@ -52,7 +53,13 @@ from weaklink.harness.contracts.system import (
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.drivers.sim import message_costs
 from weaklink.harness.injection.triggers import check_triggers
-from weaklink.harness.plan.schema import OPERATIONS, ComponentSpec, Plan, ScheduledOp
+from weaklink.harness.plan.schema import (
+    OPERATIONS,
+    UNLIMITED_RATE,
+    ComponentSpec,
+    Plan,
+    ScheduledOp,
+)
 from weaklink.harness.properties.syntax import Property, QueryProperty
 from weaklink.harness.runner.system_config import (
     check_log_services,
@@ -71,7 +78,7 @@ def fault_kind(fault: str) -> str:
     if is_import_path(fault):
         return CUSTOM_FAULT
     kind = find_fault_kind(fault)
-    return "packet" if fault == "slow" else fault if kind is None else kind.name
+    return kind.name if kind else FAULT_ALIASES.get(fault, fault)
 
 
 def check_workload(plan: Plan, workload: Workload, system: System | None) -> Iterator[OptionError]:
@@ -121,8 +128,8 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
     if is_built_in and "service" in plan.workload.options and not has_services:
         message = "requires a system with `services`"
         yield OptionError(("workload", "service"), message, OptionCode.UNSUPPORTED)
-    if plan.burst_on_role_change and not (plan.rate or workload.rate):
-        message = "requires a `rate`: without one, clients already run at full speed"
+    if plan.burst_on_role_change and plan.resolve_rate(workload.rate) == UNLIMITED_RATE:
+        message = "requires a limited `rate`: clients already run at full speed"
         yield OptionError(("burst_on_role_change",), message, OptionCode.CONFLICT)
     if plan.concurrency < workload.min_clients:
         message = f"with these options, the workload needs {workload.min_clients} clients or more"
@@ -228,10 +235,10 @@ def check_overrides(plan: Plan, settings: Mapping[str, object]) -> Iterator[Opti
 def check_fault_nodes(
     path: OptionPath, fault: ComponentSpec, system: System
 ) -> Iterator[OptionError]:
-    """Yield an error for each node name in a fault's `targets` or `links` that does not exist."""
+    """Yield an error for each node that a fault names, but that does not exist."""
     from weaklink.nemesis.target import is_node_name, names_with_paths
 
-    for option in ("targets", "links"):
+    for option in ("targets", "groups", "links"):
         for name_path, name in names_with_paths(fault.options.get(option), (*path, option)):
             if is_node_name(name):
                 yield from check_node(name_path, name, all_node_ids(system))
@@ -293,11 +300,16 @@ def _check_targets(
     from weaklink.nemesis.network import cuts_any_link
 
     all_nodes, services = all_node_ids(system), system.services
-    alternatives, target_path = (
-        target.list_alternatives(target.get_targets(fault.options)),
-        (*path, "targets"),
-    )
-    groups = [*filter(target.is_symbolic_group, alternatives)]
+    for end_path, end in target.names_with_paths(fault.options.get("links"), (*path, "links")):
+        if end in ROLE_TARGETS and end not in system.roles:
+            yield _make_role_error(end_path, repr(system.name), end, system.roles)
+    option = target.GROUPS if target.GROUPS in fault.options else "targets"
+    target_path = (*path, option)
+    named_paths = list(target.names_with_paths(fault.options.get(option), target_path))
+    alternatives = target.list_alternatives(target.get_targets(fault.options))
+    groups = list(filter(target.is_symbolic_group, alternatives))
+    if option == target.GROUPS:  # As within one group, each entry selects different nodes.
+        groups = [[name for _, name in named_paths]]
     for group in groups:
         for qualified in dict.fromkeys(group):
             service, selector = target.split_service(qualified)
@@ -316,11 +328,10 @@ def _check_targets(
     )
     is_partition = fault.name == "partition" and "links" not in fault.options
     cuts_clients = bool(fault.options.get("clients"))
-    named_paths = [*target.names_with_paths(fault.options.get("targets"), target_path)]
     for index, qualified in enumerate((*alternatives, *selectors)):
         service, selector = target.split_service(qualified)
         target_path = next(
-            (name_path for name_path, name in named_paths if name == qualified), (*path, "targets")
+            (name_path for name_path, name in named_paths if name == qualified), (*path, option)
         )
         if service and service not in services:
             message = f"there is no service {service!r}: {suggest_spelling(service, [*services])}"
@@ -334,10 +345,7 @@ def _check_targets(
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
         roles = owner.roles if owner and service else system.roles
         if selector in ROLE_TARGETS and selector not in roles:
-            message = (
-                f"{name} has no {selector} role; its roles: {', '.join(sorted(roles)) or 'none'}"
-            )
-            yield OptionError(target_path, message, OptionCode.UNKNOWN_NAME)
+            yield _make_role_error(target_path, name, selector, roles)
         others = [node for node in all_nodes if node not in nodes]
         if selector == QUORUM_SAFE and len(nodes) < 3:
             message = "`quorum-safe` requires at least 3 nodes"
@@ -350,7 +358,14 @@ def _check_targets(
             message = (
                 f"{selector!r} cuts no link: there is no node on the other side of the partition"
             )
+            if option == target.GROUPS:
+                message = f"the {len(all_nodes)} nodes are too few for these groups: set `nodes`"
             yield OptionError(target_path, message, OptionCode.CONFLICT)
+
+
+def _make_role_error(path: OptionPath, owner: str, role: str, roles: frozenset[str]) -> OptionError:
+    message = f"{owner} has no {role} role; its roles: {', '.join(sorted(roles)) or 'none'}"
+    return OptionError(path, message, OptionCode.UNKNOWN_NAME)
 
 
 def check_queries(
@@ -449,8 +464,8 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
 
 def _check_containers(plan: Plan) -> Iterator[OptionError]:
     """Yield an error for each fault, driver or `hosts` setting that containers cannot use."""
-    for path, fault, _ in _known_faults(plan):
-        if fault.name == "packet" and fault.options.get("duplicate"):
+    for path, fault, kind in _known_faults(plan):
+        if kind == "packet" and fault.options.get("duplicate"):
             message = "the packets of containers cannot be duplicated"
             yield OptionError((*path, "duplicate"), message, OptionCode.UNSUPPORTED)
     if plan.driver.deterministic:

@@ -62,12 +62,14 @@ from weaklink.harness.search.random_plans.cluster_config import (
     FUZZABLE_WORKLOAD_OPTIONS,
     can_resize_cluster,
 )
+from weaklink.nemesis.target import get_targets, to_explicit_form
 
 MIN_TIME_LIMIT = SECOND // 2
 MAX_SCHEDULE_CHOICES = 60  # A plan that lists more is too long to read.
 MAX_SCHEDULED_OPS = 3_000  # The most operations that a plan may list.
 READ_OPS = ("read", "exists", "getData", "getChildren")
-MERGEABLE_FAULTS, MAX_MERGED_DURATION = ("partition", "packet", "pause", "kill"), 3 * SECOND
+MERGEABLE_FAULTS = ("partition", "packet", "slow", "pause", "kill", "crash")
+MAX_MERGED_DURATION = 3 * SECOND
 WARMUP_TIME = SECOND  # Time for the cluster to start before the first fault.
 FAILURE_SLACK = SECOND // 2  # Kept after a failure, which may occur later in the next run.
 TRIGGER_SLACK = SECOND // 2  # How much earlier the trigger of a follow-up fault may occur.
@@ -561,7 +563,9 @@ def _merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     could generate, because a program may guarantee less during a longer fault.
     """
     faults = run.plan.nemesis
-    timed = [f for f in faults if f.name in MERGEABLE_FAULTS and "at" in f.options]
+    timed = [
+        f for f in faults if f.name in MERGEABLE_FAULTS and {"at", "duration"} <= set(f.options)
+    ]
     kinds = Counter(fault.name for fault in timed)
     candidates = [fault for fault in timed if kinds[fault.name] > 1 and "wipe" not in fault.options]
     if not candidates or plan_info.driver_kind(run.plan) is not DriverKind.SIM:
@@ -645,7 +649,7 @@ def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
         yield replace(
             plan,
             workload=ComponentSpec(workload.name, _omit_keys(workload.options, *fuzzable)),
-            rate=0.0,
+            rate=None,
         )
     keys = workload.options.get("keys", components.build_workload(plan).keys)
     if isinstance(keys, int) and keys > 1 and not _has_explicit_ops(plan):
@@ -859,7 +863,7 @@ def _make_explicit_fault(
         "at": serialize_duration(invoked_at),
         "duration": serialize_duration(max(1, end - applied_at)),
     }
-    options = {k: v for k, v in entry.options.items() if k not in SCHEDULE_KEYS | {"targets"}}
+    options = _omit_keys(entry.options, *SCHEDULE_KEYS, "targets")
     return invoked_at, ComponentSpec(
         entry.name, options | targets | ({} if "not_before" in targets else times)
     )
@@ -888,7 +892,7 @@ def _pin_trigger(entry: ComponentSpec, trigger_time: Nanos | None) -> dict[str, 
     if "not_before" not in entry.options:
         return {}
     not_before = max(_fault_start(entry), _floor_to_ms(trigger_time - TRIGGER_SLACK))
-    if entry.options.get("targets", TRIGGER_NODE) == TRIGGER_NODE:
+    if get_targets(entry.options) == TRIGGER_NODE:
         options["targets"] = TRIGGER_NODE
     return {**options, "not_before": serialize_duration(not_before)}
 
@@ -897,6 +901,8 @@ def _extract_targets(entry: ComponentSpec, report: dict[str, Any]) -> dict[str, 
     """Return plan options that aim a fault at the same targets as in a recorded run."""
     if "links" in entry.options:
         return {}
-    if blocked := report.get("blocked"):
+    if groups := report.get("groups"):
+        return {"groups": [list(group) for group in groups]}
+    if (blocked := report.get("blocked")) and "direction" not in entry.options:
         return {"targets": {node: list(sources) for node, sources in blocked.items()}}
-    return {"targets": list(report["targets"])} if report.get("targets") else {}
+    return {"targets": to_explicit_form(list(report["targets"]))} if report.get("targets") else {}

@@ -13,11 +13,20 @@ from weaklink.harness.plan.disabled_checks import DisabledCheck
 
 
 class FaultCount(Struct, frozen=True):
-    """How often a fault was applied to a target: a service, a link or a target of the plan."""
+    """How often a fault was applied to a target: a service, a link or a target of the plan.
+
+    Attributes:
+        fault: The plan's word for the fault.
+        target: The target.
+        count: The number of injections.
+        affected: What the injections affected, without repetitions: nodes, such as "n1+n3" or
+            "z1 (coordination server)", or the sides of a partition.
+    """
 
     fault: str
     target: str
     count: int
+    affected: tuple[str, ...] = ()
 
 
 class RunEvidence(Struct, frozen=True):

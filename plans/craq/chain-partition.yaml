@@ -5,7 +5,7 @@ description: >
 system: {name: craq, apportioned: false}
 workload: {name: register, keys: 3, round_robin_reads: true}
 nemesis:
-  - {fault: partition, targets: [tail, [tail], one, one-way], interval: 3s}
+  - {fault: partition, targets: {one_of: [tail, tail, one, one-way]}, interval: 3s}
 time_limit: 20s
 concurrency: 10
 rate: 100

@@ -5,8 +5,8 @@ description: >
 system: {name: craq, apportioned: false}
 workload: {name: cas-register, keys: 5, round_robin_reads: true}
 nemesis:
-  - {fault: kill, targets: [head, middle, tail], interval: 4s}
-  - {fault: packet, targets: [head, middle, tail], delay: 30ms, jitter: 20ms, clients: false, interval: 3s}
+  - {fault: kill, targets: {one_of: [head, middle, tail]}, interval: 4s}
+  - {fault: packet, targets: {one_of: [head, middle, tail]}, delay: 30ms, jitter: 20ms, clients: false, interval: 3s}
 time_limit: 18s
 concurrency: 10
 rate: 100

@@ -7,7 +7,7 @@ system: {name: craq, join: middle}
 nodes: 4
 workload: {name: kv, keys: 3, round_robin_reads: true, read_mode: bounded, bound: 100ms}
 nemesis:
-  - {fault: kill, targets: [middle, one, head, tail], at: 1s, duration: 1s, every: 2500ms}
+  - {fault: kill, targets: {one_of: [middle, one, head, tail]}, at: 1s, duration: 1s, every: 2500ms}
   - {fault: slow, targets: all, delay: 50ms, jitter: 20ms, clients: false, at: 500ms, duration: 9s, every: 10s}
 time_limit: 30s    # few compare-and-sets succeed, and a verdict needs ten
 concurrency: 16

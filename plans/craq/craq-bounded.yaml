@@ -6,9 +6,9 @@ description: >
 system: craq
 workload: {name: kv, keys: 3, round_robin_reads: true, read_mode: bounded, bound: 500ms}
 nemesis:
-  - {fault: partition, targets: [one, tail, middle], at: 2s, duration: 4s, every: 8s}
-  - {fault: slow, targets: [tail, middle], delay: 60ms, jitter: 30ms, clients: false, at: 1s, duration: 6s, every: 9s}
-  - {fault: kill, targets: [head, tail, one], at: 7s, duration: 2s, every: 6s}
+  - {fault: partition, targets: {one_of: [one, tail, middle]}, at: 2s, duration: 4s, every: 8s}
+  - {fault: slow, targets: {one_of: [tail, middle]}, delay: 60ms, jitter: 30ms, clients: false, at: 1s, duration: 6s, every: 9s}
+  - {fault: kill, targets: {one_of: [head, tail, one]}, at: 7s, duration: 2s, every: 6s}
 time_limit: 20s
 concurrency: 10
 rate: 100

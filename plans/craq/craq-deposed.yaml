@@ -6,7 +6,7 @@ description: >
 system: craq
 workload: {name: register, keys: 2, readers: {node: n3, threads: 4}}
 nemesis:
-  - {fault: partition, targets: [[m1, n3], [m2, n3]], interval: 4s}
+  - {fault: partition, targets: {one_of: [{together: [m1, n3]}, {together: [m2, n3]}]}, interval: 4s}
 time_limit: 20s
 concurrency: 10
 rate: 100

@@ -8,11 +8,11 @@ system: {name: craq, join: middle}
 nodes: 4
 workload: {name: kv, keys: 3, round_robin_reads: true, read_mode: eventual, cas_ratio: 0}
 nemesis:
-  - {fault: kill, targets: [one, middle, head, tail], at: 1s, duration: 150ms, every: 1s}
-  - {fault: kill, wipe: true, targets: [middle, head, tail], interval: 2s}
+  - {fault: kill, targets: {one_of: [one, middle, head, tail]}, at: 1s, duration: 150ms, every: 1s}
+  - {fault: kill, wipe: true, targets: {one_of: [middle, head, tail]}, interval: 2s}
   - {fault: slow, targets: all, delay: 40ms, jitter: 30ms, clients: false, at: 1s, duration: 5s, every: 6s}
   # The kills often leave no tail or middle. Three attempts fit in a run, and one of them needs no role.
-  - {fault: partition, targets: [one, tail, middle], interval: 2500ms}
+  - {fault: partition, targets: {one_of: [one, tail, middle]}, interval: 2500ms}
 time_limit: 24s
 concurrency: 12
 rate: 150

@@ -6,7 +6,7 @@ description: >
 system: {name: craq, read_mode: eventual}
 workload: {name: register, keys: 3, round_robin_reads: true}
 nemesis:
-  - {fault: partition, targets: [one, tail, middle], at: 2s, duration: 4s, every: 8s}
+  - {fault: partition, targets: {one_of: [one, tail, middle]}, at: 2s, duration: 4s, every: 8s}
 time_limit: 16s
 concurrency: 10
 rate: 100

@@ -6,7 +6,7 @@ description: >
 system: craq
 workload: {name: register, keys: 2, round_robin_reads: true}
 nemesis:
-  - {fault: slow, targets: [tail, middle], delay: 40ms, jitter: 20ms, clients: false, interval: 2s}
+  - {fault: slow, targets: {one_of: [tail, middle]}, delay: 40ms, jitter: 20ms, clients: false, interval: 2s}
 time_limit: 16s
 concurrency: 12
 rate: 120

@@ -6,7 +6,7 @@ description: >
 system: {name: craq, join: head, timeout: 2s}
 workload: {name: cas-register, keys: 2, read_ratio: 0.4}
 nemesis:
-  - {fault: kill, targets: [head, middle, tail, one], interval: 1500ms}
+  - {fault: kill, targets: {one_of: [head, middle, tail, one]}, interval: 1500ms}
   - {fault: packet, targets: all, delay: 20ms, jitter: 20ms, loss: 0.05, interval: 4s}
 time_limit: 22s
 concurrency: 12

@@ -7,8 +7,8 @@ system: {name: craq, join: middle, timeout: 2s}
 nodes: 4
 workload: {name: cas-register, keys: 2, read_ratio: 0.4}
 nemesis:
-  - {fault: kill, targets: [head, middle, tail, one], interval: 1500ms}
-  - {fault: pause, targets: [head, middle, tail], interval: 2s}
+  - {fault: kill, targets: {one_of: [head, middle, tail, one]}, interval: 1500ms}
+  - {fault: pause, targets: {one_of: [head, middle, tail]}, interval: 2s}
   - {fault: packet, targets: all, delay: 20ms, jitter: 20ms, loss: 0.05, interval: 4s}
 time_limit: 22s
 concurrency: 12

@@ -5,7 +5,7 @@ description: >
 system: {name: craq, timeout: 3s}
 workload: {name: cas-register, keys: 2}
 nemesis:
-  - {fault: kill, targets: [head, tail, [head], middle], interval: 3s}
+  - {fault: kill, targets: {one_of: [head, tail, head, middle]}, interval: 3s}
   - {fault: packet, targets: all, delay: 40ms, jitter: 40ms, loss: 0.1, interval: 5s}
 time_limit: 20s
 concurrency: 10

@@ -7,8 +7,8 @@ system: {name: craq, timeout: 500ms}
 nodes: 4
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: kill, targets: [head, middle, tail, one], wipe: true, interval: 2s}
-  - {fault: packet, targets: [all, one], delay: 10ms, jitter: 10ms, loss: 0.05, interval: 3s}
+  - {fault: kill, targets: {one_of: [head, middle, tail, one]}, wipe: true, interval: 2s}
+  - {fault: packet, targets: {one_of: [all, one]}, delay: 10ms, jitter: 10ms, loss: 0.05, interval: 3s}
 time_limit: 24s
 concurrency: 10
 rate: 100

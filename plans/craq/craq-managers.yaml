@@ -7,7 +7,7 @@ system: craq
 workload: {name: cas-register, keys: 5}
 nemesis:
   - fault: partition
-    targets: [{m1: [n3], m2: [n1]}, {m1: [n1], m2: [n2]}, {m1: [n2], m2: [n3]}, manager]
+    targets: {one_of: [{m1: [n3], m2: [n1]}, {m1: [n1], m2: [n2]}, {m1: [n2], m2: [n3]}, manager]}
     interval: 3s
   - {fault: pause, targets: manager, interval: 5s}
 time_limit: 22s

@@ -7,9 +7,9 @@ system: {name: craq, chains: 2, timeout: 500ms}    # give up early on an impossi
 nodes: 6
 workload: {name: cas-register, keys: 6}
 nemesis:
-  - {fault: membership, targets: [one, head, tail, minority], interval: 1500ms}
-  - {fault: kill, targets: [head, tail, middle, one], interval: 3s}
-  - {fault: partition, targets: [manager, one], interval: 4s}
+  - {fault: membership, targets: {one_of: [one, head, tail, minority]}, interval: 1500ms}
+  - {fault: kill, targets: {one_of: [head, tail, middle, one]}, interval: 3s}
+  - {fault: partition, targets: {one_of: [manager, one]}, interval: 4s}
 time_limit: 26s
 concurrency: 10
 rate: 100

@@ -6,7 +6,7 @@ description: >
 system: craq
 workload: {name: register, keys: 3, read_ratio: 0.3, readers: {node: n3, threads: 4}}
 nemesis:
-  - {fault: partition, targets: [n3], at: 3s, duration: 3s, every: 6s}
+  - {fault: partition, targets: n3, at: 3s, duration: 3s, every: 6s}
 time_limit: 26s
 concurrency: 12
 rate: 200

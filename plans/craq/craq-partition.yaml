@@ -5,7 +5,7 @@ description: >
 system: craq
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: partition, targets: [one, majority, majorities-ring, one-way, head, tail], interval: 4s}
+  - {fault: partition, targets: {one_of: [one, majority, majorities-ring, one-way, head, tail]}, interval: 4s}
 time_limit: 24s
 concurrency: 10
 rate: 100

@@ -7,7 +7,7 @@ description: >
 system: craq
 workload: {name: register, keys: 200, read_ratio: 0.9}
 nemesis:
-  - {fault: kill, targets: [head, middle, tail], at: 3s, duration: 2s, every: 5s}
+  - {fault: kill, targets: {one_of: [head, middle, tail]}, at: 3s, duration: 2s, every: 5s}
 time_limit: 32s
 concurrency: 20
 rate: 200

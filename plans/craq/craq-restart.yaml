@@ -5,7 +5,7 @@ description: >
 system: craq
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: kill, targets: [head, tail, one, all], interval: 350ms}
+  - {fault: kill, targets: {one_of: [head, tail, one, all]}, interval: 350ms}
 driver_options: {fsync: 5ms}
 time_limit: 18s
 concurrency: 10

@@ -5,8 +5,8 @@ description: >
 system: {name: craq, timeout: 2s}
 workload: set-full
 nemesis:
-  - {fault: kill, targets: [head, tail, one], interval: 2500ms}
-  - {fault: partition, targets: [one, one-way, majority, head], interval: 4s}
+  - {fault: kill, targets: {one_of: [head, tail, one]}, interval: 2500ms}
+  - {fault: partition, targets: {one_of: [one, one-way, majority, head]}, interval: 4s}
 time_limit: 24s
 concurrency: 10
 rate: 100

@@ -7,8 +7,8 @@ system: {name: craq, chains: 2, spares: 2}
 nodes: 8
 workload: {name: cas-register, keys: 6}
 nemesis:
-  - {fault: kill, targets: [head, middle, tail], at: 2s, duration: 2500ms, every: 4s}
-  - {fault: kill, targets: [tail, one, head], at: 4s, duration: 2s, every: 4s}
+  - {fault: kill, targets: {one_of: [head, middle, tail]}, at: 2s, duration: 2500ms, every: 4s}
+  - {fault: kill, targets: {one_of: [tail, one, head]}, at: 4s, duration: 2s, every: 4s}
 time_limit: 26s
 concurrency: 10
 rate: 100

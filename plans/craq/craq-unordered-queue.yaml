@@ -6,8 +6,8 @@ description: >
 system: {name: craq, timeout: 2s}
 workload: unordered-queue
 nemesis:
-  - {fault: kill, targets: [head, tail, one], interval: 3s}
-  - {fault: partition, targets: [one, one-way, head], interval: 4s}
+  - {fault: kill, targets: {one_of: [head, tail, one]}, interval: 3s}
+  - {fault: partition, targets: {one_of: [one, one-way, head]}, interval: 4s}
   - {fault: packet, targets: all, delay: 20ms, jitter: 20ms, duplicate: 0.3, interval: 4s}
 time_limit: 24s
 concurrency: 10

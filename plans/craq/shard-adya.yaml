@@ -6,8 +6,8 @@ system: {name: craq, chains: 2, timeout: 2s}
 nodes: 6
 workload: adya
 nemesis:
-  - {fault: kill, targets: [head, tail, one], interval: 3s}
-  - {fault: partition, targets: [one, one-way, head], interval: 4s}
+  - {fault: kill, targets: {one_of: [head, tail, one]}, interval: 3s}
+  - {fault: partition, targets: {one_of: [one, one-way, head]}, interval: 4s}
 time_limit: 24s
 concurrency: 10
 rate: 150

@@ -8,10 +8,10 @@ nodes: 7
 workload: {name: kv, keys: 6, round_robin_reads: true, read_mode: bounded, bound: 500ms}
 nemesis:
   - {fault: move-shards, slots: 16, interval: 500ms}
-  - {fault: partition, targets: [one, one-way, manager, majorities-ring, leader], interval: 3s}
-  - {fault: kill, targets: [head, tail, middle, manager, leader, one], interval: 2500ms}
-  - {fault: pause, targets: [one, manager, tail, head], interval: 2s}
-  - {fault: packet, targets: [all, head, tail, manager], delay: 20ms, jitter: 20ms, loss: 0.05, duplicate: 0.1, reorder: 0.1, interval: 4s}
+  - {fault: partition, targets: {one_of: [one, one-way, manager, majorities-ring, leader]}, interval: 3s}
+  - {fault: kill, targets: {one_of: [head, tail, middle, manager, leader, one]}, interval: 2500ms}
+  - {fault: pause, targets: {one_of: [one, manager, tail, head]}, interval: 2s}
+  - {fault: packet, targets: {one_of: [all, head, tail, manager]}, delay: 20ms, jitter: 20ms, loss: 0.05, duplicate: 0.1, reorder: 0.1, interval: 4s}
 time_limit: 20s
 concurrency: 12
 rate: 150

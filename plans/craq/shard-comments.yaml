@@ -7,8 +7,8 @@ system: {name: craq, chains: 2, timeout: 2s}
 nodes: 6
 workload: {name: comments, keys: 2}
 nemesis:
-  - {fault: kill, targets: [head, tail, one], interval: 3s}
-  - {fault: partition, targets: [one, one-way, head], interval: 4s}
+  - {fault: kill, targets: {one_of: [head, tail, one]}, interval: 3s}
+  - {fault: partition, targets: {one_of: [one, one-way, head]}, interval: 4s}
 time_limit: 24s
 concurrency: 20
 rate: 150

@@ -7,10 +7,10 @@ nodes: 9
 workload: {name: append, keys: 15}
 nemesis:
   - {fault: move-shards, shards: 3, slots: 10, interval: 500ms}
-  - {fault: membership, targets: [one, head, tail], min_members: 4, interval: 2s}
-  - {fault: kill, targets: [head, tail, middle, one], interval: 2500ms}
-  - {fault: pause, targets: [head, one, manager], interval: 3s}
-  - {fault: partition, targets: [one, manager, head], interval: 3s}
+  - {fault: membership, targets: {one_of: [one, head, tail]}, min_members: 4, interval: 2s}
+  - {fault: kill, targets: {one_of: [head, tail, middle, one]}, interval: 2500ms}
+  - {fault: pause, targets: {one_of: [head, one, manager]}, interval: 3s}
+  - {fault: partition, targets: {one_of: [one, manager, head]}, interval: 3s}
 time_limit: 22s
 concurrency: 12
 rate: 100

@@ -7,7 +7,7 @@ nodes: 6
 workload: {name: cas-register, keys: 12}
 nemesis:
   - {fault: move-shards, slots: 16, interval: 300ms}
-  - {fault: packet, targets: [all, head, tail], delay: 10ms, jitter: 10ms, loss: 0.05, duplicate: 0.1, interval: 2s}
+  - {fault: packet, targets: {one_of: [all, head, tail]}, delay: 10ms, jitter: 10ms, loss: 0.05, duplicate: 0.1, interval: 2s}
 time_limit: 20s
 concurrency: 12
 rate: 120

@@ -7,7 +7,7 @@ nodes: 9
 workload: {name: register, keys: 8, round_robin_reads: true, read_ratio: 0.7}
 nemesis:
   - {fault: move-shards, shards: 3, slots: 16, interval: 250ms}
-  - {fault: packet, targets: [middle, tail, head], delay: 40ms, jitter: 30ms, interval: 1500ms}
+  - {fault: packet, targets: {one_of: [middle, tail, head]}, delay: 40ms, jitter: 30ms, interval: 1500ms}
 time_limit: 20s
 concurrency: 15
 rate: 250

@@ -7,10 +7,10 @@ nodes: 7
 workload: {name: cas-register, keys: 10}
 nemesis:
   - {fault: move-shards, slots: 12, interval: 500ms}
-  - {fault: partition, targets: [one, one-way, manager, majorities-ring, head, minority, leader], interval: 2500ms}
-  - {fault: kill, targets: [head, tail, middle, manager, one, leader], interval: 2s}
-  - {fault: pause, targets: [head, one, manager, tail], interval: 2500ms}
-  - {fault: packet, targets: [all, head, tail, manager], delay: 20ms, jitter: 20ms, loss: 0.05, duplicate: 0.1, reorder: 0.1, interval: 3s}
+  - {fault: partition, targets: {one_of: [one, one-way, manager, majorities-ring, head, minority, leader]}, interval: 2500ms}
+  - {fault: kill, targets: {one_of: [head, tail, middle, manager, one, leader]}, interval: 2s}
+  - {fault: pause, targets: {one_of: [head, one, manager, tail]}, interval: 2500ms}
+  - {fault: packet, targets: {one_of: [all, head, tail, manager]}, delay: 20ms, jitter: 20ms, loss: 0.05, duplicate: 0.1, reorder: 0.1, interval: 3s}
 time_limit: 22s
 concurrency: 12
 rate: 120

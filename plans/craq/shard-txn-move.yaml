@@ -8,8 +8,8 @@ nodes: 6
 workload: {name: append, keys: 12}
 nemesis:
   - {fault: move-shards, slots: 16, interval: 400ms}
-  - {fault: packet, targets: [all, head, tail], delay: 15ms, jitter: 10ms, loss: 0.05, duplicate: 0.1, interval: 2s}
-  - {fault: kill, targets: [head, tail, one], interval: 3s}
+  - {fault: packet, targets: {one_of: [all, head, tail]}, delay: 15ms, jitter: 10ms, loss: 0.05, duplicate: 0.1, interval: 2s}
+  - {fault: kill, targets: {one_of: [head, tail, one]}, interval: 3s}
 time_limit: 20s
 concurrency: 12
 rate: 100

@@ -6,8 +6,8 @@ system: {name: craq, chains: 3, timeout: 3s}
 nodes: 6
 workload: {name: append, keys: 6, max_txn_length: 2}
 nemesis:
-  - {fault: slow, targets: [minority, one, head], delay: 40ms, jitter: 30ms, clients: false, interval: 3s}
-  - {fault: kill, targets: [head, one], interval: 2500ms}
+  - {fault: slow, targets: {one_of: [minority, one, head]}, delay: 40ms, jitter: 30ms, clients: false, interval: 3s}
+  - {fault: kill, targets: {one_of: [head, one]}, interval: 2500ms}
 time_limit: 24s
 concurrency: 16
 rate: 150

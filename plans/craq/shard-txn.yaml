@@ -7,9 +7,9 @@ system: {name: craq, chains: 3, timeout: 3s}
 nodes: 6
 workload: {name: append, keys: 8}
 nemesis:
-  - {fault: kill, targets: [head, tail, one], interval: 2500ms}
-  - {fault: pause, targets: [head, one], interval: 3s}
-  - {fault: partition, targets: [one, one-way, majority, head], interval: 4s}
+  - {fault: kill, targets: {one_of: [head, tail, one]}, interval: 2500ms}
+  - {fault: pause, targets: {one_of: [head, one]}, interval: 3s}
+  - {fault: partition, targets: {one_of: [one, one-way, majority, head]}, interval: 4s}
 time_limit: 24s
 concurrency: 10
 rate: 100

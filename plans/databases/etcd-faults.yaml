@@ -7,9 +7,9 @@ system: etcd
 driver: live
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: partition, targets: [leader, one, one-way], at: 2s, duration: 4s, every: 12s}
-  - {fault: kill, targets: [leader, one], at: 7s, duration: 3s, every: 12s}
-  - {fault: pause, targets: [leader, one], at: 11s, duration: 2s, every: 12s}
+  - {fault: partition, targets: {one_of: [leader, one, one-way]}, at: 2s, duration: 4s, every: 12s}
+  - {fault: kill, targets: {one_of: [leader, one]}, at: 7s, duration: 3s, every: 12s}
+  - {fault: pause, targets: {one_of: [leader, one]}, at: 11s, duration: 2s, every: 12s}
 time_limit: 26s
 concurrency: 10
 rate: 100

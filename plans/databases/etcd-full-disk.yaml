@@ -7,7 +7,7 @@ system: etcd
 driver: live
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: fill-disk, targets: [leader, one, all], at: 2s, duration: 3s, every: 6s}
+  - {fault: fill-disk, targets: {one_of: [leader, one, all]}, at: 2s, duration: 3s, every: 6s}
 time_limit: 20s
 concurrency: 10
 rate: 100

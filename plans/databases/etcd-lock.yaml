@@ -12,5 +12,6 @@ nemesis:
   - {fault: pause, targets: follower, at: 2s, duration: 6s, every: 9s}
 time_limit: 37s
 concurrency: 24
+rate: unlimited
 recovery_time: 6s
 expect: {lock: invalid}

@@ -8,7 +8,7 @@ driver: live
 workload: {name: register, keys: 5, read_ratio: 0.2}
 nemesis:
   - {fault: slow-disk, targets: all, delay: 400ms, at: 2s, duration: 1s, every: 4s}
-  - {fault: torn-write, targets: [all, majority], at: 2300ms, duration: 200ms, every: 4s}
+  - {fault: torn-write, targets: {one_of: [all, majority]}, at: 2300ms, duration: 200ms, every: 4s}
 time_limit: 22s
 concurrency: 10
 rate: 200

@@ -7,9 +7,9 @@ system: etcd
 driver: live
 workload: etcd-robustness
 nemesis:
-  - {fault: partition, targets: [leader, one, one-way], at: 2s, duration: 3s, every: 10s}
-  - {fault: kill, targets: [leader, one], at: 6s, duration: 2s, every: 10s}
-  - {fault: pause, targets: [leader, one], at: 9s, duration: 2s, every: 10s}
+  - {fault: partition, targets: {one_of: [leader, one, one-way]}, at: 2s, duration: 3s, every: 10s}
+  - {fault: kill, targets: {one_of: [leader, one]}, at: 6s, duration: 2s, every: 10s}
+  - {fault: pause, targets: {one_of: [leader, one]}, at: 9s, duration: 2s, every: 10s}
 time_limit: 20s
 concurrency: 12
 rate: 100

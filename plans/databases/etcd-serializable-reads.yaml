@@ -8,7 +8,7 @@ system: {name: etcd, read_mode: serializable}
 driver: live
 workload: {name: register, keys: 3, readers: {node: n3, threads: 3}}
 nemesis:
-  - {fault: partition, targets: [n3], at: 3s, duration: 6s}
+  - {fault: partition, targets: n3, at: 3s, duration: 6s}
 time_limit: 12s
 concurrency: 9
 rate: 100

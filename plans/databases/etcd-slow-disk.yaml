@@ -8,7 +8,7 @@ system: etcd
 driver: live
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: slow-disk, targets: [leader, all], delay: 100ms, at: 2s, duration: 3s, every: 10s}
+  - {fault: slow-disk, targets: {one_of: [leader, all]}, delay: 100ms, at: 2s, duration: 3s, every: 10s}
   - {fault: slow-disk, targets: leader, delay: 1s, at: 7s, duration: 3s, every: 10s}
 time_limit: 22s
 concurrency: 10

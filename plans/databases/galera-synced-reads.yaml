@@ -8,4 +8,5 @@ nodes: 3
 workload: {name: register, keys: 1, round_robin_reads: true}
 time_limit: 10s
 concurrency: 3
+rate: unlimited
 recovery_time: 1s

@@ -8,7 +8,7 @@ driver: live
 nodes: 3
 workload: set
 nemesis:
-  - {fault: kill, targets: [[n1, n2, n3]], at: 4s, duration: 500ms, every: 60s}
+  - {fault: kill, targets: {together: [n1, n2, n3]}, at: 4s, duration: 500ms, every: 60s}
 time_limit: 7s
 concurrency: 6
 rate: 100

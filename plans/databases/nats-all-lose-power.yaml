@@ -8,7 +8,7 @@ system: nats
 driver: live
 workload: {name: set, keys: 1}
 nemesis:
-  - {fault: lose-unsynced, targets: [[n1, n2, n3]], at: 3s, duration: 500ms, every: 1m}
+  - {fault: lose-unsynced, targets: {together: [n1, n2, n3]}, at: 3s, duration: 500ms, every: 1m}
 time_limit: 5s
 concurrency: 6
 rate: 100

@@ -11,7 +11,7 @@ system: {name: rabbitmq, queue: mirrored, partitions: autoheal}
 driver: live
 workload: {name: total-queue, keys: 1, put_ratio: 0.8}
 nemesis:
-  - {fault: partition, targets: [n1], at: 3s, duration: 14s}
+  - {fault: partition, targets: n1, at: 3s, duration: 14s}
 time_limit: 19s
 concurrency: 6
 rate: 100

@@ -7,7 +7,7 @@ system: valkey
 driver: live
 workload: {name: set, keys: 1}
 nemesis:
-  - {fault: partition, targets: [n1], at: 3s, duration: 8s}
+  - {fault: partition, targets: n1, at: 3s, duration: 8s}
 time_limit: 14s
 concurrency: 6
 rate: 100

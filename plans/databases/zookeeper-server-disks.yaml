@@ -7,7 +7,7 @@ driver: live
 workload: {name: cas-register, keys: 5}
 nemesis:
   - {fault: slow-disk, targets: all, delay: 100ms, at: 1s, duration: 3s, every: 12s}
-  - {fault: fill-disk, targets: [leader, one], at: 5s, duration: 3s, every: 8s}
+  - {fault: fill-disk, targets: {one_of: [leader, one]}, at: 5s, duration: 3s, every: 8s}
 time_limit: 22s
 concurrency: 10
 rate: 100

@@ -8,7 +8,7 @@ driver: live
 workload: {name: register, keys: 3, read_mode: sync, readers: {node: n3, threads: 3}}
 checkers: [zookeeper]
 nemesis:
-  - {fault: partition, targets: [n3], at: 3s, duration: 4s, every: 8s}
+  - {fault: partition, targets: n3, at: 3s, duration: 4s, every: 8s}
 time_limit: 19s
 concurrency: 9
 rate: 100

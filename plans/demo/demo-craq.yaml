@@ -7,9 +7,9 @@ system: craq
 workload: {name: register, keys: 3, readers: {node: n3, threads: 3}}
 
 nemesis:                       # the same faults in demo-zookeeper and demo-craq
-  - {fault: packet, targets: [n2], delay: 30ms, jitter: 10ms, at: 1s, duration: 1s}
-  - {fault: partition, targets: [n3], at: 2s, duration: 3s}
-  - {fault: kill, targets: [n1], at: 5500ms, duration: 1s}
+  - {fault: packet, targets: n2, delay: 30ms, jitter: 10ms, at: 1s, duration: 1s}
+  - {fault: partition, targets: n3, at: 2s, duration: 3s}
+  - {fault: kill, targets: n1, at: 5500ms, duration: 1s}
 time_limit: 7s
 recovery_time: 1s
 concurrency: 9

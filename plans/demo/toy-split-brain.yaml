@@ -6,7 +6,7 @@ system: toy
 nodes: 2
 workload: {name: register, keys: 3, round_robin_reads: true}
 nemesis:
-  - {fault: partition, targets: [n1], at: 4s, duration: 10s}
+  - {fault: partition, targets: n1, at: 4s, duration: 10s}
 time_limit: 20s
 concurrency: 6
 rate: 60

@@ -8,8 +8,8 @@ workload: {name: kv, keys: 2, kinds: [register], round_robin_reads: true}
 nemesis:
   - {fault: partition, targets: leader, at: 1s, duration: 2s, every: 5s}
   - {fault: bump-clock, targets: leader, delta: -3s, jitter: 1s, at: 1100ms, duration: 3s, every: 5s}
-  - {fault: bump-clock, targets: [one, minority], interval: 2s}
-  - {fault: strobe-clock, targets: [one, all], interval: 3s}
+  - {fault: bump-clock, targets: {one_of: [one, minority]}, interval: 2s}
+  - {fault: strobe-clock, targets: {one_of: [one, all]}, interval: 3s}
 time_limit: 20s
 concurrency: 10
 rate: 150

@@ -7,10 +7,10 @@ description: >
 system: {name: zookeeper, session_timeout: 1200ms, keep_log: true}
 workload: {name: tree, closes: 0.15, random_node_ratio: 0.05}
 nemesis:
-  - {fault: bump-clock, targets: [leader, one, all], interval: 2s}
-  - {fault: strobe-clock, targets: [leader, one], interval: 3s}
-  - {fault: partition, targets: [one, leader, one-way], clients: true, interval: 3s}
-  - {fault: kill, targets: [one, leader], interval: 4s}
+  - {fault: bump-clock, targets: {one_of: [leader, one, all]}, interval: 2s}
+  - {fault: strobe-clock, targets: {one_of: [leader, one]}, interval: 3s}
+  - {fault: partition, targets: {one_of: [one, leader, one-way]}, clients: true, interval: 3s}
+  - {fault: kill, targets: {one_of: [one, leader]}, interval: 4s}
 time_limit: 24s
 concurrency: 12
 rate: 75

@@ -6,8 +6,8 @@ system: craq
 nodes: 4
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: corrupt, targets: [head, middle, tail, one], interval: 2s}
-  - {fault: packet, targets: [all, one], delay: 10ms, jitter: 10ms, interval: 3s}
+  - {fault: corrupt, targets: {one_of: [head, middle, tail, one]}, interval: 2s}
+  - {fault: packet, targets: {one_of: [all, one]}, delay: 10ms, jitter: 10ms, interval: 3s}
 time_limit: 24s
 concurrency: 10
 rate: 100

@@ -7,7 +7,7 @@ system: raft
 nodes: 5
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: corrupt, targets: [one, leader], interval: 2s}
+  - {fault: corrupt, targets: {one_of: [one, leader]}, interval: 2s}
   - {fault: partition, targets: one, interval: 1s}
 time_limit: 20s
 concurrency: 10

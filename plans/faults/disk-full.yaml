@@ -7,7 +7,7 @@ system: raft
 nodes: 5
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: fill-disk, targets: [minority, leader], interval: 2s}
+  - {fault: fill-disk, targets: {one_of: [minority, leader]}, interval: 2s}
   - {fault: partition, targets: one, interval: 3s}
 time_limit: 20s
 concurrency: 10

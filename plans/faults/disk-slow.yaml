@@ -6,7 +6,7 @@ description: >
 system: craq
 workload: {name: register, keys: 5, round_robin_reads: true}
 nemesis:
-  - {fault: slow-disk, targets: [head, middle, tail], delay: 50ms, interval: 2s}
+  - {fault: slow-disk, targets: {one_of: [head, middle, tail]}, delay: 50ms, interval: 2s}
   - {fault: kill, targets: one, interval: 5s}
 time_limit: 20s
 concurrency: 10

@@ -7,7 +7,7 @@ system: zookeeper
 workload: {name: tree, closes: 0.08}
 nemesis:
   - {fault: slow-disk, targets: all, delay: 20ms, at: 500ms, duration: 18s}
-  - {fault: torn-write, targets: [all, one, leader], interval: 2s}
+  - {fault: torn-write, targets: {one_of: [all, one, leader]}, interval: 2s}
 time_limit: 20s
 concurrency: 10
 rate: 100

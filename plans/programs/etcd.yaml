@@ -17,7 +17,7 @@ system:
 driver: live
 workload: register
 nemesis:
-  - {fault: kill, targets: [one], interval: 4s}
-  - {fault: partition, targets: [one], interval: 4s}
+  - {fault: kill, targets: one, interval: 4s}
+  - {fault: partition, targets: one, interval: 4s}
 time_limit: 16s
 rate: 50

@@ -13,7 +13,7 @@ system:
 driver: live
 workload: register
 nemesis:
-  - {fault: partition, targets: [n2, n3], interval: 3s}
+  - {fault: partition, targets: {together: [n2, n3]}, interval: 3s}
 time_limit: 12s
 rate: 50
 expect: {linearizable: invalid}

@@ -6,8 +6,8 @@ description: >
 system: {name: raft, timeout: 2s, snapshot_every: 100}
 workload: jepsen:counter
 nemesis:
-  - {fault: kill, targets: [leader, one], interval: 3s}
-  - {fault: partition, targets: [leader, one, one-way], interval: 4s}
+  - {fault: kill, targets: {one_of: [leader, one]}, interval: 3s}
+  - {fault: partition, targets: {one_of: [leader, one, one-way]}, interval: 4s}
   - {fault: packet, targets: all, delay: 20ms, jitter: 20ms, duplicate: 0.3, interval: 4s}
 time_limit: 24s
 concurrency: 10

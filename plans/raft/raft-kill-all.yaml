@@ -6,7 +6,7 @@ description: >
 system: raft
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: kill, targets: [all, majority, leader], interval: 1s}
+  - {fault: kill, targets: {one_of: [all, majority, leader]}, interval: 1s}
 time_limit: 24s
 concurrency: 10
 rate: 100

@@ -6,8 +6,8 @@ description: >
 system: {name: raft, timeout: 2s, snapshot_every: 50}
 workload: {name: kv, keys: 6}
 nemesis:
-  - {fault: kill, targets: [leader, one, all], interval: 2s}
-  - {fault: partition, targets: [one, leader, one-way], interval: 3s}
+  - {fault: kill, targets: {one_of: [leader, one, all]}, interval: 2s}
+  - {fault: partition, targets: {one_of: [one, leader, one-way]}, interval: 3s}
   - {fault: packet, targets: all, delay: 20ms, jitter: 20ms, loss: 0.1, duplicate: 0.3, interval: 2s}
 time_limit: 24s
 concurrency: 10

@@ -7,8 +7,8 @@ system: {name: raft, read_mode: lease, timeout: 2s}
 nodes: 5
 workload: {name: kv, keys: 3, kinds: [register], round_robin_reads: true}
 nemesis:
-  - {fault: partition, targets: [one-way, leader, one], interval: 1500ms}
-  - {fault: kill, targets: [one, minority], at: 500ms, duration: 5ms, every: 500ms}
+  - {fault: partition, targets: {one_of: [one-way, leader, one]}, interval: 1500ms}
+  - {fault: kill, targets: {one_of: [one, minority]}, at: 500ms, duration: 5ms, every: 500ms}
   - {fault: pause, targets: leader, interval: 2s}
   - {fault: packet, targets: all, delay: 20ms, jitter: 20ms, interval: 3s}
 time_limit: 24s

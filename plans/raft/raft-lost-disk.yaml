@@ -7,8 +7,8 @@ system: {name: raft, snapshot_every: 100}
 nodes: 5
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: kill, wipe: true, silent_wipe: true, targets: [one, leader], interval: 500ms}
-  - {fault: partition, targets: [minority-third, one], interval: 700ms}
+  - {fault: kill, wipe: true, silent_wipe: true, targets: {one_of: [one, leader]}, interval: 500ms}
+  - {fault: partition, targets: {one_of: [minority-third, one]}, interval: 700ms}
 time_limit: 24s
 concurrency: 10
 rate: 100

@@ -7,9 +7,9 @@ system: {name: raft, snapshot_every: 100, timeout: 300ms}    # give up early on 
 nodes: 5
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: membership, targets: [minority, one, leader], interval: 400ms}
-  - {fault: partition, targets: [majority, minority, leader], interval: 600ms}
-  - {fault: kill, targets: [leader, one], interval: 2s}
+  - {fault: membership, targets: {one_of: [minority, one, leader]}, interval: 400ms}
+  - {fault: partition, targets: {one_of: [majority, minority, leader]}, interval: 600ms}
+  - {fault: kill, targets: {one_of: [leader, one]}, interval: 2s}
 time_limit: 24s
 concurrency: 10
 rate: 100

@@ -6,7 +6,7 @@ system: raft
 nodes: 5
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: partition, targets: [one, majority, majorities-ring, minority-third, bridge, one-way, leader], interval: 4s}
+  - {fault: partition, targets: {one_of: [one, majority, majorities-ring, minority-third, bridge, one-way, leader]}, interval: 4s}
 time_limit: 24s
 concurrency: 10
 rate: 100

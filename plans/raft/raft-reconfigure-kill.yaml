@@ -8,7 +8,7 @@ nodes: 5
 workload: {name: cas-register, keys: 3}
 nemesis:
   - {fault: packet, targets: all, clients: false, delay: 15ms, jitter: 5ms, at: 500ms, duration: 12s}
-  - {fault: membership, targets: [follower, leader], interval: 1s}
+  - {fault: membership, targets: {one_of: [follower, leader]}, interval: 1s}
   - {fault: kill, targets: leader, trigger: {receives: RaftAdminRequest}, trigger_delay: 25ms, duration: 600ms, interval: 500ms}
 time_limit: 12s
 concurrency: 6

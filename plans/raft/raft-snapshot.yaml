@@ -5,8 +5,8 @@ description: >
 system: {name: raft, snapshot_every: 20}
 workload: {name: cas-register, keys: 5}
 nemesis:
-  - {fault: kill, targets: [one, leader, all], interval: 2s}
-  - {fault: partition, targets: [one, leader], interval: 3s}
+  - {fault: kill, targets: {one_of: [one, leader, all]}, interval: 2s}
+  - {fault: partition, targets: {one_of: [one, leader]}, interval: 3s}
   - {fault: packet, targets: all, loss: 0.1, duplicate: 0.3, reorder: 0.3, interval: 4s}
 time_limit: 24s
 concurrency: 10

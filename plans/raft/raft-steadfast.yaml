@@ -7,7 +7,7 @@ description: >
 system: {name: raft, read_mode: lease, election_timeout: 250ms, heartbeat: 120ms, timeout: 2s}
 workload: {name: kv, keys: 1, kinds: [register], cas_ratio: 0, read_ratio: 0.99, round_robin_reads: true}
 nemesis:
-  - {fault: partition, targets: [{n1: [n2], n2: [n1]}, {n2: [n3], n3: [n2]}, {n1: [n3], n3: [n1]}], interval: 700ms}
+  - {fault: partition, targets: {one_of: [{n1: [n2], n2: [n1]}, {n2: [n3], n3: [n2]}, {n1: [n3], n3: [n1]}]}, interval: 700ms}
   - {fault: kill, targets: follower, at: 300ms, duration: 2ms, every: 410ms}
 time_limit: 24s
 concurrency: 24

@@ -6,9 +6,9 @@ system: {name: raft, timeout: 2s, snapshot_every: 100}
 nodes: 5
 workload: {name: append, keys: 6}
 nemesis:
-  - {fault: kill, targets: [leader, minority], interval: 2s}
-  - {fault: pause, targets: [leader, one], interval: 3s}
-  - {fault: partition, targets: [leader, majorities-ring, one-way], interval: 3s}
+  - {fault: kill, targets: {one_of: [leader, minority]}, interval: 2s}
+  - {fault: pause, targets: {one_of: [leader, one]}, interval: 3s}
+  - {fault: partition, targets: {one_of: [leader, majorities-ring, one-way]}, interval: 3s}
   - {fault: packet, targets: all, delay: 10ms, jitter: 10ms, loss: 0.1, duplicate: 0.2, interval: 4s}
 time_limit: 24s
 concurrency: 10

@@ -8,9 +8,9 @@ description: >
 system: {name: zookeeper, session_timeout: 3s, snapshot_every: 200, keep_log: true}
 workload: {name: tree, pipeline: 3, closes: 0.06}
 nemesis:
-  - {fault: partition, targets: [one, leader, majority, one-way], interval: 4s}
-  - {fault: kill, targets: [one, leader], interval: 3s}
-  - {fault: pause, targets: [one, follower, leader], interval: 3s}
+  - {fault: partition, targets: {one_of: [one, leader, majority, one-way]}, interval: 4s}
+  - {fault: kill, targets: {one_of: [one, leader]}, interval: 3s}
+  - {fault: pause, targets: {one_of: [one, follower, leader]}, interval: 3s}
 time_limit: 24s
 concurrency: 12
 rate: 75

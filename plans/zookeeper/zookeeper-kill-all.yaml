@@ -5,7 +5,7 @@ description: >
 system: zookeeper
 workload: {name: cas-register, keys: 5, read_mode: sync}
 nemesis:
-  - {fault: kill, targets: [all, majority], interval: 4s}
+  - {fault: kill, targets: {one_of: [all, majority]}, interval: 4s}
 time_limit: 24s
 concurrency: 10
 rate: 100

@@ -6,9 +6,9 @@ description: >
 system: {name: zookeeper, session_timeout: 3s, keep_log: true}
 workload: {name: tree, pipeline: 2, multis: 0.2, closes: 0.08}
 nemesis:
-  - {fault: partition, targets: [one, one-way], clients: true, interval: 1500ms}
-  - {fault: slow, targets: [follower, minority], delay: 300ms, jitter: 200ms, clients: false, interval: 2s}
-  - {fault: pause, targets: [one, follower], interval: 5s}
+  - {fault: partition, targets: {one_of: [one, one-way]}, clients: true, interval: 1500ms}
+  - {fault: slow, targets: {one_of: [follower, minority]}, delay: 300ms, jitter: 200ms, clients: false, interval: 2s}
+  - {fault: pause, targets: {one_of: [one, follower]}, interval: 5s}
 time_limit: 24s
 concurrency: 12
 rate: 75

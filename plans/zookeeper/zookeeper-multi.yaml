@@ -5,8 +5,8 @@ description: >
 system: {name: zookeeper, session_timeout: 3s, keep_log: true}
 workload: {name: tree, multis: 0.5, closes: 0.06, keys: 3}
 nemesis:
-  - {fault: kill, targets: [one, leader], interval: 4s}
-  - {fault: partition, targets: [one, leader, majority], interval: 4s}
+  - {fault: kill, targets: {one_of: [one, leader]}, interval: 4s}
+  - {fault: partition, targets: {one_of: [one, leader, majority]}, interval: 4s}
 time_limit: 24s
 concurrency: 12
 rate: 75

@@ -6,9 +6,9 @@ description: >
 system: {name: zookeeper, session_timeout: 3s, keep_log: true}
 workload: {name: tree, pipeline: 6, read_ratio: 0.6, syncs: 0.15, closes: 0.12}
 nemesis:
-  - {fault: kill, targets: [leader, one], interval: 4s}
-  - {fault: packet, targets: [one, leader], delay: 20ms, jitter: 20ms, loss: 0.05, interval: 4s}
-  - {fault: partition, targets: [leader, one], interval: 5s}
+  - {fault: kill, targets: {one_of: [leader, one]}, interval: 4s}
+  - {fault: packet, targets: {one_of: [one, leader]}, delay: 20ms, jitter: 20ms, loss: 0.05, interval: 4s}
+  - {fault: partition, targets: {one_of: [leader, one]}, interval: 5s}
 time_limit: 24s
 concurrency: 12
 rate: 75

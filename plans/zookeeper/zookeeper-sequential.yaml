@@ -6,8 +6,8 @@ description: >
 system: {name: zookeeper, session_timeout: 3s}
 workload: sequential
 nemesis:
-  - {fault: kill, targets: [one, leader], interval: 4s}
-  - {fault: partition, targets: [one, leader, majority], interval: 4s}
+  - {fault: kill, targets: {one_of: [one, leader]}, interval: 4s}
+  - {fault: partition, targets: {one_of: [one, leader, majority]}, interval: 4s}
 time_limit: 24s
 concurrency: 10
 rate: 50

@@ -5,9 +5,9 @@ description: >
 system: {name: zookeeper, session_timeout: 3s, snapshot_every: 40, keep_log: true}
 workload: {name: tree, closes: 0.06, pipeline: 2}
 nemesis:
-  - {fault: kill, targets: [one, follower, leader], interval: 4s}
-  - {fault: partition, targets: [one, leader], interval: 5s}
-  - {fault: pause, targets: [follower, one], interval: 5s}
+  - {fault: kill, targets: {one_of: [one, follower, leader]}, interval: 4s}
+  - {fault: partition, targets: {one_of: [one, leader]}, interval: 5s}
+  - {fault: pause, targets: {one_of: [follower, one]}, interval: 5s}
 time_limit: 24s
 concurrency: 12
 rate: 75

@@ -5,7 +5,7 @@ description: >
 system: zookeeper
 workload: {name: register, keys: 3, readers: {node: n3, threads: 3}}
 nemesis:
-  - {fault: partition, targets: [n3], at: 4s, duration: 10s}
+  - {fault: partition, targets: n3, at: 4s, duration: 10s}
 time_limit: 20s
 concurrency: 9
 rate: 100

@@ -5,7 +5,7 @@ description: >
 system: zookeeper
 workload: {name: register, keys: 5, read_mode: sync}
 nemesis:
-  - {fault: partition, targets: [one, majority, majorities-ring, one-way, leader], interval: 4s}
+  - {fault: partition, targets: {one_of: [one, majority, majorities-ring, one-way, leader]}, interval: 4s}
 time_limit: 20s
 concurrency: 10
 rate: 100

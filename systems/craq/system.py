@@ -185,6 +185,8 @@ class Craq(StateMachineSystem):
         self.session_timeout = options.session_timeout
         self.apportioned = options.apportioned
         is_strong = options.read_mode == STRONG
+        if not is_strong:
+            self.capabilities = replace(self.capabilities, linearizable_read_mode=STRONG)
         self.staleness_bound = (
             None if is_strong else StalenessBound(options.bound, options.bound_versions)
         )

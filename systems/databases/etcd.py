@@ -141,6 +141,8 @@ class EtcdSystem(BuiltInDatabase[EtcdOptions]):
     ) -> None:
         super().__init__(nodes, options)
         self.serializable_reads = options.read_mode in ("serializable", "plain")
+        if self.serializable_reads:
+            self.capabilities = replace(self.capabilities, linearizable_read_mode="strong")
         self.client_settings = replace(
             self.client_settings,
             operation_timeouts={"lock": options.lock_timeout, REPLACE_NODE: REPLACE_NODE_TIMEOUT},

@@ -121,6 +121,8 @@ class ApacheZooKeeperSystem(BuiltInDatabase[ZooKeeperServerOptions]):
     ) -> None:
         super().__init__(nodes, options)
         self.sync_before_read = options.read_mode == "sync"
+        if not self.sync_before_read:
+            self.capabilities = replace(self.capabilities, linearizable_read_mode="sync")
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """Return the command and files (`zoo.cfg`, `myid`) that start a ZooKeeper server."""

@@ -50,6 +50,7 @@ from random import Random
 from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, UnsetType
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.options import Options, Period
@@ -169,6 +170,8 @@ class BundledZooKeeper(StateMachineSystem):
         self.nodes = node_names(nodes)
         self.spares = options.spares
         self.read_mode = options.read_mode
+        if self.read_mode != "sync":
+            self.capabilities = replace(self.capabilities, linearizable_read_mode="sync")
         self.timeout = options.timeout
         self.session_timeout = options.session_timeout
         self.timeouts = RaftTimeouts(options.election_timeout, options.heartbeat)

@@ -14,6 +14,7 @@ system:
 workload: {name: register, keys: 200, read_ratio: 0.5}
 time_limit: 24s
 concurrency: 25
+rate: unlimited
 service_times:
   request/read: 5ms       # all times are from Chain Replication, section 5.1
   request/write: 50ms

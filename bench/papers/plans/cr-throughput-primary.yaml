@@ -7,6 +7,7 @@ system: {name: toy, timeout: 60s}
 workload: {name: register, keys: 200, read_ratio: 0.5}
 time_limit: 2400ms
 concurrency: 25
+rate: unlimited
 service_times:
   toyrequest/read: 500us     # a tenth of the times in Chain Replication, section 5.1
   toyrequest/write: 5ms

@@ -8,6 +8,7 @@ workload: {name: load, keys: 500, writers: 8, write_rate: 100}
 nemesis:
   - {fault: kill, targets: n2, at: 2s, duration: 2s}
 concurrency: 98
+rate: unlimited
 time_limit: 6s
 recovery_time: 0s
 service_times:                    # ten times those of craq-mixed.yaml, to shorten the simulation

@@ -6,5 +6,6 @@ driver: live
 system: {name: craq, managers: 1, ensemble: 0}
 workload: {name: load, keys: 1, writers: 3}
 concurrency: 6
+rate: unlimited
 time_limit: 3s
 recovery_time: 0s

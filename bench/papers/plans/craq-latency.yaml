@@ -4,6 +4,7 @@ description: >
 system: {name: craq, managers: 1, ensemble: 0, timeout: 10s, heartbeat: 300ms, failure_timeout: 5s, lease: 6s}
 workload: {name: load, keys: 1, writers: 2, write_rate: 60}
 concurrency: 8
+rate: unlimited
 time_limit: 1s
 recovery_time: 0s
 service_times:                    # as in craq-mixed.yaml

@@ -6,6 +6,7 @@ description: >
 system: {name: craq, managers: 1, ensemble: 0, timeout: 10s, heartbeat: 300ms, failure_timeout: 5s, lease: 6s}
 workload: {name: load, keys: 1, writers: 15, write_rate: 100}
 concurrency: 315          # 100 readers per node keep it busy even while some wait for the tail
+rate: unlimited
 time_limit: 400ms
 recovery_time: 0s
 service_times:

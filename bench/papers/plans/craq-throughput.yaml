@@ -4,6 +4,7 @@ description: >
 system: {name: craq, managers: 1, ensemble: 0, timeout: 10s, heartbeat: 300ms, failure_timeout: 5s, lease: 6s}
 workload: {name: load, keys: 100}
 concurrency: 25n
+rate: unlimited
 time_limit: 400ms
 recovery_time: 0s
 service_times:

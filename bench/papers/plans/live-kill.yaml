@@ -5,7 +5,7 @@ description: >
 system: craq
 workload: {name: load, keys: 200, writers: 4}    # the other clients only read, so no read queues behind a write
 nemesis:
-  - {fault: kill, targets: [head, middle, tail], at: 2s, duration: 2s, every: 5s}
+  - {fault: kill, targets: {one_of: [head, middle, tail]}, at: 2s, duration: 2s, every: 5s}
 driver: live
 time_limit: 16500ms
 recovery_time: 2s

@@ -6,4 +6,5 @@ system: {name: zookeeper, timeout: 60s, session_timeout: 600s}
 workload: {name: herd, kind: scalable, hold_time: 300ms, retry_timeout: 1h, session: 600s}
 time_limit: 2h
 concurrency: 100
+rate: unlimited
 driver_options: {check_every: 1000000, fsync: 1us}

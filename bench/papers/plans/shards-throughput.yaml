@@ -15,6 +15,7 @@ nodes: 3
 workload: {name: register, keys: 640, read_ratio: 0}
 time_limit: 8s
 concurrency: 80
+rate: unlimited
 service_times:
   request/write: 5ms
   update: 5ms

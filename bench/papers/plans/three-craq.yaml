@@ -8,6 +8,7 @@ system: {name: craq, managers: 1, ensemble: 0}
 workload: {name: register, keys: 20, read_ratio: 0.9}
 time_limit: 5s
 concurrency: 30
+rate: unlimited
 service_times:
   request: 500us
   update: 500us

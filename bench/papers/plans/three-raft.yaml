@@ -8,6 +8,7 @@ system: raft
 workload: {name: register, keys: 20, read_ratio: 0.9}
 time_limit: 5s
 concurrency: 30
+rate: unlimited
 service_times:
   kvread: 500us
   kvwrite: 500us

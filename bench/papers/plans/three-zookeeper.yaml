@@ -8,6 +8,7 @@ system: zookeeper
 workload: {name: register, keys: 20, read_ratio: 0.9, read_mode: sync}
 time_limit: 5s
 concurrency: 30
+rate: unlimited
 service_times:
   sessionrequest: 500us
   forwardedwrite: 500us

@@ -6,9 +6,10 @@ description: >
 system: {name: zookeeper, timeout: 4s, session_timeout: 3s, election_timeout: 80ms, heartbeat: 15ms, snapshot_every: 0}
 workload: {name: load, keys: 20, read_ratio: 0.9}
 nemesis:
-  - {fault: kill, targets: [follower, leader], at: 1s, duration: 1s, every: 2s}
+  - {fault: kill, targets: {one_of: [follower, leader]}, at: 1s, duration: 1s, every: 2s}
 nodes: 5
 concurrency: 20n
+rate: unlimited
 time_limit: 5s
 recovery_time: 0s
 service_times:                      # four times those of zookeeper-throughput.yaml, to shorten the simulation

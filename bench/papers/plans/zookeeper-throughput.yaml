@@ -5,6 +5,7 @@ description: >
 system: {name: zookeeper, timeout: 20s, session_timeout: 60s, election_timeout: 2s, heartbeat: 200ms, snapshot_every: 0}
 workload: {name: load, keys: 20, read_ratio: 1.0}
 concurrency: 20n
+rate: unlimited
 time_limit: 220ms
 recovery_time: 0s
 service_times:

@@ -10,7 +10,7 @@ system:
 workload: {name: register, keys: 3, readers: {node: etcd3, threads: 3}}
 nemesis:
   - {fault: kill, targets: leader, at: 2s, duration: 8s}
-  - {fault: partition, targets: [etcd3], at: 13s, duration: 6s}
+  - {fault: partition, targets: etcd3, at: 13s, duration: 6s}
 time_limit: 20s
 concurrency: 9
 rate: 100

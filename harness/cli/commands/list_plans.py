@@ -4,52 +4,64 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
+from textwrap import indent
 
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.history.formatting import sanitize_line, strip_control_chars
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.plan_info import list_component_names, list_validation_notes
 
 
-def list_all(directory: Path | None) -> None:
-    """Print the plans under `directory`, and the names of all components.
+def list_all(directory: Path | None, words: Sequence[str] = ()) -> None:
+    """Print plans, and the names of components such as systems and faults.
 
-    If `directory` is None, list the plans in all search roots.
+    Args:
+        directory: Where to look for plans. None means ./plans and the bundled plans.
+        words: Print only what matches all of these, ignoring case.
     """
+    lines = []
     for root in plan_loader.plan_search_roots() if directory is None else [directory]:
-        plan_dirs = [
-            plan_dir
-            for plan_dir in plan_loader.list_plan_directories(root)
-            if plan_loader.list_plans_in(plan_dir)
-        ]
-        for plan_dir in plan_dirs or [root]:
-            _list_plans(plan_dir)
+        if not words and not plan_loader.list_plans_recursively(root):
+            lines += [f"plans in {root}/:", "  none"]
+        for plan_dir in plan_loader.list_plan_directories(root):
+            lines += _format_plans(plan_dir, words)
     for kind, names in list_component_names():
-        echo(f"{kind}: {', '.join(names)}")
+        if matches := [name for name in names if _matches(f"{kind} {name}", words)]:
+            lines.append(f"{kind}: {', '.join(matches)}")
+    if not lines:
+        echo(f"Nothing matches {' '.join(words)!r}. `weaklink list` shows everything.")
+        return
+    echo("\n".join(lines))
+    echo("To see what a plan does: weaklink validate --explain NAME")
     echo("descriptions and options: docs/reference/")
 
 
-def _list_plans(directory: Path) -> None:
-    echo(f"plans in {directory}/:")
-    paths = plan_loader.list_plans_in(directory)
-    width = max((len(path.stem) for path in paths), default=0)
-    for path in paths:
-        echo(f"  {path.stem:<{width}}  {_describe_plan(path)}")
-    if not paths:
-        echo("  none")
+def _matches(text: str, words: Sequence[str]) -> bool:
+    return all(word.casefold() in text.casefold() for word in words)
 
 
-def _describe_plan(path: Path) -> str:
-    """Return a plan file's title and expected failures in one line, or why it is invalid."""
-    try:
-        plan = read_plan(path)
-    except PlanError as error:
-        return f"invalid: {error.issues[0]}"
-    return f"{sanitize_line(plan.title) or plan.system.name}{_format_expectations(plan)}"
+def _format_plans(directory: Path, words: Sequence[str]) -> list[str]:
+    """Return a heading and a line for each matching plan in a directory, or nothing."""
+    rows = []
+    for path in plan_loader.list_plans_in(directory):
+        try:
+            plan = read_plan(path)
+        except PlanError as error:
+            summary = f"invalid: {error.issues[0]}"
+            components = []
+        else:
+            summary = f"{sanitize_line(plan.title) or plan.system.name}{_format_expectations(plan)}"
+            components = [spec.name for spec in (plan.system, plan.workload, *plan.nemesis)]
+        if _matches(" ".join([path.stem, summary, *components]), words):
+            rows.append((path.stem, summary))
+    if not rows:
+        return []
+    width = max(len(name) for name, _ in rows)
+    return [f"plans in {directory}/:", *(f"  {name:<{width}}  {text}" for name, text in rows)]
 
 
 def _format_expectations(plan: Plan) -> str:
@@ -60,8 +72,12 @@ def _format_expectations(plan: Plan) -> str:
     return f" (expects {', '.join(non_valid)})" if non_valid else ""
 
 
-def validate_plans(names: Sequence[str], overrides: plan_loader.PlanOverrides) -> None:
+def validate_plans(
+    names: Sequence[str], overrides: plan_loader.PlanOverrides, *, explain: bool = False
+) -> None:
     """Validate the plans, and print a confirmation for each.
+
+    With `explain`, also print the text of each plan, and what a run of it will do.
 
     Raises:
         PlanError: With all problems in all plans.
@@ -71,3 +87,14 @@ def validate_plans(names: Sequence[str], overrides: plan_loader.PlanOverrides) -
         echo(f"{plan.path}: ok: {sanitize_line(plan.title) or plan.name}{expected}")
         for note in list_validation_notes(plan):
             echo(f"  Note: {note}")
+        if explain:
+            _print_explanation(plan)
+
+
+def _print_explanation(plan: Plan) -> None:
+    from weaklink.harness.runner.plan_description import describe_plan
+
+    assert plan.path is not None
+    text = plan.path.read_text(encoding="utf-8-sig", errors="replace").rstrip()
+    lines = ["", indent(text, "    "), "", *describe_plan(plan), ""]
+    echo(strip_control_chars("\n".join(lines)))

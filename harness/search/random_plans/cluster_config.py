@@ -12,7 +12,7 @@ from weaklink.harness.base.durations import MS, SECOND, US, serialize_duration
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import is_import_path
-from weaklink.harness.plan.schema import ComponentSpec, PinnedClients, Plan
+from weaklink.harness.plan.schema import UNLIMITED_RATE, ComponentSpec, PinnedClients, Plan
 from weaklink.harness.plan.tunables import REPLICAS, strip_service_prefix
 from weaklink.harness.runner import build, components
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
@@ -143,9 +143,10 @@ def _scale_load(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> Re
     """Return the plan with its client count and request rate scaled by a factor from 0.5 to 2."""
     plan = current.plan
     factor = log_uniform(rng, 0.5, 2)
-    return try_changes(
-        current, concurrency=round(plan.concurrency * factor), rate=round(plan.rate * factor)
-    )
+    rate = plan.rate
+    if rate and rate != UNLIMITED_RATE:
+        rate = round(rate * factor) or rate  # A rate of 0 would be unlimited.
+    return try_changes(current, concurrency=round(plan.concurrency * factor), rate=rate)
 
 
 def _enable_bursts(current: ResolvedPlan, plans: Sequence[Plan], rng: Random) -> ResolvedPlan:

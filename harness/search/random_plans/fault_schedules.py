@@ -15,6 +15,7 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     CORRUPT_FILE,
+    FAULT_ALIASES,
     REPLACE_NODE,
     TRIGGER_NODE,
 )
@@ -29,6 +30,7 @@ from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
+from weaklink.nemesis.target import ONE_OF, to_explicit_form
 
 # Whether guarantees survive these faults depends on the system's options, so they are used only
 # with the plan that declares them.
@@ -153,9 +155,9 @@ class FaultSampler:
             fault.name != CORRUPT_FILE for fault in plan.nemesis
         )
         self._standard_kinds = (*STANDARD_KINDS, "replace") if may_replace else STANDARD_KINDS
-        kinds = {*self._standard_kinds, *(fault.name for fault in self._base_faults)}.difference(
-            system.capabilities.excluded_faults
-        )
+        names = {*self._standard_kinds, *(fault.name for fault in self._base_faults)}
+        excluded = system.capabilities.excluded_faults
+        kinds = {name for name in names if FAULT_ALIASES.get(name, name) not in excluded}
         self._kinds = [
             *sorted(kinds),
             *(kind for kind in FAVORED_KINDS if kind in kinds),
@@ -183,7 +185,10 @@ class FaultSampler:
         }
         if kind == "http":
             return self._vary_http_fault(options)
-        return ComponentSpec(kind, options | self._sample_schedule())
+        schedule = self._sample_schedule()
+        if "groups" in options:
+            schedule.pop("targets", None)
+        return ComponentSpec(kind, options | schedule)
 
     def _sample_step_fault(self) -> ComponentSpec:
         """Sample a fault at an early occurrence of a step, favoring the promising steps."""
@@ -291,7 +296,7 @@ class FaultSampler:
         targets = self._focus_target if is_focused else rng.choice([*self._targets, *counts])
         options: dict[str, Any] = {"targets": targets}
         if counts and not is_focused and rng.random() < 0.5:  # Each injection picks one of the two.
-            options["targets"] = rng.sample([*sorted(system.roles), *counts], 2)
+            options["targets"] = {ONE_OF: rng.sample([*sorted(system.roles), *counts], 2)}
         if name == "partition" and len(services) > 1 and rng.random() < 0.5:
             link = [*rng.choice(self._links)] if self._links else rng.sample(services, 2)
             return ComponentSpec(name, {"links": [link]} | self._sample_schedule())
@@ -300,9 +305,8 @@ class FaultSampler:
                 # Each injection picks one.
                 grudges = [_sample_grudge(system, rng) for _ in range(5)]
                 with_role = [[[role, "one"]] for role in sorted(system.roles & {*LEADING_ROLES})]
-                options["targets"] = rng.choice(
-                    (*WEIGHTED_PARTITION_SHAPES, *with_role, grudges[0], grudges, grudges)
-                )
+                choices = (*WEIGHTED_PARTITION_SHAPES, *with_role, grudges[0], grudges, grudges)
+                options["targets"] = to_explicit_form(rng.choice(choices))
             options["clients"] = rng.random() < 0.2
         if name in ("restart", "replace"):
             options["node_interval"] = format_ms(log_uniform(rng, 10, 2000))

@@ -19,6 +19,7 @@ from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
+from weaklink.nemesis.target import to_explicit_form
 
 MAX_EPISODES = 12
 MAX_FAILOVERS = 60  # Per run.
@@ -137,7 +138,7 @@ class FollowUpSampler:
         `failovers` is the range of its duration, as multiples of the failover time.
         """
         rng = self._rng
-        targets = rng.sample(candidates, rng.randint(1, len(candidates)))
+        targets = to_explicit_form(rng.sample(candidates, rng.randint(1, len(candidates))))
         duration = max(1, self._failover * log_uniform(rng, *failovers))
         gap = self._failover * log_uniform(rng, *((0.7, 3) if kind == "partition" else (2, 7)))
         at = self._sample_start() + gap * rng.random()

@@ -49,6 +49,6 @@ def choose_run_size(current: ResolvedPlan, rng: Random, *, keeps_length: bool) -
     )
     operations = log_uniform(rng, *OPERATIONS_PER_RUN)
     rate: float = max(1, round(operations * SECOND / max(MIN_TIME_LIMIT, time_limit)))
-    if is_user_system and plan.rate:  # It may not keep up with a higher rate.
-        rate = min(rate, plan.rate)
+    if is_user_system:  # It may not keep up with a higher rate.
+        rate = min(rate, plan.resolve_rate(current.workload.rate))
     return try_changes(current, time_limit=time_limit, rate=rate)

@@ -43,7 +43,7 @@ workload:
 properties:
   - name: each order is done
     eventually: {sql: select key from dbos.workflow_events, expect: {contains_each: "{order.id}"}, within: 90s}
-nemesis: {fault: kill, targets: [db, shop.one], interval: 3s}
+nemesis: {fault: kill, targets: {one_of: [db, shop.one]}, interval: 3s}
 driver: sim
 time_limit: 10s
 rate: 3

@@ -40,7 +40,7 @@ workload:
 properties:
   - name: each order is charged
     eventually: {redis: [SMEMBERS, charged], expect: {contains_each: "{order.id}"}, within: 60s}
-nemesis: {fault: kill, targets: [queue, worker.one], interval: 2s}
+nemesis: {fault: kill, targets: {one_of: [queue, worker.one]}, interval: 2s}
 driver: sim
 time_limit: 10s
 rate: 10

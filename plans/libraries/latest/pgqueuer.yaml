@@ -50,7 +50,7 @@ properties:
         select convert_from(payload, 'utf8')::int from pgqueuer where status = 'failed'
       expect: {contains_each: "{order.id}"}
       within: 60s
-nemesis: {fault: kill, targets: [db, worker.one], interval: 2s}
+nemesis: {fault: kill, targets: {one_of: [db, worker.one]}, interval: 2s}
 driver: sim
 time_limit: 10s
 rate: 10

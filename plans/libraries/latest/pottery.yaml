@@ -33,6 +33,6 @@ workload:
 properties:
   - name: no number is given twice
     eventually: {redis: [ZRANGEBYSCORE, given, 2, +inf], service: a, expect: empty}
-nemesis: {fault: kill, targets: [b, c], interval: 2s}
+nemesis: {fault: kill, targets: {one_of: [b, c]}, interval: 2s}
 driver: sim
 time_limit: 10s

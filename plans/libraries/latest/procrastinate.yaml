@@ -38,7 +38,7 @@ workload:
 properties:
   - name: each order is charged
     eventually: {sql: select distinct id from charged, expect: {contains_each: "{order.id}"}, within: 60s}
-nemesis: {fault: kill, targets: [db, worker], interval: 2s}
+nemesis: {fault: kill, targets: {one_of: [db, worker]}, interval: 2s}
 driver: sim
 time_limit: 10s
 rate: 4

@@ -7,9 +7,9 @@ description: >
 system: zookeeper
 workload: {name: config}
 nemesis:
-  - {fault: partition, targets: [one, majority, one-way, leader], at: 2s, duration: 3s, every: 9s}
-  - {fault: kill, targets: [leader, one], at: 4500ms, duration: 3s, every: 9s}
-  - {fault: pause, targets: [one, leader], at: 7s, duration: 2500ms, every: 9s}
+  - {fault: partition, targets: {one_of: [one, majority, one-way, leader]}, at: 2s, duration: 3s, every: 9s}
+  - {fault: kill, targets: {one_of: [leader, one]}, at: 4500ms, duration: 3s, every: 9s}
+  - {fault: pause, targets: {one_of: [one, leader]}, at: 7s, duration: 2500ms, every: 9s}
 time_limit: 20s
 concurrency: 10
 rate: 90

@@ -7,3 +7,4 @@ system: zookeeper
 workload: {name: counter-herd}
 time_limit: 60s
 concurrency: 30
+rate: unlimited

@@ -6,3 +6,4 @@ system: zookeeper
 workload: {name: herd, kind: scalable}
 time_limit: 30s
 concurrency: 30
+rate: unlimited

@@ -7,7 +7,7 @@ description: >
 system: zookeeper
 workload: {name: lock, keys: 5, session: 20s}
 nemesis:
-  - {fault: packet, targets: [follower, leader], loss: 0.7, at: 4s, duration: 4s, every: 24s}
+  - {fault: packet, targets: {one_of: [follower, leader]}, loss: 0.7, at: 4s, duration: 4s, every: 24s}
 time_limit: 40s
 concurrency: 10
 rate: 45

@@ -6,9 +6,9 @@ description: >
 system: zookeeper
 workload: {name: lock, kind: simple, keys: 2}
 nemesis:
-  - {fault: partition, targets: [leader, one, majority, one-way], at: 1s, duration: 4s, every: 11s}
-  - {fault: kill, targets: [one, leader], at: 4s, duration: 4s, every: 11s}
-  - {fault: pause, targets: [leader, one], at: 8s, duration: 3s, every: 11s}
+  - {fault: partition, targets: {one_of: [leader, one, majority, one-way]}, at: 1s, duration: 4s, every: 11s}
+  - {fault: kill, targets: {one_of: [one, leader]}, at: 4s, duration: 4s, every: 11s}
+  - {fault: pause, targets: {one_of: [leader, one]}, at: 8s, duration: 3s, every: 11s}
 time_limit: 24s
 concurrency: 10
 rate: 90

@@ -68,7 +68,12 @@ def test_logged_commands_hold_no_secrets_or_control_characters(
 
 
 @pytest.mark.parametrize(
-    ("typed", "expected"), [("weaklink vali", "validate"), ("weaklink run --verb", "--verbose")]
+    ("typed", "expected"),
+    [
+        ("weaklink vali", "validate"),
+        ("weaklink run --verb", "--verbose"),
+        ("weaklink run craq-kill-ta", "craq-kill-tail"),
+    ],
 )
 def test_bash_completes_commands_and_options(
     typed: str, expected: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

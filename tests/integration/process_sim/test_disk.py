@@ -193,7 +193,8 @@ def test_faults_on_simulated_programs_record_evidence(
 
 
 POWER_FAILURES = (
-    "[{fault: lose-unsynced, targets: [leader, all]}, {fault: torn-write, targets: [leader]}]"
+    "[{fault: lose-unsynced, targets: {one_of: [leader, all]}}, "
+    "{fault: torn-write, targets: leader}]"
 )
 
 

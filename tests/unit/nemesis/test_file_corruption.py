@@ -56,7 +56,12 @@ def test_pending_fault_counts_towards_the_limit() -> None:
 
 @pytest.mark.parametrize(
     "options",
-    [{"nodes": 1}, {"nodes": 2}, {"targets": ["one", "all"]}, {"targets": [["n1", "leader"]]}],
+    [
+        {"nodes": 1},
+        {"nodes": 2},
+        {"targets": {"one_of": ["one", "all"]}},
+        {"targets": [["n1", "leader"]]},
+    ],
 )
 def test_more_than_a_minority_must_be_allowed(options: dict[str, Any]) -> None:
     with pytest.raises(PlanError, match="allow_outage"):

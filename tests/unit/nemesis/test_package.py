@@ -278,7 +278,7 @@ def test_empty_package_list_injects_nothing():
         ({"interval": 0}, "interval", "out-of-range"),
         ({"interval": None}, "interval", "wrong-type"),
         ({"duration": "5s"}, "duration", "missing-key"),
-        ({"every": "5s"}, "every", "missing-key"),
+        ({"every": "5s", "interval": "5s"}, "interval", "conflict"),
         ({"at": "5s", "duration": "5s", "every": "5s"}, "every", "out-of-range"),
         ({"at": "5s", "duration": "0s"}, "duration", "out-of-range"),
         ({"at": "5s", "duration": "1s", "interval": "1s"}, "interval", "conflict"),
@@ -291,8 +291,8 @@ def test_every_fault_rejects_an_invalid_schedule(fault, options, path, code):
 @pytest.mark.parametrize(
     "fault", sorted(SCHEDULED_FAULTS - {"restart", "upgrade", "replace", "exec", "reset"})
 )
-def test_fixed_start_requires_a_duration_unless_the_fault_has_its_own(fault):
-    assert option_errors(make_fault_package, fault, at="5s") == [("at", "missing-key")]
+def test_repetition_requires_a_duration_unless_the_fault_has_its_own(fault):
+    assert option_errors(make_fault_package, fault, every="5s") == [("every", "missing-key")]
 
 
 @pytest.mark.parametrize("fault", sorted(SCHEDULED_FAULTS))

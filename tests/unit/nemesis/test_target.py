@@ -106,7 +106,7 @@ def test_all_alternatives_are_used_before_any_repeats():
         ([["n1", "x"]], "targets.0.1", "unknown-name"),
         (["n1", "n1"], "targets", "invalid-value"),
         (7, "targets", "wrong-type"),
-        ({"n1": ["n2"]}, "targets", "wrong-type"),
+        ({"n1": ["n2"]}, "targets.n1", "invalid-value"),
     ],
 )
 def test_invalid_target_is_rejected(targets, path, code):

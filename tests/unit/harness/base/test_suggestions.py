@@ -18,6 +18,7 @@ from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS
 from weaklink.harness.runner.build import load_built_plan
 from weaklink.harness.runner.plan_schema import format_plan_schema
 from weaklink.nemesis.network import PARTITION_SHAPES
+from weaklink.nemesis.target import OTHERS
 
 
 @pytest.mark.parametrize(
@@ -86,6 +87,7 @@ def test_plan_error_suggests_the_standard_name(
 def test_every_standard_name_exists() -> None:
     names = set(re.findall(r'"([\w-]+)"', format_plan_schema()))
     names.update(list_model_names(), ROLE_TARGETS, COUNT_TARGETS, PARTITION_SHAPES, app.commands)
+    names.add(OTHERS)
     for command in (*app.commands.values(), *maelstrom_app.commands.values()):
         for param in command.params:
             names.update([param.name, *param.opts])

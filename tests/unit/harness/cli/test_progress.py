@@ -62,7 +62,9 @@ def test_piped_output_gets_periodic_plain_lines(monkeypatch: pytest.MonkeyPatch)
     with show_run_progress(plan, "x (seed 1)", out) as display:
         assert isinstance(display, RunProgressLines)
         display.update(STATUS, [make_op(0, "invoke", "read"), make_op(0, "ok", "read")])
-    assert out.getvalue() == "x (seed 1): 1 ops (1 ok, 0 failed, 0 open), faults: none, 8 s left\n"
+    assert out.getvalue() == (
+        "x (seed 1): 1 ops (1 ok, 0 failed, 0 open), active faults: none, 8 s left\n"
+    )
 
 
 def test_no_progress_is_printed_for_a_single_key(monkeypatch: pytest.MonkeyPatch) -> None:

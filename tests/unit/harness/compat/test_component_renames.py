@@ -27,8 +27,10 @@ def assert_equivalent(base: str, old: str, new: str) -> None:
             "{fault: pause, trigger: head, trigger_delay: 1ms, not_before: 2s, duration: 1s}",
         ),
         (
-            "{fault: kill, trigger: head, duration: 1, targets: [[that-node], expendable]}",
-            "{fault: kill, trigger: head, duration: 1, targets: [[trigger-node], quorum-safe]}",
+            "{fault: kill, trigger: head, duration: 1, "
+            "targets: {one_of: [[that-node], expendable]}}",
+            "{fault: kill, trigger: head, duration: 1, "
+            "targets: {one_of: [[trigger-node], quorum-safe]}}",
         ),
         (
             "{fault: restart, each: 2s, grace: 3s}",

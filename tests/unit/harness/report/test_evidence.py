@@ -62,13 +62,14 @@ def test_evidence_counts_operations_and_faults_and_quotes_the_checks() -> None:
     evidence = collect_evidence(plan, history, outcomes)
     assert evidence.operations == {"order": OperationCounts(3, 1, 1, 1, 2)}
     assert evidence.faults == (
-        FaultCount("partition", "api1<->api2", 1),
-        FaultCount("kill", "api", 2),
+        FaultCount("partition", "api1<->api2", 1, ("[n1] | [n2]",)),
+        FaultCount("kill", "api", 2, ("api1", "api2")),
     )
     assert (evidence.recovery_ns, evidence.warnings) == (7, {"availability": "late"})
     assert format_checks(outcomes, evidence) == [
         "operations  order: 3 ok (1 during faults), 1 failed, 1 unknown",
-        "faults      partition api1<->api2 x1, kill api x2",
+        "faults      partition api1<->api2 x1: [n1] | [n2]",
+        "            kill api x2: api1; api2",
         "properties  no debt: evaluated 14 times",
         "recovery    after 7 s",
         "warning     availability: late",
@@ -79,7 +80,7 @@ def test_evidence_omits_targets_that_a_fault_skipped() -> None:
     invocation = (10, "nemesis", "info", "pause", {"targets": ["n2", "n3"]})
     _, completion = fault_op(10, "pause", state="installed", targets=["n3"])
     evidence = collect_evidence(PLAN, build_history([invocation, completion]), {})
-    assert evidence.faults == (FaultCount("pause", "n3", 1),)
+    assert evidence.faults == (FaultCount("pause", "n3", 1, ("n3",)),)
 
 
 def test_default_plan_disables_nothing() -> None:

@@ -34,7 +34,7 @@ def build_upgrade(targets: Any) -> BuiltPlan:
         ("worker", ["worker1"]),
         ("worker.one", ["worker1"]),
         ("worker2", ["worker1"]),
-        (["worker", "mailer"], ["worker1", "mailer1"]),
+        ({"one_of": ["worker", "mailer"]}, ["worker1", "mailer1"]),
         ([["worker", "mailer2"]], ["worker1", "mailer1"]),
     ],
 )

@@ -220,9 +220,9 @@ def test_unknown_node_or_service_is_rejected(text: str, expected: str) -> None:
             ["5 nemesis.0.wipe wrong-type", "6 nemesis.0.targets unknown-name"],
         ),
         (
-            RAFT + "nemesis:\n- fault: bump-clock\n  every: 1s\n  targets: x\n  jitter: 1s",
+            RAFT + "nemesis:\n- fault: bump-clock\n  duration: 1s\n  targets: x\n  jitter: 1s",
             [
-                "5 nemesis.0.every missing-key",
+                "5 nemesis.0.duration missing-key",
                 "6 nemesis.0.targets unknown-name",
                 "7 nemesis.0.jitter missing-key",
             ],

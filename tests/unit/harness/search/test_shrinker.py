@@ -37,7 +37,11 @@ from weaklink.harness.store.run_directory import load_run
 from weaklink.harness.store.run_result import failure_signatures
 
 FAULTS = [
-    {"fault": "partition", "targets": ["one", "one-way", "majorities-ring"], "interval": "1s"},
+    {
+        "fault": "partition",
+        "targets": {"one_of": ["one", "one-way", "majorities-ring"]},
+        "interval": "1s",
+    },
     {"fault": "kill", "targets": "leader", "interval": "2s"},
     {"fault": "packet", "links": [["n1", "n2"]], "loss": 0.5, "interval": "2s"},
     {"fault": "packet", "targets": "n3", "delay": "5ms", "interval": "3s"},
