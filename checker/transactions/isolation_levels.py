@@ -36,7 +36,7 @@ from functools import cache
 
 from msgspec import Struct
 
-from weaklink.harness.base.errors import suggest_spelling
+from weaklink.harness.base.suggestions import find_suggestion
 
 READ_UNCOMMITTED = "read uncommitted"
 READ_COMMITTED = "read committed"
@@ -139,8 +139,10 @@ def parse_level(name: str) -> IsolationLevel:
     """
     if _normalize_name(name) in _LEVELS_BY_NAME:
         return _LEVELS_BY_NAME[_normalize_name(name)]
+    if suggestion := find_suggestion(name, _LEVELS_BY_NAME):
+        raise ValueError(f"unknown level {name!r}: {suggestion.question}")
     known_names = [*(level.name for level in LEVELS), "linearizable keys"]
-    raise ValueError(f"unknown level {name!r}: {suggest_spelling(name, known_names)}")
+    raise ValueError(f"unknown level {name!r}: one of {', '.join(sorted(known_names))}")
 
 
 @cache
