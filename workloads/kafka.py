@@ -82,8 +82,10 @@ class KafkaOpGenerator:
         rng = self._rng
         if rng.random() < ASSIGN_PROBABILITY:
             return self.assign(ctx)
-        should_poll, should_send = rng.random() < self._poll_ratio, rng.random() >= self._poll_ratio
-        micro_ops: list[Any] = [["poll"]] if should_poll or not should_send else []
+        should_poll = rng.random() < self._poll_ratio
+        # Some polls are part of a transaction that also sends.
+        should_send = rng.random() >= self._poll_ratio or not should_poll
+        micro_ops: list[Any] = [["poll"]] if should_poll else []
         if should_send:
             micro_ops += [["send", rng.choice(self._keys), next(self._values)]]
         return invoke("txn" if len(micro_ops) > 1 else micro_ops[0][0], micro_ops)
