@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
+import shutil
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 
 NEEDS_LINUX = "needs Linux"  # The result of a probe that no installation can change.
@@ -24,7 +27,28 @@ def conda_install_command(package: str) -> str:
 
 
 def pip_install_command(library: str) -> str:
-    """Return the command that installs a library for the running interpreter."""
-    python, cwd = Path(sys.executable).absolute(), Path.cwd()
-    display_path = python.relative_to(cwd) if python.is_relative_to(cwd) else python
-    return f"{display_path} -m pip install {library}"
+    """Return a command that installs a library for the running interpreter.
+
+    The environments that uv creates, including those of `uv tool install`, have no pip.
+
+    Args:
+        library: A requirement, such as "patroni[raft]".
+
+    Returns:
+        One simple command, quoted for a shell.
+    """
+    python = _format_interpreter_path()
+    pip_command = shlex.join([python, "-m", "pip", "install", library])
+    if find_spec("pip") is not None:
+        return pip_command
+    if shutil.which("uv"):
+        return shlex.join(["uv", "pip", "install", "--python", python, library])
+    return shlex.join(["sh", "-c", f"{shlex.quote(python)} -m ensurepip && {pip_command}"])
+
+
+def _format_interpreter_path() -> str:
+    python = Path(sys.executable).absolute()
+    # The path must keep a directory, because a shell looks up a bare name in PATH.
+    if Path.cwd() in python.parent.parents:
+        return str(python.relative_to(Path.cwd()))
+    return str(python)

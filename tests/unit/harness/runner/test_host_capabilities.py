@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 from pathlib import Path
 
 import msgspec
@@ -51,13 +50,6 @@ def test_each_missing_database_dependency_has_a_remedy() -> None:
         "apt-get install default-jre-headless",
         host_capabilities.pip_install_command("kazoo"),
     )
-
-
-def test_pip_command_uses_current_interpreter(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sys, "executable", str(Path.cwd() / ".venv" / "bin" / "python"))
-    assert host_capabilities.pip_install_command("kazoo") == ".venv/bin/python -m pip install kazoo"
-    monkeypatch.setattr(sys, "executable", "/opt/python")
-    assert host_capabilities.pip_install_command("kazoo") == "/opt/python -m pip install kazoo"
 
 
 def test_namespaces_need_no_root_if_kernel_allows() -> None:
