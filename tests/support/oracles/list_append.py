@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import permutations
 from typing import Any
@@ -129,6 +130,35 @@ def has_one_write_order(history: History) -> bool:
         )
         for order in permutations(filter(None, appends))
     )
+
+
+def is_read_committed(history: History) -> bool:
+    """Return whether a store that buffers appends until the commit can produce the history.
+
+    In some commit order, each read must return a list that was committed before its transaction,
+    followed by that transaction's appends so far.
+    """
+    txns = extract_txns(history)
+    return any(
+        _reads_committed_versions([txns[i] for i in order])
+        for committed in _possible_commit_sets(txns)
+        for order in permutations(committed)
+    )
+
+
+def _reads_committed_versions(order: Sequence[AppendTransaction]) -> bool:
+    versions: dict[Any, list[list[Any]]] = defaultdict(lambda: [[]])
+    for txn in order:
+        buffered: dict[Any, list[Any]] = defaultdict(list)
+        for f, key, value in txn.micro_ops:
+            if f == "append":
+                buffered[key].append(value)
+            elif txn.is_definite:
+                if list(value or ()) not in [old + buffered[key] for old in versions[key]]:
+                    return False
+        for key, elements in buffered.items():
+            versions[key].append(versions[key][-1] + elements)
+    return True
 
 
 def is_snapshot_isolated(history: History) -> bool:

@@ -148,6 +148,43 @@ def test_small_random_histories_agree_with_brute_force(seeds: Seeds) -> None:
     assert len(strongest) > 5, strongest
 
 
+def test_read_committed_agrees_with_a_store_that_buffers_appends(seeds: Seeds) -> None:
+    verdicts = set()
+    for seed in seeds(150):
+        history = random_list_append_history(seed)
+        anomalies = build_reads_from(parse_transactions(history)).anomalies
+        if any(anomaly.name == "internal" for anomaly in anomalies):
+            continue  # Unlike the store, read committed lets a transaction miss its own appends.
+        result = TransactionChecker("read-committed").check(history, UnlimitedBudget())
+        assert list_append.is_read_committed(history) == (result.verdict == Verdict.VALID)
+        verdicts.add(result.verdict)
+    assert verdicts == {Verdict.VALID, Verdict.INVALID}
+
+
+@pytest.mark.parametrize(
+    ("final_read", "is_read_committed", "anomaly"),
+    [
+        ("ry", True, "lost-update"),
+        ("rx123", True, "lost-update"),
+        ("rx13", False, "incompatible-order"),
+    ],
+)
+def test_own_append_diverges_only_once_another_transaction_reads_it(
+    final_read: str, is_read_committed: bool, anomaly: str
+) -> None:
+    history = txn_history(
+        list_txn(0, 1, 2, "ax1"),
+        list_txn(1, 3, 4, "ax2", "info"),
+        list_txn(2, 5, 6, "rx12"),
+        list_txn(3, 7, 8, "ax3 rx13"),
+        list_txn(4, 9, 10, final_read),
+    )
+    result = check_history(history)
+    assert list_append.is_read_committed(history) == is_read_committed
+    assert (result.data["models"]["read committed"] == Verdict.VALID) == is_read_committed
+    assert anomaly in result.data["names"]
+
+
 def test_rolled_back_appends_do_not_hide_dirty_writes(seeds: Seeds) -> None:
     profile = TxnClientProfile(processes=4, keys=2, loss_probability=0, abort_probability=0.3)
     verdicts = set()
