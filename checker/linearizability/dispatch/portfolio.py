@@ -17,8 +17,8 @@ from weaklink.checker.linearizability.encode.operations import (
     OperationTable,
     as_op_table,
 )
-from weaklink.checker.linearizability.monitors import registry, sets
-from weaklink.checker.linearizability.monitors.bad_prefix import UNDECIDED
+from weaklink.checker.linearizability.monitors import counter_bounds, registry, sets
+from weaklink.checker.linearizability.monitors.bad_prefix import UNDECIDED, PrefixSearch
 from weaklink.checker.linearizability.search.common import (
     EventScan,
     MemoryMeter,
@@ -36,10 +36,12 @@ from weaklink.checker.linearizability.search.stack_dag import stack_dag_search
 from weaklink.checker.linearizability.search.state_table import MAX_TABLE_ENTRIES
 from weaklink.checker.models.base import Model, as_model
 from weaklink.checker.models.collections import SetModel, StackModel
+from weaklink.checker.models.counter import CounterModel
 from weaklink.harness.base.kernels import are_kernels_compiled
 
 NATIVE_ALGORITHM = "frontier-native"  # The name of the compiled search in results.
 PROJECTION_ALGORITHM = "set projections"
+COUNTER_BOUNDS_ALGORITHM = "counter bounds"
 
 # The compiled search needs NumPy. Importing that takes longer than the Python searches need for
 # most keys that end within this many events of the history's start, so they get a few turns first.
@@ -88,26 +90,34 @@ def decide_key(
         end_rank = yield from registry.MONITORS[name].find_first_violation(model, ops)
         if end_rank != UNDECIDED:
             return make_key_verdict(ops, end_rank, name)
+    if type(model) in PUT_OPERATIONS:
+        return (yield from _search_collection(model, ops, meter, progress))
+    search = _search_generic(model, ops, meter, progress)
     if type(model) is SetModel:
-        return (yield from _search_set(model, ops, meter, progress))
-    search = _search_collection if type(model) in PUT_OPERATIONS else _search_generic
-    return (yield from search(model, ops, meter, progress))
+        refutation = sets.find_element_violation(ops)
+        search = _alternate_with_refutation(search, refutation, PROJECTION_ALGORITHM, ops)
+    elif type(model) is CounterModel:
+        refutation = counter_bounds.find_violation_rank(ops)
+        search = _alternate_with_refutation(search, refutation, COUNTER_BOUNDS_ALGORITHM, ops)
+    return (yield from search)
 
 
-def _search_set(
-    model: Model, ops: OperationTable, meter: MemoryMeter, progress: SearchProgress
+def _alternate_with_refutation(
+    search: KeyDecision, refutation: PrefixSearch, algorithm: str, ops: OperationTable
 ) -> KeyDecision:
-    """Search for a linearization of a set, alternating with a check of each element."""
-    projections = sets.find_element_violation(ops)
-    with closing(_search_generic(model, ops, meter, progress)) as search:
+    """Alternate a search with a check, named `algorithm`, that can only prove a violation.
+
+    The search goes first, because it finds the earliest violation of a short history.
+    """
+    with closing(search):
         while not (verdict := _run_slice(search)):
             yield
             try:
-                next(projections)
+                next(refutation)
             except StopIteration as stop:
                 if stop.value is None:
                     return (yield from search)
-                return make_key_verdict(ops, stop.value, PROJECTION_ALGORITHM)
+                return make_key_verdict(ops, stop.value, algorithm)
     return verdict
 
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.violation import location_fields
 from weaklink.checker.linearizability.dispatch.portfolio import (
+    COUNTER_BOUNDS_ALGORITHM,
     PROJECTION_ALGORITHM,
     KeyVerdict,
     decide_bounded,
@@ -48,7 +49,7 @@ from weaklink.checker.linearizability.explain.required_responses import (
     describe_hidden_results,
 )
 from weaklink.checker.linearizability.explain.start_states import HistoryCuts
-from weaklink.checker.linearizability.monitors import registry
+from weaklink.checker.linearizability.monitors import counter_bounds, registry
 from weaklink.checker.linearizability.monitors.register import RegisterConflict, standalone_ops
 from weaklink.checker.linearizability.monitors.sets import explain_element_violation
 from weaklink.checker.models.base import UNKNOWN, Model, as_model, step_ignoring_result
@@ -109,6 +110,10 @@ def explain_key(
     explanation, counterexample = _explain_with_monitor(history, model, ops, end_rank)
     if explanation is None and type(model) is SetModel:
         explanation = _explain_with_projection(history, model, ops, verdict)
+    if verdict.algorithm == COUNTER_BOUNDS_ALGORITHM:
+        violation = counter_bounds.find_violation(ops)
+        assert violation is not None
+        explanation = counters_and_lists.explain_bounds_violation(history, violation)
     if explanation is None:
         end_rank = _find_detection_rank(model, ops, end_rank, budget)
     last_op = ops.op_returning_at(end_rank)
@@ -138,7 +143,10 @@ def explain_key(
     notes = (*describe_hidden_results(history, model, ops, anomaly), *anomaly.notes)
     headline = generic.format_headline(context)
     finding = make_op_finding(explanation.code, headline, get_call(history, context.culprit.op_id))
-    return replace(anomaly, notes=notes, headline=headline, finding=finding), find_linearizations
+    anomaly = replace(anomaly, notes=notes, headline=headline, finding=finding)
+    if verdict.algorithm == COUNTER_BOUNDS_ALGORITHM:
+        return anomaly, lambda: ()  # Finding them would repeat the search that was too slow.
+    return anomaly, find_linearizations
 
 
 def make_op_finding(code: FindingCode, message: str, call: Call) -> Finding:

@@ -8,9 +8,11 @@ from msgspec.structs import replace
 
 from weaklink.checker.linearizability.encode.operations import Operation, select_ops
 from weaklink.checker.linearizability.explain.counterexample import (
+    MAX_LISTED_OPS,
     ViolationExplanation,
     build_explanation,
     real_time_edge,
+    real_time_edges,
 )
 from weaklink.checker.linearizability.explain.messages import phrases
 from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
@@ -20,6 +22,11 @@ from weaklink.checker.linearizability.monitors.append_only import (
     OUT_OF_ORDER,
 )
 from weaklink.checker.linearizability.monitors.bad_prefix import Contradiction
+from weaklink.checker.linearizability.monitors.counter_bounds import (
+    BELOW_EARLIER_TOTAL,
+    TOO_HIGH,
+    TOO_LOW,
+)
 from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
@@ -90,6 +97,8 @@ def counter_bounds_suffix(context: HeadlineContext) -> str:
     An example is "; by then 5 had certainly been added, and up to 2 more may have been". The result
     is "" if the range is unknown or does not explain the violation.
     """
+    if context.explanation.kind == BELOW_EARLIER_TOTAL:
+        return ""
     bounds = counter_bounds(context)
     if not bounds or (context.culprit.f != "read" and (context.culprit.result or 0) <= bounds[1]):
         return ""
@@ -119,6 +128,31 @@ def explain_violation(
         FindingCode.REAL_TIME_CONFLICT, ops, _cycle_edges(violation), sentence, kind
     )
     return replace(explanation, culprit=low) if low.f == "read" and low.is_certain else explanation
+
+
+def explain_bounds_violation(history: History, violation: Contradiction) -> ViolationExplanation:
+    """Explain why a counter's total is out of bounds, as found by monitors/counter_bounds.py."""
+    ops = violation.ops
+    kind = violation.kind
+    op_text = describe_op(history, ops[-1]).full_text
+    if kind == TOO_HIGH:
+        sentence = f"{op_text}, which is more than was added"
+        return build_explanation(FindingCode.COUNTER_TOO_HIGH, ops, (), sentence, kind)
+    if kind == TOO_LOW:
+        sentence = f"{op_text}, which is less than was added"
+        return build_explanation(FindingCode.COUNTER_TOO_LOW, ops, (), sentence, kind)
+
+    earlier, *increments, later = ops
+    sentence = phrases.format_after(history, later, earlier)
+    if added := violation.value - earlier.result:
+        sentence += f", though at least {added:,} more had been added since"
+    else:
+        sentence += ", though no operation decreases the counter"
+    shown = [earlier, *increments[: MAX_LISTED_OPS - 2], later]
+    explanation = build_explanation(
+        FindingCode.COUNTER_TOO_LOW, shown, real_time_edges(shown), sentence, kind
+    )
+    return replace(explanation, required_ids=frozenset(op.op_id for op in ops))
 
 
 def _describe_mismatch(history: History, violation: Contradiction) -> tuple[FindingCode, str]:
