@@ -14,6 +14,7 @@ from weaklink.checker.linearizability.initial_state import (
 )
 from weaklink.checker.models import MODELS
 from weaklink.checker.models.base import Model, as_model
+from weaklink.checker.models.kv import STRING_MODEL_NAMES
 from weaklink.checker.workloads import OTHER_CHECKERS, WORKLOAD_CHECKERS
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.plugins import import_object
@@ -159,9 +160,13 @@ def _create_bundled_model(name: str, argument_text: str, value_format: str) -> A
     """
     argument = parse_user_value(
         argument_text,
-        value_format if name in MODELS_WITH_INITIAL_VALUE and name != "kv-append" else "json",
+        value_format
+        if name in MODELS_WITH_INITIAL_VALUE and name not in STRING_MODEL_NAMES
+        else "json",
     )
-    if name == "kv-append" and not isinstance(argument, str):  # For example, a string of digits.
+    if name in STRING_MODEL_NAMES and not isinstance(
+        argument, str
+    ):  # For example, a string of digits.
         argument = argument_text
     if name not in MODELS_WITH_INITIAL_VALUE and not signature(MODELS[name]).parameters:
         raise UserError(f"model {name!r} takes no argument, but got {argument_text!r}")

@@ -18,6 +18,7 @@ from weaklink.checker.models.base import (
     ModelWrapper,
     find_invalid_op,
 )
+from weaklink.checker.models.kv import STRING_MODEL_NAMES
 from weaklink.harness.contracts.checker import Anomaly, CheckBudget, Verdict
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
@@ -33,7 +34,7 @@ REGISTER_MODELS = (
     "kv",
     "multi-kv",
 )
-SCALAR_INIT_OPS = {"counter": "increment", "kv-append": "put"}
+SCALAR_INIT_OPS = {"counter": "increment", **dict.fromkeys(STRING_MODEL_NAMES, "put")}
 COLLECTION_INIT_OPS = {
     "append-list": "append",
     "set": "add",
@@ -135,7 +136,7 @@ def match_number_types(text: str, history: History) -> str:
 def match_initial_value(model_spec: str, history: History) -> str:
     """Apply `match_number_types` to the initial value in a spec such as "register:0.0"."""
     name, _, text = model_spec.partition(":")
-    if not text or name not in MODELS_WITH_INITIAL_VALUE or name == "kv-append":
+    if not text or name not in MODELS_WITH_INITIAL_VALUE or name in STRING_MODEL_NAMES:
         return model_spec
     return f"{name}:{match_number_types(text, history)}"
 
@@ -228,7 +229,7 @@ def _guess_initial_value(prefix: History, model_name: str, op: Op, observed: Any
         return None if model_name == "versioned-register" else op.value[0]
     aliases = MODELS[model_name].aliases
     insert_f = COLLECTION_INIT_OPS.get(
-        model_name, "append" if model_name == "kv-append" else "increment"
+        model_name, "append" if model_name in STRING_MODEL_NAMES else "increment"
     )
     calls = [
         call
@@ -246,7 +247,7 @@ def _guess_initial_value(prefix: History, model_name: str, op: Op, observed: Any
             value for value in elements if value is not None and value_key(value) not in inserted
         ] or None
     acknowledged = [c.invoke.value for c in calls if c.completion and c.completion.type == OK]
-    if model_name == "kv-append":
+    if model_name in STRING_MODEL_NAMES:
         return observed.removesuffix("".join(acknowledged)) if isinstance(observed, str) else None
     if (calls or model_name == "counter") and type(observed) is int:
         return observed - sum(acknowledged) if observed >= sum(acknowledged) else None

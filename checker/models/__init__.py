@@ -15,6 +15,7 @@ MODELS: dict[str, Any] = {
         kv.MultiRegisterModel,
         kv.KvModel,
         kv.KvAppendModel,
+        kv.KvFetchAppendModel,
         kv.MultiKvModel,
         collections.AppendListModel,
         collections.SetModel,

@@ -13,6 +13,8 @@ from weaklink.checker.models.register import CasRegisterModel, interpret_failed_
 from weaklink.harness.history import formatting
 from weaklink.harness.history.values import FrozenMap, freeze, value_key, values_equal
 
+STRING_MODEL_NAMES = ("kv-append", "kv-fetch-append")
+
 
 class KvAppendModel(Model):
     """One key of a string store, initially the empty string.
@@ -74,6 +76,26 @@ class KvAppendModel(Model):
         if f != "get" or result is UNKNOWN:
             return None
         return "" if result is None else result
+
+
+class KvFetchAppendModel(KvAppendModel):
+    """One key of a string store whose `append` returns the string as it was before.
+
+    Null stands for the empty string. The other operations are as in KvAppendModel.
+    """
+
+    name = "kv-fetch-append"
+    echo_ops = KvAppendModel.echo_ops - {"append"}
+
+    def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
+        """Return the string after an operation, or None if the operation is illegal."""
+        if f == "append" and super().step(state, "get", None, result) is None:
+            return None
+        return super().step(state, f, value, result)
+
+    def required_state(self, f: str, value: Any, result: Any) -> Any:
+        """Return the string that an operation requires. An append reads it as a get does."""
+        return super().required_state("get" if f == "append" else f, value, result)
 
 
 class _IncrementedState(tuple[Any, ...]):

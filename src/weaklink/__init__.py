@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     )
     from weaklink.checker.models.kv import (
         KvAppendModel as KvAppendModel,
+        KvFetchAppendModel as KvFetchAppendModel,
         KvModel as KvModel,
         MultiKvModel as MultiKvModel,
         MultiRegisterModel as MultiRegisterModel,
@@ -187,7 +188,7 @@ _HOMES = {
     "checker.models.collections": "AppendListModel FifoQueueModel PriorityQueueModel SetModel"
     " StackModel",
     "checker.models.counter": "CounterModel UniqueIdsModel",
-    "checker.models.kv": "KvAppendModel KvModel MultiKvModel MultiRegisterModel",
+    "checker.models.kv": "KvAppendModel KvFetchAppendModel KvModel MultiKvModel MultiRegisterModel",
     "checker.models.lock": "FencedLockModel LeasedLockModel MutexModel OwnerMutexModel"
     " ReentrantMutexModel SemaphoreModel",
     "checker.models.register": "CasRegisterModel RegisterModel VersionedRegisterModel",

@@ -392,10 +392,11 @@ def _find_echo_mismatch(model: Model, op_classes: Sequence[OpClass]) -> tuple[in
             continue
         may_have_key = f in READ_OPS and type(value) is tuple and len(value) == 2
         if not _is_echo(result, value) or (may_have_key and value[1] is None):
-            hint = (
-                "; if values are [key, value], partition them by key (--partition-by key)"
-                * may_have_key
-            )
+            hint = ""
+            if may_have_key:
+                hint = "; if values are [key, value], partition them by key (--partition-by key)"
+            elif f == "append" and isinstance(result, str):
+                hint = "; if an append returns the previous string, use the model kv-fetch-append"
             value_text, result_text = (
                 formatting.format_value(value),
                 formatting.format_value(result),

@@ -102,6 +102,18 @@ class ReferenceStringRegister:
         return rng.choice(("", "a", "b", "ab", "aa")) if f in ("get", "read") else result
 
 
+class ReferenceFetchAppendRegister(ReferenceStringRegister):
+    """One key of a string store whose append returns the previous string."""
+
+    def apply(self, process: int, f: str, value: Any, key: Any) -> Any:
+        previous = self.text
+        result = super().apply(process, f, value, key)
+        return previous if f == "append" else result
+
+    def corrupt_result(self, rng: random.Random, f: str, result: Any) -> Any:
+        return super().corrupt_result(rng, "get" if f == "append" else f, result)
+
+
 class ReferenceKvStore:
     """A key-value store with transactions, and with reads and writes of several keys."""
 
@@ -346,6 +358,7 @@ def _complete_op(
 REFERENCE_OBJECTS: dict[str, Callable[[random.Random], ReferenceObject]] = {
     "versioned-register": ReferenceVersionedRegister,
     "kv-append": ReferenceStringRegister,
+    "kv-fetch-append": ReferenceFetchAppendRegister,
     "multi-register": lambda rng: ReferenceKvStore(rng, registers_only=True),
     "multi-kv": ReferenceKvStore,
     "unique-ids": ReferenceIdGenerator,

@@ -27,6 +27,7 @@ from weaklink.checker.linearizability.explain.messages.phrases import HeadlineCo
 from weaklink.checker.linearizability.monitors import register
 from weaklink.checker.linearizability.monitors.register import RegisterConflict
 from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model
+from weaklink.checker.models.kv import STRING_MODEL_NAMES
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import DependencyEdge
 from weaklink.harness.contracts.findings import FindingCode
@@ -35,7 +36,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.values import values_equal
 
 REGISTER_OPS = frozenset({*READ_OPS, *formatting.WRITE_OPS, "refused"})
-MODEL_NAMES = ("register", "cas-register", "kv", "kv-append")
+MODEL_NAMES = ("register", "cas-register", "kv", *STRING_MODEL_NAMES)
 
 
 def is_register(context: HeadlineContext) -> bool:

@@ -96,7 +96,7 @@ _SCRIPTS_BY_MODELS: dict[str, list[Script]] = {
         [txn(["append", 7, A]), txn(["r", 7, [B]])],
         [txn(["append", A, 7]), txn(["r", B, [7]])],
     ],
-    "kv-append": [[("put", "v", "v", A), ("get", None, "v", B)]],
+    "kv-append kv-fetch-append": [[("put", "v", "v", A), ("get", None, "v", B)]],
     "append-list": with_keys("append", "read", in_list),
     "set jepsen:set set-full g-set": with_keys("add", "read", in_list),
     "broadcast": with_keys("broadcast", "read", in_list),
