@@ -54,8 +54,8 @@ def check(
         time_limit: The CPU time limit, in seconds or as a string such as "2m".
         memory_limit: The memory limit, in bytes or as a string such as "1GB".
         split: "key" checks each key independently. None treats all keys as one object.
-        cas_mismatch: Whether a compare-and-set that failed without a reason implies that the value
-            differed from the expected one.
+        cas_mismatch: Whether a compare-and-set that failed without an error, or else with the only
+            unrecognized error, implies that the value differed from the expected one.
         explain: Whether to find a counterexample for an invalid history. This can take longer than
             reaching the verdict.
         find_linearization: Whether to add a verified linearization of each key to a valid result,

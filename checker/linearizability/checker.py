@@ -45,6 +45,7 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
+from weaklink.harness.history.failed_cas import CasFailures, classify_cas_failures
 from weaklink.harness.history.formats.import_assumptions import detect_echoed_increments
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE
@@ -70,8 +71,8 @@ class LinearizabilityChecker(StagedChecker):
         explain: Whether to find counterexamples. If False, the verdict is reached sooner and the
             result has no anomalies.
         require_unique_values: Whether to return unknown if a value is written to a key twice.
-        cas_mismatch: Whether a compare-and-set that failed without a reason implies that the value
-            differed. If False, such a failure implies nothing about the value.
+        cas_mismatch: Whether a compare-and-set that failed without an error, or else with the only
+            unrecognized error, implies that the value differed. If False, it implies nothing.
         imported: Whether the history comes from another tool, whose increments may return the
             amount added instead of the new total. That interpretation is used if only it explains
             the history.
@@ -130,7 +131,13 @@ class LinearizabilityChecker(StagedChecker):
         total. If such a history is invalid, it is checked again with those results ignored.
         """
         model, split = choose_partitioning(history, self.model, self.split)
-        model = _assume_cas_mismatch(model) if self.cas_mismatch else model
+        if self.cas_mismatch and PRECONDITION_FAILED in model.informative_errors:
+            failures = classify_cas_failures(history, model.informative_errors)
+            if failures.is_ambiguous:
+                yield CheckResult.unknown(_make_ambiguous_cas_finding(failures))
+                return
+            model = copy(model)
+            model.informative_errors = model.informative_errors | {None, *failures.candidates}
         stages = self._check_with_model(history, model, split, budget)
         result = next(stages)
         is_suspect = self.imported and result.verdict == Verdict.INVALID
@@ -342,17 +349,13 @@ def _violation_time(history: History, op_id: int) -> tuple[int, int]:
     return history.ops[history.partner[op_id]].time, op_id
 
 
-def _assume_cas_mismatch(model: Model) -> Any:
-    """Return a model that treats an unexplained compare-and-set failure as a mismatch.
-
-    A failure is unexplained if it has no error code. A mismatch means that the stored value
-    differed from the expected one. `model` is not modified.
-    """
-    if PRECONDITION_FAILED not in model.informative_errors:
-        return model
-    copied = copy(model)
-    copied.informative_errors = model.informative_errors | {None}
-    return copied
+def _make_ambiguous_cas_finding(failures: CasFailures) -> Finding:
+    """Build the finding for a history in which several errors may mean a mismatch."""
+    return FindingCode.AMBIGUOUS_HISTORY.finding(
+        "cannot tell which error of the failed compare-and-sets means a mismatch: "
+        f"{failures.format_unrecognized()}",
+        remedy=f"Record a mismatch with the error `{PRECONDITION_FAILED}`.",
+    )
 
 
 def _validate_step_result(model: Model, encoded: EncodedHistory) -> None:

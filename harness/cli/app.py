@@ -635,7 +635,8 @@ def mutate(
     metavar="MODEL",
     help="The model to check against. A run directory defaults to its plan's checks. "
     "Linearizable objects: register, cas-register, versioned-register, multi-register, kv, "
-    "kv-append, multi-kv, append-list, set, fifo-queue, stack, priority-queue, counter, "
+    "kv-append, kv-fetch-append, multi-kv, append-list, set, fifo-queue, stack, "
+    "priority-queue, counter, "
     "unique-ids, mutex, owner-mutex, reentrant-mutex, fenced-lock, leased-lock, "
     "semaphore[:PERMITS], or your own module:Class. Transactions: list-append, "
     "rw-register. Weaker guarantees: zookeeper, bounded-staleness. Jepsen workloads: adya, "
@@ -696,8 +697,8 @@ def mutate(
 @click.option(
     "--failed-cas-means-mismatch",
     is_flag=True,
-    help="Assume that a compare-and-set that failed without a reason saw a different "
-    "value. By default, such a failure implies nothing about the value.",
+    help="Assume that a compare-and-set that failed without an error, or else with the only "
+    "unrecognized error, saw a different value or version. By default, it implies nothing.",
 )
 @click.option(
     "--show-linearization",

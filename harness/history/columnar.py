@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from array import array
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -179,14 +180,16 @@ class HistoryColumns(Struct, frozen=True):
         candidates = invocations[np.isin(self.process[invocations], self.process[infos])].tolist()
         return len({self.process[i] for i in candidates if i > first_info[self.process[i]]})
 
-    def count_unexplained_cas_failures(self) -> int:
-        """Count the failed compare-and-sets that have neither an error nor an observed value."""
+    def count_cas_failures(self) -> Counter[tuple[str | None, bool]]:
+        """Count the failed compare-and-sets by error, and by whether they observed a value."""
         if "cas" not in self.f_names:
-            return 0
+            return Counter()
         failed = (
             (self.type == _FAIL_CODE) & (self.f == self.f_names.index("cas")) & (self.process >= 0)
         )
-        return int((failed & (self.error == 0) & (self.observed_a == ABSENT)).sum())
+        errors = [self.errors[index] for index in self.error[failed].tolist()]
+        has_observed = (self.observed_a != ABSENT)[failed].tolist()
+        return Counter(zip(errors, has_observed, strict=True))
 
     def _completion_indices(self) -> Any:
         return np.flatnonzero((self.type != INVOKE_CODE) & (self.process >= 0))

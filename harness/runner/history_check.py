@@ -40,6 +40,7 @@ from weaklink.checker.lookup import (
     find_model,
     is_custom_model,
 )
+from weaklink.checker.models.base import Model
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import ErrorInfo, HistoryError, UserError, stable_exception_name
 from weaklink.harness.base.exit_codes import (
@@ -463,7 +464,12 @@ def _load_history(file: str, options: CheckOptions) -> tuple[History, list[str]]
         from weaklink.checker.zookeeper.committed_log import validate_history_fields
 
         validate_history_fields(history, path / "history.jsonl" if path.is_dir() else path)
-    return history, describe_assumptions(history, cas_mismatch=options.cas_mismatch)
+    model = find_model(options.model, options.checker_options, history.value_format)
+    # Workload checkers are not models, and interpret only the default errors.
+    errors = getattr(model, "informative_errors", Model.informative_errors)
+    return history, describe_assumptions(
+        history, cas_mismatch=options.cas_mismatch, informative_errors=errors
+    )
 
 
 def _match_initial_value(options: CheckOptions, history: History) -> CheckOptions:

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Set
 from typing import Any
 
 from msgspec import UNSET
 
 from weaklink.harness.base.value_types import is_number
+from weaklink.harness.history.failed_cas import CasFailures, classify_cas_failures
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, OK
 
 
-def describe_assumptions(history: History, *, cas_mismatch: bool = False) -> list[str]:
+def describe_assumptions(
+    history: History,
+    *,
+    cas_mismatch: bool = False,
+    informative_errors: Set[str | None] = frozenset(),
+) -> list[str]:
     """Return a sentence for each assumption made in interpreting an imported history.
 
-    `cas_mismatch` says whether a compare-and-set that failed without a reason is taken to mean that
-    the value differed.
+    `cas_mismatch` says whether a compare-and-set that failed for an unknown reason is taken to mean
+    that the value differed. `informative_errors` are the errors that the model interprets.
     """
     assumptions = list(history.assumptions)
     if not history.is_timed:
@@ -36,17 +42,31 @@ def describe_assumptions(history: History, *, cas_mismatch: bool = False) -> lis
         assumptions.append(
             f"{subject} after an indeterminate operation: treating that operation as still pending"
         )
-    unexplained = _count_unexplained_cas_failures(history)
-    if unexplained:
-        subject = "a compare-and-set" if unexplained == 1 else f"{unexplained:,} compare-and-sets"
-        interpretation = (
-            "treated as a value mismatch (--failed-cas-means-mismatch)"
-            if cas_mismatch
-            else "assumed to imply nothing about the value (use --failed-cas-means-mismatch to "
-            "treat it as a mismatch)"
-        )
-        assumptions.append(f"{subject} failed without a reason: {interpretation}")
+    failures = classify_cas_failures(history, informative_errors)
+    assumptions += _describe_cas_failures(failures, cas_mismatch)
     return assumptions
+
+
+def _describe_cas_failures(failures: CasFailures, cas_mismatch: bool) -> Iterator[str]:
+    """Say how the compare-and-sets that failed for an unknown reason are interpreted."""
+    unchecked = "assumed to imply nothing about the value"
+    if cas_mismatch:
+        interpretation = "treated as a value mismatch (--failed-cas-means-mismatch)"
+    else:
+        interpretation = f"{unchecked} (use --failed-cas-means-mismatch to treat it as a mismatch)"
+    if failures.without_error:
+        subject = _format_cas_count(failures.without_error)
+        yield f"{subject} failed without a reason: {interpretation}"
+    if failures.unrecognized:
+        if failures.is_ambiguous or not failures.candidates:
+            interpretation = f"{unchecked} (record a mismatch as `precondition-failed`)"
+        subject = _format_cas_count(sum(failures.unrecognized.values()))
+        errors = failures.format_unrecognized()
+        yield f"{subject} failed with an unrecognized error ({errors}): {interpretation}"
+
+
+def _format_cas_count(count: int) -> str:
+    return "a compare-and-set" if count == 1 else f"{count:,} compare-and-sets"
 
 
 def _count_ties(history: History) -> int:
@@ -132,19 +152,6 @@ def iter_single_key_ops(
             yield from ((i, type_, op.f, arguments.get(key), returned.get(key)) for key in keys)
         else:
             yield i, type_, op.f, op.value, result
-
-
-def _count_unexplained_cas_failures(history: History) -> int:
-    """Count the failed compare-and-sets that have neither an error nor an observed value."""
-    if history.columns is not None:
-        return history.columns.count_unexplained_cas_failures()
-    ops, partner = history.ops, history.partner
-    completions = (ops[partner[i]] for i in history.invocation_indices if partner[i] >= 0)
-    return sum(
-        1
-        for op in completions
-        if op.type == FAIL and op.f == "cas" and op.error in (UNSET, None) and op.observed is UNSET
-    )
 
 
 def _count_reused_processes(history: History) -> int:
