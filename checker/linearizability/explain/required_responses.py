@@ -41,7 +41,7 @@ from weaklink.checker.linearizability.explain.irrelevant_ops import (
 )
 from weaklink.checker.linearizability.explain.messages.phrases import describe_op
 from weaklink.checker.models.base import OBSERVER, UNKNOWN, Model, OpClass, as_model, is_bundled
-from weaklink.checker.models.kv import KvModel
+from weaklink.checker.models.kv import KvFetchAppendModel, KvModel
 from weaklink.checker.models.lock import FencedLockModel, LeasedLockModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel, VersionedRegisterModel
 from weaklink.harness.contracts.checker import Anomaly, CheckBudget
@@ -394,11 +394,12 @@ def describe_hidden_results(
     """Yield notes such as "... returned 3" for results that a violation's plot omits.
 
     When an operation's result equals its argument, the plot shows only "ok". The reader still needs
-    the result if it is a counter value, a version or a fencing token.
+    the result if it is a counter value, a version, a previous string or a fencing token.
     """
     shown = set(anomaly.counterexample) - set(anomaly.optional_ops)
     ops_by_model = {
         VersionedRegisterModel: ("write", "cas"),
+        KvFetchAppendModel: ("append",),
         FencedLockModel: ("acquire",),
         LeasedLockModel: ("acquire",),
     }
