@@ -198,7 +198,7 @@ def test_ssh_config_is_honored(sshd: SshTestServers) -> None:
     config.write_text("\n".join([*lines, f"  IdentityFile {key}", ""]))
     assert fetch_host_ip("ssh://first") == sshd.addresses[0]
     config.write_text("\n".join([*lines, "  ProxyJump elsewhere", ""]))
-    assert "sets proxyjump for this host, which is not supported" in login_error("ssh://first")
+    assert "sets ProxyJump for this host, which is not supported" in login_error("ssh://first")
 
 
 def test_unreachable_host_and_closed_port_give_different_errors(

@@ -34,7 +34,8 @@ from weaklink.harness.drivers.live.hosts.local import (
     RunReaper,
     read_peak_memory_mb,
 )
-from weaklink.harness.drivers.live.hosts.ssh_auth import SSH_TIMEOUT_S, log_in, resolve_host_config
+from weaklink.harness.drivers.live.hosts.ssh_auth import SSH_TIMEOUT_S, log_in
+from weaklink.harness.drivers.live.hosts.ssh_config import resolve_host_config
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
 from weaklink.harness.history import antithesis_assertions
 from weaklink.harness.history.node_state import NodeId

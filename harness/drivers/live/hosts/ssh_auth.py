@@ -1,74 +1,36 @@
-"""SSH login with host key verification and public key authentication. Passwords are never used.
-
-HostName, User, Port, IdentityFile and UserKnownHostsFile are read from ~/.ssh/config. Hosts that
-need ProxyJump or ProxyCommand are rejected.
-"""
+"""SSH login with host key verification and public keys. Passwords are never used."""
 
 from __future__ import annotations
 
-import getpass
+import base64
 import logging
+import os
 import socket
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 import paramiko
-from msgspec import Struct
+from cryptography.exceptions import UnsupportedAlgorithm
+from paramiko.agent import AgentSSH
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.plan.ssh_target import SshOptions, SshTarget
+from weaklink.harness.drivers.live.hosts.ssh_config import SshHostConfig
+from weaklink.harness.drivers.live.hosts.ssh_known_hosts import (
+    CERTIFICATE_SUFFIX,
+    HostKeyStatus,
+    KnownHostKeys,
+    SshPublicKey,
+    find_known_keys,
+)
+from weaklink.harness.plan.ssh_target import SshOptions
 
 SSH_TIMEOUT_S = 10.0  # Applies separately to connecting, the handshake and authentication.
 _LOGGER_NAME = "weaklink.paramiko"  # Silenced: failures are raised as exceptions instead.
 logging.getLogger(_LOGGER_NAME).addHandler(logging.NullHandler())
 logging.getLogger(_LOGGER_NAME).propagate = False
-
-
-class SshHostConfig(Struct, frozen=True):
-    """The connection settings of a host, from the plan and ~/.ssh/config."""
-
-    name: str  # The name in messages.
-    host: str
-    port: int
-    user: str
-    identity_files: tuple[Path, ...]  # Empty selects ssh's default files.
-    known_hosts_files: tuple[Path, ...]
-
-    @property
-    def known_hosts_name(self) -> str:
-        """The host's name in known_hosts."""
-        return self.host if self.port == 22 else f"[{self.host}]:{self.port}"
-
-
-def resolve_host_config(target: SshTarget, ssh_options: SshOptions) -> SshHostConfig:
-    """Merge the plan's SSH settings with ~/.ssh/config.
-
-    Raises:
-        InfrastructureError: If the configuration is invalid or uses a proxy.
-    """
-    config = _read_ssh_config(target)
-    for option in ("proxyjump", "proxycommand"):
-        if config.get(option, "none").lower() != "none":
-            problem = f"~/.ssh/config sets {option} for this host, which is not supported"
-            raise InfrastructureError(
-                f"{target}: {problem}: use an address that can be reached directly",
-                code=ErrorCode.SSH_CONFIG_UNSUPPORTED,
-            )
-    identities = [ssh_options.identity] if ssh_options.identity else config.get("identityfile", [])
-    known_hosts = (
-        [ssh_options.known_hosts] if ssh_options.known_hosts else _known_hosts_files(config)
-    )
-    return SshHostConfig(
-        str(target),
-        config.get("hostname", target.host),
-        target.port or int(config.get("port", 22)),
-        target.user or config.get("user") or getpass.getuser(),
-        tuple(Path(name).expanduser() for name in identities),
-        tuple(Path(name).expanduser() for name in known_hosts),
-    )
 
 
 def log_in(host: SshHostConfig, ssh_options: SshOptions) -> paramiko.Transport:
@@ -82,7 +44,7 @@ def log_in(host: SshHostConfig, ssh_options: SshOptions) -> paramiko.Transport:
         transport.set_log_channel(_LOGGER_NAME)
         transport.banner_timeout = transport.auth_timeout = SSH_TIMEOUT_S
         keys = _load_host_keys(host)
-        _prefer_key_types(transport, list(keys))
+        _prefer_key_types(transport, keys)
         try:
             transport.start_client(timeout=SSH_TIMEOUT_S)
         except (paramiko.SSHException, EOFError, OSError) as error:
@@ -101,27 +63,6 @@ def log_in(host: SshHostConfig, ssh_options: SshOptions) -> paramiko.Transport:
         transport.close()
         raise
     return transport
-
-
-def _read_ssh_config(target: SshTarget) -> dict[str, Any]:
-    """Return the options that ~/.ssh/config sets for this host."""
-    path = Path("~/.ssh/config").expanduser()
-    if not path.is_file():
-        return {}
-    try:
-        return dict(paramiko.SSHConfig.from_path(str(path)).lookup(target.host))
-    except Exception as error:  # Paramiko raises many unrelated exception types.
-        raise InfrastructureError(
-            f"{target}: {path} cannot be parsed: {error}",
-            code=ErrorCode.SSH_CONFIG_UNSUPPORTED,
-            path=str(path),
-        ) from None
-
-
-def _known_hosts_files(config: dict[str, Any]) -> Sequence[str]:
-    """Return the paths of the user's known_hosts files per `config`, and of the system's."""
-    user_files = config.get("userknownhostsfile", "~/.ssh/known_hosts ~/.ssh/known_hosts2").split()
-    return [*user_files, "/etc/ssh/ssh_known_hosts"]
 
 
 def _connect(host: SshHostConfig) -> socket.socket:
@@ -158,77 +99,87 @@ def _connect(host: SshHostConfig) -> socket.socket:
     return connection
 
 
-def _load_host_keys(host: SshHostConfig) -> dict[str, paramiko.PKey]:
-    """Return the host's keys from the known_hosts files, by key type."""
-    host_keys = paramiko.HostKeys()
+def _load_host_keys(host: SshHostConfig) -> KnownHostKeys:
+    """Return the host's entries in the known_hosts files."""
+    text = ""
     for path in host.known_hosts_files:
-        with suppress(FileNotFoundError):
-            try:
-                host_keys.load(str(path))
-            except FileNotFoundError:
-                raise
-            except (OSError, ValueError) as error:
-                raise InfrastructureError(
-                    f"{host.name}: {path} cannot be read: {error}",
-                    code=ErrorCode.SSH_CONFIG_UNSUPPORTED,
-                    host=host.name,
-                    path=str(path),
-                ) from None
-    keys = host_keys.lookup(host.known_hosts_name) or {}
-    return {kind: keys[kind] for kind in keys}
+        try:
+            text += path.read_text(errors="replace") + "\n"
+        except FileNotFoundError:
+            continue
+        except OSError as error:
+            raise InfrastructureError(
+                f"{host.name}: {path} cannot be read: {error.strerror}",
+                code=ErrorCode.SSH_CONFIG_UNSUPPORTED,
+                host=host.name,
+                path=str(path),
+            ) from None
+    return find_known_keys(text, host.known_hosts_name)
 
 
-def _prefer_key_types(transport: paramiko.Transport, key_types: Sequence[str]) -> None:
-    """Make the handshake prefer these host key types, so that the key can be verified."""
+def _prefer_key_types(transport: paramiko.Transport, known: KnownHostKeys) -> None:
+    """Make the handshake prefer the types of host keys that can be verified."""
     security = transport.get_security_options()
-    wanted = [
-        variant
-        for kind in key_types
-        for variant in (_RSA_KEY_TYPES if kind == "ssh-rsa" else (kind,))
-    ]
-    preferred = [kind for kind in wanted if kind in security.key_types]
-    security.key_types = (*preferred, *(k for k in security.key_types if k not in preferred))
-
-
-_RSA_KEY_TYPES = ("rsa-sha2-512", "rsa-sha2-256", "ssh-rsa")
+    known_types = {key.key_type for key in known.keys}
+    if "ssh-rsa" in known_types:
+        known_types |= {"rsa-sha2-512", "rsa-sha2-256"}
+    key_types = sorted(security.key_types, key=lambda key_type: key_type not in known_types)
+    if known.authorities:
+        key_types = [key_type + CERTIFICATE_SUFFIX for key_type in key_types] + key_types
+    security.key_types = key_types
 
 
 def _verify_host_key(
-    host: SshHostConfig,
-    known_keys: dict[str, paramiko.PKey],
-    server_key: paramiko.PKey,
-    accept_unknown: bool,
+    host: SshHostConfig, known: KnownHostKeys, server_key: paramiko.PKey, accept_unknown: bool
 ) -> None:
-    """Raise InfrastructureError if the host key has changed, or is unknown and not accepted.
+    """Raise InfrastructureError unless the key that the server presented is trusted.
 
-    `server_key` is the key that the server presented. `known_keys` are the host's keys in
-    known_hosts, by key type. `accept_unknown` allows a host that has none there.
+    `accept_unknown` also allows a host that has no entry in known_hosts.
     """
-    if known_keys.get(server_key.get_name()) == server_key:
+    key = SshPublicKey(server_key.get_name(), server_key.get_base64())
+    certificate = None
+    if blob := server_key.public_blob:
+        certificate = SshPublicKey(blob.key_type, base64.b64encode(blob.key_blob).decode())
+    status = known.classify(key, certificate, host.certified_name, time.time())
+    if status is HostKeyStatus.TRUSTED or (status is HostKeyStatus.UNKNOWN and accept_unknown):
         return
-    actual = f"{server_key.get_name()} {server_key.fingerprint}"
+    raise InfrastructureError(
+        f"{host.name}: {_explain_rejection(host, known, key, status)}",
+        code=ErrorCode.SSH_HOST_KEY_REJECTED,
+        host=host.name,
+    )
+
+
+def _explain_rejection(
+    host: SshHostConfig, known: KnownHostKeys, key: SshPublicKey, status: HostKeyStatus
+) -> str:
     file = host.known_hosts_files[0]
-    if known_keys:
-        expected = ", ".join(f"{kind} {key.fingerprint}" for kind, key in known_keys.items())
-        hint = (
-            f"if this is expected, remove the old key: ssh-keygen -R '{host.known_hosts_name}' -f "
-            f"{file}"
+    if status is HostKeyStatus.REVOKED:
+        return (
+            f"its host key {key}, or the authority that signed it, is marked @revoked in "
+            "known_hosts: give the host a new key"
         )
-        problem = f"the host key has changed: it was {expected}, and is now {actual}"
-        raise InfrastructureError(
-            f"{host.name}: {problem}; {hint}", code=ErrorCode.SSH_HOST_KEY_REJECTED, host=host.name
+    if status is HostKeyStatus.CHANGED:
+        return (
+            f"the host key has changed: it was {', '.join(map(str, known.keys))}, and is now "
+            f"{key}; if this is expected, remove the old key: "
+            f"ssh-keygen -R '{host.known_hosts_name}' -f {file}"
         )
-    if not accept_unknown:
-        port = "" if host.port == 22 else f"-p {host.port} "
-        hint = (
-            f"verify the fingerprint, then run ssh-keyscan {port}{host.host} >> {file} (or set "
-            "accept_unknown_hosts: true in the plan's driver_options)"
+    port = "" if host.port == 22 else f"-p {host.port} "
+    remedy = f"verify the fingerprint, then run ssh-keyscan {port}{host.host} >> {file}"
+    if str(file) == os.devnull:
+        remedy = "set `known_hosts` in the plan's driver_options to a file that has it"
+    elif host.host_key_alias:
+        remedy = f"verify the fingerprint, then add the key to {file} as {host.host_key_alias}"
+    if status is HostKeyStatus.UNCERTIFIED:
+        return (
+            f"its host key {key} has no valid certificate for {host.certified_name} from the "
+            f"@cert-authority in known_hosts: renew the certificate, or {remedy}"
         )
-        raise InfrastructureError(
-            f"{host.name}: its host key {actual} is not known: {hint}",
-            code=ErrorCode.SSH_HOST_KEY_REJECTED,
-            host=host.name,
-        )
+    return (
+        f"its host key {key} is not known: {remedy} (or set accept_unknown_hosts: true in the "
+        "plan's driver_options)"
+    )
 
 
 def _authenticate(host: SshHostConfig, transport: paramiko.Transport) -> None:
@@ -286,24 +237,42 @@ def _load_client_keys(
 
     For each key file that cannot be used, a message is appended to `problems`.
     """
-    default_files = tuple(
-        Path(f"~/.ssh/id_{kind}").expanduser() for kind in ("ed25519", "ecdsa", "rsa")
-    )
-    for path in host.identity_files or default_files:
-        if not path.exists():
-            if host.identity_files:
-                problems.append(f"{path} does not exist")
+    paths = [path for path in host.identity_files if os.path.exists(path)]
+    if not paths:
+        problems.append(f"not found: {', '.join(map(str, host.identity_files))}")
+    for path in paths:
+        if path.suffix == ".pub":  # It only selects one of the agent's keys.
             continue
         try:
             yield str(path), paramiko.PKey.from_path(path)
         except (TypeError, paramiko.PasswordRequiredException):
             problems.append(f"{path} is locked by a passphrase: ssh-add it first")
-        except (OSError, ValueError, paramiko.SSHException) as error:
+        except (
+            OSError,
+            ValueError,
+            UnsupportedAlgorithm,
+            paramiko.SSHException,
+            paramiko.UnknownKeyType,
+        ) as error:
             problems.append(f"{path} is not a readable private key: {error}")
-    with suppress(paramiko.SSHException, OSError):
-        agent = paramiko.Agent()
-        try:
-            for key in agent.get_keys():
+    if not host.agent_socket:
+        return
+    with suppress(paramiko.SSHException, OSError), socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(host.agent_socket)
+        for key in _ConnectedKeyAgent(connection).get_keys():
+            if not host.identities_only or any(_may_hold_key(path, key) for path in paths):
                 yield "ssh-agent's", key
-        finally:
-            agent.close()
+
+
+def _may_hold_key(identity_file: Path, key: paramiko.PKey) -> bool:
+    """Return whether an identity's `.pub` file has this key, or is missing."""
+    public_file = Path(f"{str(identity_file).removesuffix('.pub')}.pub")
+    return not public_file.exists() or key.get_base64().encode() in public_file.read_bytes()
+
+
+class _ConnectedKeyAgent(AgentSSH):  # type: ignore[misc]
+    """An ssh-agent at any socket. `paramiko.Agent` knows only SSH_AUTH_SOCK."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        super().__init__()
+        self._connect(connection)
