@@ -90,6 +90,8 @@ class ErrorCode(StrEnum):
     SSH_CONNECT_FAILED = "ssh-connect-failed"
     SSH_HOST_KEY_REJECTED = "ssh-host-key-rejected"
     SSH_LOGIN_FAILED = "ssh-login-failed"
+    SUDO_FAILED = "sudo-failed"
+    NAT_UNSUPPORTED = "nat-unsupported"
     UPLOAD_FAILED = "upload-failed"
     REMOTE_PYTHON_UNSUITABLE = "remote-python-unsuitable"
     AGENT_START_FAILED = "agent-start-failed"

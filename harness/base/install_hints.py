@@ -9,6 +9,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 NEEDS_LINUX = "needs Linux"  # The result of a probe that no installation can change.
+REMOTE_ROOT_HINT = "log in as root, or use passwordless sudo with --set driver_options.sudo=true"
 NETEM_HINT = "a kernel with sch_netem, ifb, cls_flower and act_mirred, and iproute2"
 NFQUEUE_HINT = "a kernel with xt_NFQUEUE, and iptables (apt-get install iptables)"
 

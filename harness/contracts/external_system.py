@@ -20,6 +20,7 @@ from types import MappingProxyType
 from typing import Any, Protocol, runtime_checkable
 
 from msgspec import UNSET, Struct, field
+from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
@@ -86,6 +87,10 @@ class NodeAddress(Struct, frozen=True):
         directory: The node's own directory on its host. It is set in the arguments of `launch`.
         exec_prefix: If the node is a container, the arguments that make a command run inside it.
         uses_https: The node's `NodeSettings.uses_https`.
+        public_address: The address at which the controller reaches an SSH host, which differs
+            from `address` behind NAT. It is set in the arguments of `launch`.
+        upload_directory: The prefix that turns a path in `NodeSettings.uploads` into its path on
+            the node's host. It is set in the arguments of `launch`, and only for SSH hosts.
     """
 
     name: NodeId
@@ -95,6 +100,16 @@ class NodeAddress(Struct, frozen=True):
     directory: str = ""
     exec_prefix: tuple[str, ...] = ()
     uses_https: bool = False
+    public_address: str = ""
+    upload_directory: str = ""
+
+    def to_public(self) -> NodeAddress:
+        """Return an address from the arguments of `launch` as the controller must use it."""
+        return replace(self, address=self.public_address or self.address)
+
+    def to_advertised(self) -> NodeAddress:
+        """Return an address that the controller uses as the nodes know it."""
+        return replace(self, address=self.advertised_address or self.address)
 
     @property
     def http_url(self) -> str:
@@ -280,6 +295,8 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
         host_services: Services on the local machine that nodes use, such as "127.0.0.1:5432".
         cwd: The resolved path of a local directory in which the nodes run. They see a private
             version of it. If it is empty, each node runs in its own directory.
+        uploads: The absolute paths of local files and directories that are copied to SSH hosts,
+            in addition to `cwd`. See `NodeAddress.upload_directory`.
         role_timeout_s: How long a query for a node's role may take, in seconds.
         role_interval_s: The minimum time between two such queries, in seconds.
         uses_https: Whether HTTP requests to the port "client" need TLS.
@@ -299,6 +316,7 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
     share_localhost: bool = False
     host_services: tuple[str, ...] = ()
     cwd: str = ""
+    uploads: tuple[str, ...] = ()
     role_timeout_s: float = 1.0
     role_interval_s: float = 0.0
     uses_https: bool = False

@@ -78,9 +78,11 @@ class SshOptions(Options):
         known_hosts: The file of known SSH host keys. By default, that of `ssh` is used.
         accept_unknown_hosts: Whether to trust an SSH host whose key is not known.
         python: The Python interpreter on remote hosts. By default, a suitable one is searched for.
+        sudo: Whether to run nodes and faults on remote hosts as root, through passwordless sudo.
     """
 
     identity: str = ""
     known_hosts: str = ""
     accept_unknown_hosts: bool = False
     python: str = ""
+    sudo: bool = False

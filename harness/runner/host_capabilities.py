@@ -15,6 +15,7 @@ from weaklink.harness.base.install_hints import (
     NETEM_HINT,
     NFQUEUE_HINT,
     NON_ROOT_HINT,
+    REMOTE_ROOT_HINT,
     apt_install_command,
     conda_install_command,
     pip_install_command,
@@ -74,7 +75,7 @@ def _pip_package(name: str, package: str) -> Prerequisite:
     return Prerequisite(name, pip_install_command(package), is_command=True)
 
 
-ROOT = Prerequisite("root", "log in as root")
+ROOT = Prerequisite("root", REMOTE_ROOT_HINT)
 NON_ROOT = Prerequisite("non-root", NON_ROOT_HINT)
 NAMESPACE_HINT = "see docs/reference/network.md for how to enable namespaces, with or without root"
 IP = _apt_package("ip", "iproute2")

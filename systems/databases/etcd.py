@@ -473,7 +473,7 @@ class EtcdClient:
 
     async def _replace_node(self, op: Op) -> Op:
         """Remove the node `op.value` from the cluster, and add it back as a new member."""
-        peer_url = f"http://{self._addresses[op.value].endpoint('peer')}"
+        peer_url = f"http://{self._addresses[op.value].to_advertised().endpoint('peer')}"
         members = (await self._post("cluster/member/list", {}))["members"]
         matching = [member for member in members if peer_url in member["peerURLs"]]
         # A member has no name until it first starts.

@@ -244,12 +244,12 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
         for name in self.managers:
             try:
                 fields = await self._query_node(
-                    self._addresses[name], "SENTINEL", "MASTER", MASTER_NAME
+                    self._addresses[name].to_public(), "SENTINEL", "MASTER", MASTER_NAME
                 )
             except OSError:
                 continue
             state = dict(zip(fields[::2], fields[1::2], strict=True))
-            if (state["ip"], int(state["port"])) == (node.address, node.ports["client"]):
+            if f"{state['ip']}:{state['port']}" == node.to_advertised().endpoint("client"):
                 return Role("leader", 1 + int(state["config-epoch"]))
         return Role("leader", 0)
 
@@ -283,9 +283,9 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
         start = self.nodes.index(node) % len(self.managers)
         order = [*self.managers[start:], *self.managers[:start]]
         nodes = {  # Sentinels may report 127.0.0.1 if all nodes appear to share a machine.
-            (address, peer.ports["client"]): peer.name
+            (address, peer.ports["client"]): peer
             for peer in addresses.values()
-            for address in ("127.0.0.1", peer.address)
+            for address in ("127.0.0.1", peer.address, peer.to_advertised().address)
         }
         sentinels = [addresses[name] for name in order]
         return RedisSentinelClient(self._password, sentinels, nodes, node, None)
@@ -307,7 +307,7 @@ class RedisSentinelClient:
     Args:
         password: The password of the servers and the sentinels.
         sentinels: The sentinels to ask for the primary, in order.
-        nodes: Maps each `(host, port)` that a sentinel may report to the node's name.
+        nodes: Maps each `(host, port)` that a sentinel may report to the node's address.
         node: The node to record in completions until the primary is found.
         pinned_address: The only server to connect to, or None to follow the primary.
     """
@@ -316,7 +316,7 @@ class RedisSentinelClient:
         self,
         password: str,
         sentinels: Sequence[NodeAddress],
-        nodes: Mapping[tuple[str, int], NodeId],
+        nodes: Mapping[tuple[str, int], NodeAddress],
         node: NodeId,
         pinned_address: NodeAddress | None,
     ) -> None:
@@ -361,12 +361,11 @@ class RedisSentinelClient:
 
     async def _connect(self) -> Any:
         """Connect to the client's fixed node, or else to the primary that a sentinel names."""
-        if self._pinned_address is not None:
-            address, port = self._pinned_address.address, self._pinned_address.ports["client"]
-        else:
-            address, port = await self._discover_primary()
-            self._node = self._nodes[address, port]
-        return await _open_connection(address, port, self._password)
+        node = self._pinned_address
+        if node is None:
+            node = self._nodes[await self._discover_primary()]
+            self._node = node.name
+        return await _open_connection(node.address, node.ports["client"], self._password)
 
     async def _discover_primary(self) -> tuple[str, int]:
         """Return the primary's host and port, according to the first sentinel that responds."""

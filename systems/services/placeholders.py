@@ -34,12 +34,14 @@ class NodePlaceholders:
 
     Attributes:
         by_node: The placeholders of each node that has been registered.
+        public_by_node: The same, with the addresses at which the controller reaches the nodes.
         service_placeholders: The placeholders that refer to other services.
     """
 
     def __init__(self, nodes: Sequence[NodeId], peer_format: str, separator: str) -> None:
         self._nodes, self._peer_format, self._separator = nodes, peer_format, separator
         self.by_node: dict[NodeId, PlaceholderValues] = {}
+        self.public_by_node: dict[NodeId, PlaceholderValues] = {}
         self.service_placeholders: PlaceholderValues = {}
         self._node_by_address: dict[str, NodeId] = {}  # By every known "host:port".
 
@@ -54,10 +56,18 @@ class NodePlaceholders:
             directory: The node's own directory.
         """
         node = replace(node, directory=directory)
+        public = {name: peer.to_public() for name, peer in addresses.items()}
+        self.by_node[node.name] = self._compute_values(node, addresses)
+        self.public_by_node[node.name] = self._compute_values(node.to_public(), public)
+        for peer in (*public.values(), *addresses.values(), node):
+            self._node_by_address |= {peer.endpoint(port): peer.name for port in peer.ports}
+        return self.by_node[node.name]
+
+    def _compute_values(self, node: NodeAddress, addresses: NodeAddresses) -> PlaceholderValues:
         public_address = addresses.get(node.name, node)
         members = {name: self._format_peer(peer) for name, peer in addresses.items()}
         peers = [text for name, text in members.items() if name != node.name]
-        self.by_node[node.name] = {
+        return {
             **self.service_placeholders,
             **self._base_placeholders(node),
             **{f"public_{name}": port for name, port in public_address.ports.items()},
@@ -68,9 +78,6 @@ class NodePlaceholders:
             "each_member": list(members.values()),
             "each_peer": peers,
         }
-        for peer in (*addresses.values(), node):
-            self._node_by_address |= {peer.endpoint(port): peer.name for port in peer.ports}
-        return self.by_node[node.name]
 
     def list_names(self, example: NodeAddress) -> list[str]:
         """Return the names of all placeholders that a node's templates can use.

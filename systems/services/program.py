@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from itertools import chain, count, pairwise
@@ -69,12 +68,15 @@ from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
 from weaklink.harness.plan.tunables import SCRIPT_SUFFIXES
 from weaklink.systems.databases.bootstrap import BootstrapTasks
 from weaklink.systems.services.client_config import find_keyless_operations, make_client_factory
+from weaklink.systems.services.command_files import (
+    list_named_files,
+    list_named_modules,
+    resolve_file_paths,
+)
 from weaklink.systems.services.commands import run_local_command
-from weaklink.systems.services.placeholders import NodePlaceholders, render_argv
+from weaklink.systems.services.placeholders import NodePlaceholders, PlaceholderValues, render_argv
 from weaklink.systems.services.program_options import HealthcheckOptions, ProgramOptions
 
-# A word of a shell command that may be a path. White space or an operator delimits it.
-_SHELL_PATH = re.compile(r"(?<![^\s;&|<(])[\w./-]*[./][\w./-]*(?![^\s;&|)])")
 # A node listens on its ports only if one of these tells it their numbers.
 _PORT_PLACEHOLDER = re.compile(r"\{(client|members|each_member|n\d+)\}")
 _PUBLIC_ADDRESS_PLACEHOLDER = re.compile(rb"\{(public_\w+|members|each_member)\}")
@@ -179,7 +181,7 @@ class ProgramSystem(ExternalSystem):
             backup_requirements=tuple(
                 HostRequirement(program)
                 for command in (options.backup, options.restore)
-                for program in _resolve_file_paths(command[:1])
+                for program in resolve_file_paths(command[:1])
                 if "{" not in program
             ),
             ports=ports,
@@ -193,6 +195,7 @@ class ProgramSystem(ExternalSystem):
             share_localhost=True,
             host_services=tuple(options.host_services),
             cwd=self._cwd,
+            uploads=self._list_uploads(),
             uses_https=self._uses_https,
         )
         if options.role and options.role.command:
@@ -287,9 +290,32 @@ class ProgramSystem(ExternalSystem):
                 message = "the nodes share `cwd`, but this file differs; put {node} in its name"
                 yield OptionError(("files", name), message, OptionCode.CONFLICT)
 
-    def _resolve_command(self, command: Sequence[str | int]) -> list[str]:
+    def _resolve_command(
+        self, command: Sequence[str | int], upload_directory: str = ""
+    ) -> list[str]:
         """Return a command with paths that are valid in the node's working directory."""
-        return [*map(str, command)] if self._cwd else _resolve_file_paths(command, self._files)
+        if self._cwd:
+            return list(map(str, command))
+        return resolve_file_paths(command, self._files, upload_directory)
+
+    def _list_uploads(self) -> tuple[str, ...]:
+        """Return the local files and modules in the commands that run on a node's host."""
+        options = self._options
+        paths = list_named_files([*options.backup, *options.restore])
+        for command in (options.command, options.bootstrap_command, *options.init_commands):
+            paths += list_named_files(command, self._files, self._cwd)
+            if not self._cwd:
+                paths += list_named_modules(command)
+        return tuple(dict.fromkeys(paths))
+
+    def _find_python_variables(self, node: NodeAddress, arguments: Sequence[str]) -> dict[str, str]:
+        """Return the variables with which a node's commands find their Python modules."""
+        if not node.upload_directory:
+            return python_path_variables(arguments, has_cwd=bool(self._cwd))
+        if self._cwd or not list_named_modules(arguments):
+            return {"PYTHONPATH": ""}
+        # The second entry serves commands that run on the controller with the node's environment.
+        return {"PYTHONPATH": f"{node.upload_directory}{Path.cwd()}:{Path.cwd()}"}
 
     @cached_property
     def _environment_templates(self) -> Mapping[str, str]:
@@ -323,14 +349,15 @@ class ProgramSystem(ExternalSystem):
             InfrastructureError: If the command's script does not exist.
             UserError: If an `env_file` is invalid.
         """
-        if directory and self._missing_script:
+        is_script_on_host = node.upload_directory and os.path.isabs(self._missing_script)
+        if directory and self._missing_script and not is_script_on_host:
             raise InfrastructureError(
                 f"cannot find {self._missing_script} in the working directory {Path.cwd()}",
                 code=ErrorCode.DEPENDENCY_MISSING,
                 program=self._missing_script,
             )
         placeholders = self._placeholders.register_node(node, addresses, directory)
-        self._listen_addresses[node.name] = node
+        self._listen_addresses[node.name] = node.to_public()
 
         def render_mapping(texts: Mapping[str, str]) -> dict[str, str]:
             return {
@@ -339,11 +366,14 @@ class ProgramSystem(ExternalSystem):
             }
 
         def render_command(command: Sequence[str | int]) -> tuple[str, ...]:
-            return tuple(render_argv(self._resolve_command(command), placeholders))
+            resolved = self._resolve_command(command, node.upload_directory)
+            return tuple(render_argv(resolved, placeholders))
 
         options = self._options
         if options.bootstrap_command and node.name == self.node_settings.bootstrap_node:
             command = render_command(options.bootstrap_command)
+        elif node.upload_directory:
+            command = render_command(options.command)
         else:
             command = tuple(render_argv(self._command, placeholders))
         setup = tuple(map(render_command, options.init_commands))
@@ -352,7 +382,7 @@ class ProgramSystem(ExternalSystem):
         self._node_environments[node.name] = environment
         self._bootstrap_tasks.forget(f"healthcheck {node.name}")  # It was for the last process.
         if directory:  # It is empty during validation, which must not run anything.
-            environment = python_path_variables(arguments, has_cwd=bool(self._cwd)) | environment
+            environment = self._find_python_variables(node, arguments) | environment
         return LaunchSpec(command, render_mapping(self._files), environment, setup_commands=setup)
 
     def backup(
@@ -380,7 +410,7 @@ class ProgramSystem(ExternalSystem):
             **self._placeholders.register_node(node, addresses, directory),
             "backup": file,
         }
-        return render_argv(_resolve_file_paths(command), placeholders)
+        return render_argv(resolve_file_paths(command, (), node.upload_directory), placeholders)
 
     async def ready(self, node: NodeAddress) -> bool:
         """Return whether the node passes its health check and has joined the cluster.
@@ -428,11 +458,19 @@ class ProgramSystem(ExternalSystem):
             return await self._bootstrap_tasks.poll_task(
                 task, partial(self._send_request, node, step)
             )
-        return await self._bootstrap_tasks.poll_task(task, partial(self._run_command, node, step))
+        # `join` and `post_start` tell the nodes about each other, so they need private addresses.
+        placeholders = self._placeholders.by_node[node.name]
+        if name == "healthcheck":
+            placeholders = self._placeholders.public_by_node[node.name]
+        return await self._bootstrap_tasks.poll_task(
+            task, partial(self._run_command, node, step, placeholders)
+        )
 
-    async def _run_command(self, node: NodeAddress, template: CommandArgv) -> str:
-        resolved = template if self._cwd or node.exec_prefix else _resolve_file_paths(template)
-        command = render_argv(resolved, self._placeholders.by_node[node.name])
+    async def _run_command(
+        self, node: NodeAddress, template: CommandArgv, placeholders: PlaceholderValues
+    ) -> str:
+        resolved = template if self._cwd or node.exec_prefix else resolve_file_paths(template)
+        command = render_argv(resolved, placeholders)
         environment = self._node_environments[node.name]
         return await run_local_command([*node.exec_prefix, *command], self._cwd, environment)
 
@@ -443,7 +481,8 @@ class ProgramSystem(ExternalSystem):
             return None
         placeholders = self._placeholders.by_node[node.name]
         if role.command:
-            response, _ = parse_body(await self._run_command(node, role.command))
+            public = self._placeholders.public_by_node[node.name]
+            response, _ = parse_body(await self._run_command(node, role.command, public))
         else:
             response = await self._http_get(node, role.get)
         reported = select_path(response, render_text(role.name, placeholders))
@@ -538,44 +577,11 @@ def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
     """
     script = next((arg for arg in command[1:] if not arg.startswith("-")), "")
     is_path = Path(script).suffix in SCRIPT_SUFFIXES and not re.search(r"[\s{]", script)
-    return script if is_path and script not in files and not _is_file(script) else ""
+    return script if is_path and script not in files and not os.path.isfile(script) else ""
 
 
 def _infer_program_name(command: Sequence[str], resolved_command: Sequence[str], cwd: str) -> str:
-    files = [arg for arg in resolved_command if _is_file(os.path.join(cwd, arg))]
+    files = [arg for arg in resolved_command if os.path.isfile(os.path.join(cwd, arg))]
     modules = [arg for flag, arg in pairwise(command) if flag in ("-m", "-jar")]
     exec_targets = re.findall(r"\bexec ([\w./-]+)", " ".join(command))
     return Path((files or modules or exec_targets or resolved_command)[0]).stem
-
-
-def _resolve_file_paths(
-    command: Sequence[str | int], node_files: Collection[str] = ()
-) -> list[str]:
-    """Make the paths of local files in a command absolute.
-
-    This is needed because each node runs in a separate directory. The names in `node_files` and of
-    installed programs are left unchanged, even if a local file has the same name.
-    """
-    return [_resolve_argument(str(arg), node_files) for arg in command]
-
-
-def _resolve_argument(arg: str, node_files: Collection[str]) -> str:
-    """Make the paths of local files in one command-line argument absolute.
-
-    A path can also be an option's value (--config=my.conf) or part of a shell command ("exec
-    python3 my.py"). The names in `node_files`, which the plan writes to each node's directory, are
-    left unchanged.
-    """
-    if re.search(r"\s", arg):
-        return _SHELL_PATH.sub(lambda match: _resolve_argument(match[0], node_files), arg)
-    flag, equals, value = arg.partition("=") if arg.startswith("-") else ("", "", arg)
-    if value in node_files or not _is_file(value) or ("/" not in value and shutil.which(value)):
-        return arg
-    return f"{flag}{equals}{Path(value).absolute()}"
-
-
-def _is_file(arg: str) -> bool:
-    try:
-        return Path(arg).is_file()
-    except (OSError, ValueError):  # Not a path, but an inline script for example.
-        return False

@@ -123,7 +123,7 @@ class ClusterOperator:
         if name in self._reconfigured and is_running and isinstance(service, SupportsVersion):
             with self._adapter_failures.catch("version", name):
                 async with asyncio.timeout(VERSION_TIMEOUT_S):
-                    version = await service.version(self._get_layout(member)[0])
+                    version = await service.version(self._get_layout(member)[0].to_public())
         return {evidence_key: version} if version else {}
 
     async def back_up_or_restore(

@@ -23,6 +23,7 @@ from weaklink.harness.drivers.live.hosts.namespaces import (
 )
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.hosts.simulated_network import SimulatedFabric, SimulatedNetwork
+from weaklink.harness.drivers.live.hosts.ssh_network import SshNetwork
 from weaklink.harness.drivers.live.network.fabric import DirectFabric, NetworkFabric
 from weaklink.harness.drivers.live.network.nftables_fabric import (
     NftablesFabric,
@@ -88,7 +89,7 @@ def select_network_class(hosts: HostGroup) -> type[ExternalNetwork]:
 
             return ContainerNetwork
         case _:
-            return ExternalNetwork
+            return SshNetwork
 
 
 def replicas_share_addresses(system: System) -> bool:

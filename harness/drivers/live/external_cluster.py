@@ -85,7 +85,12 @@ from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
 from weaklink.harness.drivers.live.external_probes import ReadinessProbe, poll_role
 from weaklink.harness.drivers.live.external_startup import StartupSequence
 from weaklink.harness.drivers.live.faketime import ExternalClocks
-from weaklink.harness.drivers.live.hosts.host import Host, SupportsSenderKill, distinct_hosts
+from weaklink.harness.drivers.live.hosts.host import (
+    Host,
+    RemoteHost,
+    SupportsSenderKill,
+    distinct_hosts,
+)
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
 from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor
 from weaklink.harness.drivers.live.options import LiveOptions
@@ -95,6 +100,7 @@ from weaklink.harness.drivers.live.prerequisites import (
     check_programs,
     check_upgrades,
 )
+from weaklink.harness.drivers.live.program_upload import upload_programs
 from weaklink.harness.drivers.live.stub_server import StubServers
 from weaklink.harness.drivers.live.supervisor import AutoRestarter
 from weaklink.harness.drivers.live.working_directories import WorkingDirectories
@@ -148,6 +154,7 @@ class ExternalCluster(LiveCluster):
         )
         self._restarter = AutoRestarter(self._supervisor, self.start)
         self._crash_loops = CrashLoopDetector(config.recovery_time / SECOND)
+        self._run_directory = directory
         self._trust_directory = directory.absolute() / TRUST_DIRECTORY
         self._working_directories = WorkingDirectories(directory)
         self._request_fault_tags: set[str] = set()  # A subset of `link_fault_tags`.
@@ -194,6 +201,7 @@ class ExternalCluster(LiveCluster):
         self.fabric = await select_fabric(
             config, self.hosts, self._options, self.secret, self.failed
         )
+        await upload_programs(self._list_uploads(), self._run_directory)
         await self.fabric.open()
         await network.open(self.fabric)
         has_https = any(it.uses_https for it in network.addresses.values())
@@ -349,18 +357,31 @@ class ExternalCluster(LiveCluster):
             self._killed_senders.pop(tag, None)
         return ActionResult(True, "", dict(evidence))
 
-    def _list_working_directories(self) -> set[str]:
-        """Return the user's directories in which nodes and jobs run, also after upgrades."""
+    def _list_system_versions(self) -> list[ExternalSystem]:
+        """Return the plan's system, and each system that an upgrade turns it into."""
         config = self._config
         upgraded = (config.reconfigure(node, options) for node, options in config.upgrades)
+        return [system for system in (self.system, *upgraded) if isinstance(system, ExternalSystem)]
+
+    def _list_uploads(self) -> dict[RemoteHost, set[str]]:
+        """Return the local paths that each remote host needs, also after upgrades."""
+        uploads: dict[RemoteHost, set[str]] = {}
+        for system in self._list_system_versions():
+            for node, host in self.hosts.by_node.items():
+                if isinstance(host, RemoteHost):
+                    settings = system.service_of(node).node_settings
+                    uploads.setdefault(host, set()).update({*settings.uploads, settings.cwd} - {""})
+        return uploads
+
+    def _list_working_directories(self) -> set[str]:
+        """Return the user's directories in which nodes and jobs run, also after upgrades."""
         directories = {
             system.service_of(name).node_settings.cwd
-            for system in (self.system, *upgraded)
-            if isinstance(system, ExternalSystem)
+            for system in self._list_system_versions()
             for stage in system.startup_stages()
             for name in stage
         }
-        return {*directories, config.command_directory} - {""}
+        return {*directories, self._config.command_directory} - {""}
 
     async def close(self) -> None:
         """Stop all processes, and release the hosts and the reserved ports."""

@@ -31,7 +31,7 @@ from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.faketime import ExternalClocks
 from weaklink.harness.drivers.live.hosts.child_env import locate_working_directory
-from weaklink.harness.drivers.live.hosts.host import ProcessHandle, ProcessSpec
+from weaklink.harness.drivers.live.hosts.host import ProcessHandle, ProcessSpec, RemoteHost
 from weaklink.harness.drivers.live.port_reservation import find_free_ports
 from weaklink.harness.drivers.live.stub_server import StubServers
 from weaklink.harness.history.node_state import NodeId
@@ -149,6 +149,8 @@ class ExternalLauncher:
         service, call = self._system.service_of(member.name), member.host.call
         cwd = self.operator.get_system(member.name).service_of(member.name).node_settings.cwd
         directory = locate_working_directory(cwd) or member.directory
+        if cwd and isinstance(member.host, RemoteHost):
+            directory = member.host.upload_directory + cwd
         await call(host_files.make_directory, member.data_dir)
         for name, text in spec.files.items():
             await call(host_files.write_inside, directory, name, text.encode())

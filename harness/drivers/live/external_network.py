@@ -33,11 +33,11 @@ from weaklink.harness.history.node_state import NodeId
 class ExternalNetwork:
     """Assigns addresses to external programs and makes them reachable. The creator must `close` it.
 
-    This class assumes only that each host has an address, which is all that SSH hosts offer. Every
-    other kind of host has a subclass next to its `HostGroup`.
+    This class assumes only that each host has an address. Every kind of host has a subclass next
+    to its `HostGroup`.
 
     Attributes:
-        addresses: Where each node listens.
+        addresses: Where each node listens, as the controller sees it.
         routes: For each node, and for CLIENTS, the addresses through which it reaches the nodes.
         direct_addresses: Addresses that bypass all injected faults.
         shares_localhost: Whether nodes on separate hosts reach one another at 127.0.0.1.
@@ -75,11 +75,13 @@ class ExternalNetwork:
         Raises:
             InfrastructureError: If a port is unavailable or routing cannot be set up.
         """
-        advertised = LOOPBACK if self.shares_localhost else ""
-        self.direct_addresses = self.addresses = {
-            node: replace(address, advertised_address=advertised)
-            for node, address in self._assign_addresses().items()
-        }
+        self.addresses = self._assign_addresses()
+        if self.shares_localhost:
+            self.addresses = {
+                node: replace(address, advertised_address=LOOPBACK)
+                for node, address in self.addresses.items()
+            }
+        self.direct_addresses = self.addresses
         if isinstance(fabric, TcpRelayFabric):
             self._relays = fabric
             by_name = self._system.capabilities.supports_peer_aliases
@@ -130,7 +132,7 @@ class ExternalNetwork:
         """Return a message if another program has taken a port of a node that is down, or ""."""
         address = self.addresses[member.name]
         return await member.host.call(
-            describe_port_conflict, address.address, [*address.ports.values()]
+            describe_port_conflict, member.host.address, [*address.ports.values()]
         )
 
     async def describe_wrong_port(self, member: ClusterMember) -> str:

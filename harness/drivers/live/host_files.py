@@ -88,6 +88,12 @@ def write_private(path: str, data: bytes) -> None:
         file.write(data)
 
 
+def append_chunk(path: str, data: bytes) -> None:
+    """Append data to a file, which is created if it is missing."""
+    with open(path, "ab") as file:
+        file.write(data)
+
+
 def write_inside(directory: str, name: str, data: bytes) -> None:
     """Write the file `name` under `directory`, readable only by this user.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable, Mapping
 from importlib.util import find_spec
 
@@ -16,7 +17,7 @@ from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.hosts import capability_probe
-from weaklink.harness.drivers.live.hosts.host import Host, HostGroup
+from weaklink.harness.drivers.live.hosts.host import Host, HostGroup, RemoteHost
 from weaklink.harness.history.node_state import NodeId
 
 
@@ -77,6 +78,9 @@ async def check_programs(
             *service.node_settings.requirements,
             *(service.node_settings.backup_requirements if with_tools else ()),
         )
+        if not (
+            isinstance(hosts.by_node[node], RemoteHost) and _is_uploaded(requirement.name, service)
+        )
     )
     for host, service_name, requirement in requirements:
         if not await host.call(capability_probe.is_installed, requirement.name):
@@ -85,9 +89,15 @@ async def check_programs(
             hint = f": {pip_install_command(requirement.pypi)}" if requirement.pypi else ""
             hint = f": {apt_install_command(requirement.package)}" if requirement.package else hint
             hint = f": {conda_install_command(requirement.conda)}" if requirement.conda else hint
+            if not hint and isinstance(host, RemoteHost):
+                hint = ": install it on the host, or name it by a relative path to upload it"
             raise InfrastructureError(
                 f"{host.name}: {message}{hint}",
                 code=ErrorCode.DEPENDENCY_MISSING,
                 host=host.name,
                 program=requirement.name,
             )
+
+
+def _is_uploaded(path: str, service: ExternalSystem) -> bool:
+    return os.path.normpath(path) in service.node_settings.uploads

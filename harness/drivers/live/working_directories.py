@@ -49,8 +49,6 @@ class WorkingDirectories:
             InfrastructureError: If a directory is missing or cannot be protected.
         """
         for directory in directories:
-            if hosts_kind == "ssh":
-                raise _make_error(directory, "SSH hosts do not support `cwd`")
             if not os.path.isdir(directory):
                 raise _make_error(directory, "there is no such directory")
         paths = _find_outermost(map(Path, directories))
@@ -103,8 +101,7 @@ class WorkingDirectories:
 
     def _is_excluded(self, directory: Path) -> bool:
         """Return whether a directory holds Git's or Weaklink's data, which programs do not need."""
-        is_results = directory in self._run_dir.parents[:2] and (directory / "current").is_symlink()
-        return directory.name == ".git" or directory == self._run_dir or is_results
+        return directory.name == ".git" or holds_results(directory, self._run_dir)
 
     def _copy(self, source: Path, store: Path) -> Path:
         """Copy a directory into `store`, add a note about it, and return the copy."""
@@ -153,7 +150,7 @@ class _DirectoryCopier:
                 raise OSError(f"it has more than {MAX_COPY_BYTES / 1e9:g} GB")
             shutil.copy2(source, copy)
         elif source.is_dir():
-            if _is_virtual_environment(source) and copy.parent.exists():
+            if is_virtual_environment(source) and copy.parent.exists():
                 self.shared.append(str(source))
                 copy.symlink_to(source)
                 return
@@ -215,7 +212,7 @@ def _overlay_directories(
 
 def _find_links(directory: Path, is_excluded: Callable[[Path], bool]) -> Iterator[Path]:
     """Yield the symbolic links in a tree, except those inside installed packages."""
-    if _is_virtual_environment(directory):
+    if is_virtual_environment(directory):
         return
     lists_packages = "node_modules" in directory.parts[-2:]  # Or those of a scope, such as @types.
     with suppress(OSError), os.scandir(directory) as entries:
@@ -233,7 +230,14 @@ def _find_outermost(paths: Iterable[Path]) -> list[Path]:
     return sorted(path for path in unique if unique.isdisjoint(path.parents))
 
 
-def _is_virtual_environment(directory: Path) -> bool:
+def holds_results(directory: Path, run_dir: Path) -> bool:
+    """Return whether a directory is `run_dir`, or the results directory that contains it."""
+    if directory == run_dir:
+        return True
+    return directory in run_dir.parents[:2] and (directory / "current").is_symlink()
+
+
+def is_virtual_environment(directory: Path) -> bool:
     """Return whether a directory is a virtual environment of venv or conda, and nothing else."""
     has_marker = any(os.path.exists(directory / name) for name in ("pyvenv.cfg", "conda-meta"))
     return has_marker and not any(directory.glob("*.py"))

@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from weaklink.harness.client.services import MultiServiceSystem
 from weaklink.harness.contracts.external_system import (
@@ -120,10 +119,7 @@ class PythonRuntime:
         because applications validate `Host`.
         """
         system = self._system
-        http_addresses = {
-            name: replace(node, address=node.advertised_address or node.address)
-            for name, node in http_addresses.items()
-        }
+        http_addresses = {name: node.to_advertised() for name, node in http_addresses.items()}
         listening = {name: node for name, node in addresses.items() if "client" in node.ports}
         detours: dict[tuple[str, int | None], tuple[str, int]] = {
             (http_addresses[name].address, http_addresses[name].ports[port]): (node.address, number)

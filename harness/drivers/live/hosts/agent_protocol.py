@@ -121,10 +121,12 @@ class AgentHello(Struct, frozen=True, tag=True):
 
     Attributes:
         controller_address: The controller's IP address, or "" if unknown.
+        host_address: The host's own IPv4 address, behind any NAT, or "" if unknown.
         ssh_port: The SSH server's port, or 0 if unknown.
     """
 
     controller_address: str
+    host_address: str
     ssh_port: int
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
 from msgspec import Struct
@@ -171,7 +172,7 @@ class Host(Protocol):
 
     Attributes:
         name: The name in messages, such as "local", "namespace n1" or "ssh://root@10.77.0.1:22".
-        address: The IPv4 address at which clients and other hosts reach this host's nodes.
+        address: The IPv4 address on which this host's nodes listen, and other hosts reach them.
         controller_address: The controller's address as seen from this host.
         clock_offset: How far this host's monotonic clock is ahead of the controller's, in
             nanoseconds.
@@ -232,6 +233,29 @@ class Host(Protocol):
         It is safe to call this twice, or on a host that was never opened.
         """
         ...
+
+
+@runtime_checkable
+class RemoteHost(Host, Protocol):
+    """A host that shares neither the controller's files nor, perhaps, its network.
+
+    Attributes:
+        public_address: The address at which the controller reaches the host. Behind NAT, it
+            differs from `address`.
+        upload_directory: The directory on the host that receives the plan's files.
+    """
+
+    public_address: str
+    upload_directory: str
+
+    async def upload(self, archive: Path) -> None:
+        """Unpack a local tar archive into `upload_directory`, or raise InfrastructureError."""
+        ...
+
+
+def get_public_address(host: Host) -> str:
+    """Return the address at which the controller and its clients reach a host's nodes."""
+    return host.public_address if isinstance(host, RemoteHost) else host.address
 
 
 class HostCapabilities(Struct, frozen=True, kw_only=True):

@@ -189,10 +189,14 @@ class _StdinProtocol(asyncio.Protocol):
 
 
 def _make_hello() -> agent_protocol.AgentHello:
-    """Build the agent's first message: the controller's IP address and the SSH server's port."""
+    """Build the agent's first message: the two ends of the SSH connection."""
     fields = os.environ.get("SSH_CONNECTION", "").split()
-    controller, port = (fields[0], int(fields[3])) if len(fields) == 4 else ("", 0)
-    return agent_protocol.AgentHello(controller, port)
+    if len(fields) != 4:
+        return agent_protocol.AgentHello("", "", 0)
+    controller, _, address, port = fields
+    if ":" in address or address.startswith("127."):  # A proxy on this host is in front of sshd.
+        address = ""
+    return agent_protocol.AgentHello(controller, address, int(port))
 
 
 def _log(text: str) -> None:

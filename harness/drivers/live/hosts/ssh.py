@@ -36,6 +36,7 @@ from weaklink.harness.drivers.live.hosts.local import (
 )
 from weaklink.harness.drivers.live.hosts.ssh_auth import SSH_TIMEOUT_S, log_in
 from weaklink.harness.drivers.live.hosts.ssh_config import resolve_host_config
+from weaklink.harness.drivers.live.hosts.ssh_nat import check_private_network
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
 from weaklink.harness.history import antithesis_assertions
 from weaklink.harness.history.node_state import NodeId
@@ -51,6 +52,9 @@ CLOCK_SAMPLES = 8  # The sample with the shortest round trip is used.
 LOG_FETCH_INTERVAL_S = 0.2  # Log lines are timestamped when they arrive.
 NODE_LOG_GLOBS = ("*/node.log", f"*/{antithesis_assertions.ASSERTION_FILE_GLOB}")
 ALL_LOG_GLOBS = ("**/*.log", NODE_LOG_GLOBS[1])
+UPLOAD_DIRECTORY = ".uploads"  # No node can have this name.
+# -n fails instead of prompting. sudo would reset these two variables of the login shell.
+SUDO_PREFIX = 'sudo -n -H env "PATH=$PATH" "SSH_CONNECTION=$SSH_CONNECTION"'
 
 
 class RemoteProcess:
@@ -156,6 +160,9 @@ class SshHost:
         self._target, self._ssh_options, self._on_lost = target, ssh_options, on_lost
         self._local_directory, self._token = directory, token
         self._remote_directory = f"/tmp/weaklink-{token[:12]}-{uuid.uuid4().hex[:8]}"
+        self.public_address = LOOPBACK
+        self.upload_directory = f"{self._remote_directory}/{UPLOAD_DIRECTORY}"
+        self._python = ""
         self._transport: paramiko.Transport | None = None
         self._agent_transport: SshChannelTransport | None = None
         self._agent = AgentClient(self.name, self._on_agent_event, self._on_agent_lost)
@@ -184,6 +191,7 @@ class SshHost:
                 f"{self.name}: {reason}", code=ErrorCode.AGENT_START_FAILED, host=self.name
             ) from None
         agent.start_heartbeat()
+        self.address = hello.host_address or self.public_address
         self.controller_address = hello.controller_address or self.controller_address
         self.protected_port = hello.ssh_port or self.protected_port
         self.clock_offset = await self._measure_clock_offset()
@@ -228,6 +236,24 @@ class SshHost:
         """Register a command to run on the remote host when the run ends or SSH disconnects."""
         self._agent.send(agent_protocol.RegisterCleanup(tuple(command)))
 
+    async def upload(self, archive: Path) -> None:
+        """Unpack a local tar archive into `upload_directory`, or raise InfrastructureError."""
+        # The agent writes the file, because SFTP cannot enter the run's directory under sudo.
+        copy = f"{self.upload_directory}.tar.gz"
+        with archive.open("rb") as file:
+            while chunk := file.read(host_files.READ_CHUNK_BYTES):
+                await self.call(host_files.append_chunk, copy, chunk)
+        command = [self._python, "-I", "-m", "tarfile", "--extract", copy, self.upload_directory]
+        result = await self.run(command, timeout_s=ssh_upload.UPLOAD_TIMEOUT_S)
+        if result.exit_code:
+            reason = result.text.rpartition("\n")[2]
+            raise InfrastructureError(
+                f"{self.name}: cannot unpack the plan's files in /tmp: {reason}",
+                code=ErrorCode.UPLOAD_FAILED,
+                host=self.name,
+                output=reason,
+            )
+
     async def fetch_logs(self, *, incremental: bool = False) -> None:
         """Download this host's logs into the local run directory.
 
@@ -246,7 +272,11 @@ class SshHost:
             *(NODE_LOG_GLOBS if incremental else ALL_LOG_GLOBS),
         ):
             relative = PurePosixPath(path)
-            if relative.is_absolute() or ".." in relative.parts:
+            if (
+                relative.is_absolute()
+                or ".." in relative.parts
+                or UPLOAD_DIRECTORY in relative.parts
+            ):
                 continue
             if len(relative.parts) == 1:  # The agent's log.
                 relative = PurePosixPath(f"{relative.stem}-{self._target.host}{relative.suffix}")
@@ -277,10 +307,13 @@ class SshHost:
         """Log in, upload the code, start the remote agent, and return its SSH channel. Blocks."""
         transport = log_in(resolve_host_config(self._target, self._ssh_options), self._ssh_options)
         self._transport = transport
-        self.address = str(transport.getpeername()[0])
+        self.public_address = str(transport.getpeername()[0])
+        if self._ssh_options.sudo:
+            self._check_sudo(transport)
         installed = ssh_upload.install_archives(
             self.name, transport, archives, self._ssh_options.python
         )
+        self._python = installed.python
         argv = [
             "env",
             f"{RUN_TOKEN_VARIABLE}={self._token}",
@@ -294,10 +327,13 @@ class SshHost:
             self.name,
             self._remote_directory,
         ]
-        log_command(self.name, argv)
+        command = shlex.join(argv)
+        if self._ssh_options.sudo:
+            command = f"{SUDO_PREFIX} {command}"
+        log_command(self.name, shlex.split(command))
         try:
             channel = transport.open_session(timeout=SSH_TIMEOUT_S)
-            channel.exec_command(shlex.join(argv))
+            channel.exec_command(command)
         except (paramiko.SSHException, OSError, EOFError) as error:
             reason = error or "connection closed"
             raise InfrastructureError(
@@ -309,6 +345,22 @@ class SshHost:
             if self._closing:  # `close` was called while this thread was connecting.
                 transport.close()
         return channel
+
+    def _check_sudo(self, transport: paramiko.Transport) -> None:
+        """Raise InfrastructureError unless sudo runs commands without a password."""
+        exit_code, _, stderr = ssh_upload.run_ssh_command(
+            self.name, transport, f"{SUDO_PREFIX} true", ""
+        )
+        if exit_code:
+            reason = truncate_middle(stderr.strip().rpartition("\n")[2]) or f"exit code {exit_code}"
+            rule = f"{transport.get_username()} ALL=(ALL) NOPASSWD: ALL"
+            raise InfrastructureError(
+                f"{self.name}: passwordless sudo is not available ({reason}): add `{rule}` to the "
+                "host's sudoers, or log in as root without driver_options.sudo",
+                code=ErrorCode.SUDO_FAILED,
+                host=self.name,
+                output=reason,
+            )
 
     async def _measure_clock_offset(self) -> int:
         """Return how far the remote monotonic clock is ahead of the local one, in nanoseconds.
@@ -434,6 +486,7 @@ class SshHosts:
         for result in results:
             if isinstance(result, BaseException):
                 raise result
+        await check_private_network(self._hosts)
         self._log_fetch_task = asyncio.create_task(self._fetch_logs_periodically())
 
     async def _fetch_logs_periodically(self) -> None:

@@ -107,6 +107,9 @@ def unpack_archive(directory: str, token: str) -> None:
     try:
         with zipfile.ZipFile(zip_path) as archive:
             archive.extractall(partial)
+        # If a run with sudo created these directories, this user could not delete the cache.
+        for parent, _, _ in list(os.walk(partial)):
+            os.makedirs(os.path.join(parent, "__pycache__"), exist_ok=True)
         try:
             os.rename(partial, directory)
         except OSError:  # Another run may have unpacked it first.

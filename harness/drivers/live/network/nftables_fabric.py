@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.install_hints import NETEM_HINT
+from weaklink.harness.base.install_hints import NETEM_HINT, REMOTE_ROOT_HINT
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     DUPLICATE,
@@ -32,6 +32,7 @@ from weaklink.harness.drivers.live.hosts.host import (
     Host,
     HostGroup,
     distinct_hosts,
+    get_public_address,
     one_host_per_kernel,
 )
 from weaklink.harness.drivers.live.network import tc_nft_commands
@@ -61,7 +62,8 @@ async def nft_unavailable_reason(hosts: HostGroup) -> str:
         except InfrastructureError as error:
             return f"{error}: apt-get install nftables"
         if result.exit_code:
-            return f"{host.name}: nft cannot be used: {result.first_line}; it requires root"
+            reason = f"{host.name}: nft cannot be used: {result.first_line}; it requires root"
+            return f"{reason}: {REMOTE_ROOT_HINT}" if hosts.kind == "ssh" else reason
     return ""
 
 
@@ -163,8 +165,11 @@ class NftablesFabric(NetworkFabric, StateMachineRouting):
         }
 
     def client_addresses(self) -> Mapping[NodeId, SocketAddress]:
-        """Return the real address and client port of every node."""
-        return {n: (self._get_address(n), ports[1]) for n, ports in self._ports.items()}
+        """Return the public address and client port of every node."""
+        return {
+            node: (get_public_address(self._hosts.by_node[node]), ports[1])
+            for node, ports in self._ports.items()
+        }
 
     async def attach(self, node: NodeId, ports: tuple[int, int]) -> None:
         """Wait for peers to reconnect to a restarted node, so that no early message is lost.

@@ -30,6 +30,7 @@ from weaklink.harness.drivers.live.hosts.host import (
     HostGroup,
     ProcessHandle,
     ProcessSpec,
+    get_public_address,
 )
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric, StateMachineRouting
@@ -212,8 +213,13 @@ class ProxyFabric(NetworkFabric, StateMachineRouting):
 
     async def attach(self, node: NodeId, ports: tuple[int, int]) -> None:
         """Make the proxies connect to a node that listens on these peer and client ports."""
-        request = control_channel.AttachNode(node, self._hosts.by_node[node].address, *ports)
-        await asyncio.gather(*(proxy.execute(request) for proxy in self._get_proxies_to(node)))
+        host = self._hosts.by_node[node]
+        requests = []
+        for proxy in self._get_proxies_to(node):
+            is_on_controller = proxy.host is self._hosts.controller_host
+            address = get_public_address(host) if is_on_controller else host.address
+            requests.append(proxy.execute(control_channel.AttachNode(node, address, *ports)))
+        await asyncio.gather(*requests)
 
     async def detach(self, node: NodeId) -> None:
         """Tell the proxies that a node is down, so that they drop messages to it."""

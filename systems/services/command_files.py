@@ -1,0 +1,87 @@
+"""Find the local files that a plan's command names, and make their paths valid for a node."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Callable, Collection, Sequence
+from itertools import pairwise
+from pathlib import Path
+
+from weaklink.harness.drivers.live.hosts.capability_probe import parse_module_name
+
+# A word of a shell command that may be a path. White space or an operator delimits it.
+_SHELL_PATH = re.compile(r"(?<![^\s;&|<(])[\w./-]*[./][\w./-]*(?![^\s;&|)])")
+
+
+def resolve_file_paths(
+    command: Sequence[str | int], node_files: Collection[str] = (), upload_directory: str = ""
+) -> list[str]:
+    """Make the paths of local files in a command absolute, because a node runs elsewhere.
+
+    Args:
+        command: The program and its arguments.
+        node_files: The files that the plan writes to each node's directory. Their names are left
+            unchanged, like those of installed programs.
+        upload_directory: The node's `NodeAddress.upload_directory`.
+    """
+
+    def resolve(word: str) -> str:
+        if not _names_local_file(word, node_files, ""):
+            return word
+        if upload_directory:
+            return upload_directory + os.path.abspath(word)
+        return str(Path(word).absolute())
+
+    return [_replace_words(str(argument), resolve) for argument in command]
+
+
+def list_named_files(
+    command: Sequence[str | int], node_files: Collection[str] = (), cwd: str = ""
+) -> list[str]:
+    """Return the absolute path of each file that a command names relative to `cwd`."""
+    paths = []
+
+    def record(word: str) -> str:
+        if _names_local_file(word, node_files, cwd):
+            paths.append(os.path.abspath(os.path.join(cwd, word)))
+        return word
+
+    for argument in command:
+        _replace_words(str(argument), record)
+    return paths
+
+
+def list_named_modules(command: Sequence[str | int]) -> list[str]:
+    """Return the paths of the local Python modules and packages in `-m shop` or `shop.api:app`."""
+    paths = []
+    for previous, word in pairwise(" ".join(map(str, command)).split()):
+        name = parse_module_name(word).partition(".")[0]
+        if not name or not (previous == "-m" or re.search(r":[A-Za-z_]", word)):
+            continue
+        if os.path.isfile(f"{name}.py"):
+            paths.append(os.path.abspath(f"{name}.py"))
+        elif os.path.isdir(name) and any(Path(name).glob("*.py")):
+            paths.append(os.path.abspath(name))
+    return paths
+
+
+def _replace_words(argument: str, replace: Callable[[str], str]) -> str:
+    """Apply `replace` to each part of a command-line argument that may be a path.
+
+    That is the argument itself, an option's value (--config=my.conf), or a word of a shell command
+    ("exec python3 my.py").
+    """
+    if re.search(r"\s", argument):
+        return _SHELL_PATH.sub(lambda match: _replace_words(match[0], replace), argument)
+    if argument.startswith("-"):
+        flag, equals, value = argument.partition("=")
+        return flag + equals + replace(value)
+    return replace(argument)
+
+
+def _names_local_file(word: str, node_files: Collection[str], cwd: str) -> bool:
+    if word in node_files or os.path.isabs(word) or not os.path.isfile(os.path.join(cwd, word)):
+        return False
+    return "/" in word or shutil.which(word) is None
