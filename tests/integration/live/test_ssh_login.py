@@ -15,6 +15,7 @@ import pytest
 from tests.support.live.ssh_servers import (
     SFTP_CONFIG,
     SshTestServers,
+    generate_key,
     run_checked,
     start_ssh_servers,
 )
@@ -83,6 +84,13 @@ def login_error(address: str, options: SshOptions = SshOptions()) -> str:  # noq
     return str(error.value)[len(address) + 2 :]
 
 
+def test_hosts_do_not_see_the_files_of_the_controller(sshd: SshTestServers) -> None:
+    ssh = ["ssh", "-F", "none", "-i", f"{sshd.home}/.ssh/id_ed25519"]
+    ssh += [f"-oUserKnownHostsFile={sshd.home}/.ssh/known_hosts", sshd.hosts[0]]
+    listing = f"ls -d /etc {__file__} {pytest.__file__} {sshd.home}; true"
+    assert run_checked(*ssh, listing).split() == ["/etc"]
+
+
 @pytest.mark.slow
 def test_login_to_known_host_uses_default_key(sshd: SshTestServers) -> None:
     assert fetch_host_ip(sshd.hosts[0]) == sshd.addresses[0]
@@ -91,25 +99,15 @@ def test_login_to_known_host_uses_default_key(sshd: SshTestServers) -> None:
 
 def test_cached_archives_are_not_uploaded_again(sshd: SshTestServers) -> None:
     fetch_host_ip(sshd.hosts[1])
-    files = {p: p.stat().st_ino for p in (sshd.directory / "cache2/weaklink").iterdir()}
-    sshd.stop_host(2)
-    sshd.start_server(2, config="")  # Without SFTP.
-    try:
+    files = {p: p.stat().st_ino for p in sshd.locate(2, "/root/.cache/weaklink").iterdir()}
+    with sshd.reconfigure(2, ""):  # Without SFTP.
         assert fetch_host_ip(sshd.hosts[1]) == sshd.addresses[1]
-    finally:
-        sshd.stop_host(2)
-        sshd.start_server(2)
-    assert {p: p.stat().st_ino for p in (sshd.directory / "cache2/weaklink").iterdir()} == files
+    assert {p: p.stat().st_ino for p in sshd.locate(2, "/root/.cache/weaklink").iterdir()} == files
 
 
 def test_missing_sftp_error_explains_the_fix(sshd: SshTestServers) -> None:
-    sshd.stop_host(3)
-    sshd.start_server(3, config="", cache=f"{sshd.home}/cache")
-    try:
+    with sshd.reconfigure(3, "SetEnv XDG_CACHE_HOME=/root/empty\n"):
         message = login_error(sshd.hosts[2])
-    finally:
-        sshd.stop_host(3)
-        sshd.start_server(3)
     assert message == (
         "the SSH server does not provide SFTP, which is needed to upload files: "
         "add `Subsystem sftp internal-sftp` to the host's sshd_config"
@@ -118,14 +116,9 @@ def test_missing_sftp_error_explains_the_fix(sshd: SshTestServers) -> None:
 
 def test_login_shell_output_is_ignored(sshd: SshTestServers) -> None:
     fetch_host_ip(sshd.hosts[2])
-    sshd.stop_host(3)
     greeting = "ForceCommand sh -c 'echo hello; echo there >&2; eval \"$SSH_ORIGINAL_COMMAND\"'\n"
-    sshd.start_server(3, config=SFTP_CONFIG + greeting)
-    try:
+    with sshd.reconfigure(3, SFTP_CONFIG + greeting):
         assert fetch_host_ip(sshd.hosts[2]) == sshd.addresses[2]
-    finally:
-        sshd.stop_host(3)
-        sshd.start_server(3)
 
 
 def test_rejected_key_is_reported(sshd: SshTestServers) -> None:
@@ -154,6 +147,13 @@ def test_passphrase_protected_key_requires_ssh_agent(
         run_checked("ssh-add", "-q", str(key))
         key.unlink()
         assert fetch_host_ip(sshd.hosts[0]) == sshd.addresses[0]
+        monkeypatch.delenv("SSH_AUTH_SOCK")
+        (sshd.home / ".ssh/config").write_text(
+            f"IdentityAgent {sshd.home}/agent\nIdentitiesOnly yes\nIdentityFile {key}.pub\n"
+        )
+        assert fetch_host_ip(sshd.hosts[0]) == sshd.addresses[0]
+        Path(f"{key}.pub").write_text(sshd.public_host_key(1))
+        assert "there is no key to log in with" in login_error(sshd.hosts[0])
     finally:
         agent.kill()
         agent.wait()
@@ -201,6 +201,30 @@ def test_ssh_config_is_honored(sshd: SshTestServers) -> None:
     assert "sets ProxyJump for this host, which is not supported" in login_error("ssh://first")
 
 
+def test_ssh_config_may_include_files(sshd: SshTestServers) -> None:
+    ssh = sshd.home / ".ssh"
+    (ssh / "id_ed25519").rename(ssh / "key of admin")
+    (ssh / "known_hosts").rename(ssh / "known hosts")
+    (ssh / "wrong").write_text("Host *\n  Port 23\n")
+    (ssh / "lab.conf").write_text(f"Host n1\n  HostName={sshd.addresses[0]} # Lab\n  User admin\n")
+    (ssh / "config").write_text(
+        "IgnoreUnknown UseKeychain\nInclude *.conf missing/*\n"
+        "Host other\n  Include wrong\n  ProxyJump bastion\n"
+        'Match user admin exec true\n  IdentityFile "%d/.ssh/key of %r"\n'
+        "Host *\n  UseKeychain yes\n  ProxyCommand none\n"
+        f'  UserKnownHostsFile "{ssh}/known hosts"\n'
+    )
+    assert fetch_host_ip("ssh://n1") == sshd.addresses[0]
+    (ssh / "lab.conf").write_text("\nHostNaem n1\n")
+    assert "lab.conf: line 2" in login_error("ssh://n1")
+
+
+def test_ssh_config_cannot_disable_host_key_verification(sshd: SshTestServers) -> None:
+    config = "StrictHostKeyChecking no\nUserKnownHostsFile /dev/null\n"
+    (sshd.home / ".ssh/config").write_text(config)
+    assert "is not known: set `known_hosts`" in login_error(sshd.hosts[0])
+
+
 def test_unreachable_host_and_closed_port_give_different_errors(
     sshd: SshTestServers,
 ) -> None:
@@ -233,26 +257,21 @@ def test_missing_python_error_has_install_hint(sshd: SshTestServers) -> None:
     ],
 )
 def test_incompatible_python_is_reported(sshd: SshTestServers, patch: str, expected: str) -> None:
-    python = sshd.home / "python"
+    python = sshd.locate(1, "/root/python")
     python.write_text(FAKE_PYTHON_SCRIPT.format(how=patch))
     python.chmod(0o755)
-    message = login_error(sshd.hosts[0], SshOptions(python=str(python)))
-    assert message.startswith(f"no compatible Python: {python} ") and expected in message
+    message = login_error(sshd.hosts[0], SshOptions(python="/root/python"))
+    assert message.startswith("no compatible Python: /root/python ") and expected in message
 
 
 def test_unwritable_cache_falls_back_to_temp_directory(sshd: SshTestServers) -> None:
-    (sshd.home / "file").write_text("")
-    sshd.stop_host(3)
-    sshd.start_server(3, cache=f"{sshd.home}/file TMPDIR={sshd.home}")
-    try:
+    sshd.locate(3, "/root/file").write_text("")
+    fallback = sshd.locate(3, "/root/weaklink-0")
+    with sshd.reconfigure(3, f"{SFTP_CONFIG}SetEnv XDG_CACHE_HOME=/root/file TMPDIR=/root\n"):
         assert fetch_host_ip(sshd.hosts[2]) == sshd.addresses[2]
-        assert list((sshd.home / f"weaklink-{os.geteuid()}").iterdir())
-        (sshd.home / f"weaklink-{os.geteuid()}").chmod(0o777)
-        message = login_error(sshd.hosts[2])
-    finally:
-        sshd.stop_host(3)
-        sshd.start_server(3)
-    assert f"neither {sshd.home}/file nor {sshd.home}/weaklink-" in message
+        assert list(fallback.iterdir())
+        fallback.chmod(0o777)
+        assert "neither /root/file nor /root/weaklink-0" in login_error(sshd.hosts[2])
 
 
 @pytest.mark.parametrize("address", ["ssh://root:hunter2@n1", "ssh://root:hunter2@n1:22/x"])
@@ -297,14 +316,7 @@ def test_password_on_command_line_is_rejected_and_not_echoed(
 
 
 def test_host_known_by_rsa_key_negotiates_rsa(sshd: SshTestServers) -> None:
-    key = sshd.home / "rsa"
-    run_checked("ssh-keygen", "-q", "-t", "rsa", "-b", "2048", "-N", "", "-f", str(key))
-    public = " ".join(Path(f"{key}.pub").read_text().split()[:2])
+    public = generate_key(sshd.locate(3, "/root/rsa"), "rsa")
     (sshd.home / ".ssh/known_hosts").write_text(f"{sshd.addresses[2]} {public}\n")
-    sshd.stop_host(3)
-    sshd.start_server(3, config=f"{SFTP_CONFIG}HostKey {key}\n")
-    try:
+    with sshd.reconfigure(3, f"{SFTP_CONFIG}HostKey /root/rsa\n"):
         assert fetch_host_ip(sshd.hosts[2]) == sshd.addresses[2]
-    finally:
-        sshd.stop_host(3)
-        sshd.start_server(3)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -130,12 +131,21 @@ def test_lost_host_ends_the_run_with_one_error_and_its_history_is_kept(
 
 
 def test_remote_logs_and_assertions_are_checked(sshd: SshTestServers, tmp_path: Path) -> None:
-    plan = load_plan(fake_node_plan("broken") | {"driver": "live", "hosts": [*sshd.hosts]})
-    assert_restart_violations_reported(run_plan(plan, RunOptions(results_dir=tmp_path)))
+    source = fake_node_plan("broken")
+    _, script, *arguments = source["system"]["command"]
+    project = tmp_path / "project"
+    site_packages = Path(pytest.importorskip("antithesis").__path__[0]).parent
+    for directory in site_packages.glob("antithesis*"):  # The package and its metadata.
+        shutil.copytree(directory, project / directory.name)
+    shutil.copy(script, project / "node.py")
+    source["system"] |= {"command": ["python3", "node.py", *arguments], "cwd": str(project)}
+    plan = load_plan(source | {"driver": "live", "hosts": [*sshd.hosts]})
+    assert_restart_violations_reported(run_plan(plan, RunOptions(results_dir=tmp_path / "runs")))
 
 
 def test_remote_node_may_refuse_a_corrupt_file(sshd: SshTestServers, tmp_path: Path) -> None:
-    plan = make_quorum_store_plan(driver="live", hosts=[*sshd.hosts])
+    command = ["python3", "store.py", "{node}", "{client}", "{data}", "{peers}"]
+    plan = make_quorum_store_plan(system={"command": command}, driver="live", hosts=[*sshd.hosts])
     result = run_plan(plan, RunOptions(results_dir=tmp_path))
     assert result.exit_code == 0
     assert result.results["faults-applied"].data["disk corrupt-file"]["refused"] == 1
@@ -160,6 +170,28 @@ def test_remote_nodes_get_clean_environment_and_commands_are_logged(
     log = (result.directory / "worker1/node.log").read_text()
     assert "NAMED=1" in log and "HOME=/tmp/weaklink-" in log and "SSH_CONNECTION" not in log
     assert any(line.startswith("ssh://") and "sleep 100" in line for line in caplog.messages)
+
+
+def test_uploaded_executable_and_module_run_without_root(
+    sshd: SshTestServers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("start").write_text('#!/bin/sh\nexec python3 "$@"\n')
+    Path("start").chmod(0o755)
+    Path("worker.py").write_text("import time\nprint('working', flush=True)\ntime.sleep(100)\n")
+    service = {"command": ["./start", "-m", "worker"], "healthcheck": {"log": "working"}}
+    plan = {
+        "system": {"services": {"worker": service}},
+        "workload": {"operations": {"nothing": {"run": ["true"]}}},
+        "properties": [{"name": "runs", "always": {"run": ["echo", "1"], "expect": {"equals": 1}}}],
+        "driver": "live",
+        "hosts": sshd.list_urls("guest")[:1],
+        "time_limit": "1s",
+        "recovery_time": "0s",
+    }
+    result = run_plan(load_plan(plan), RunOptions(results_dir=tmp_path / "runs"))
+    assert result.directory
+    assert "working" in (result.directory / "worker1/node.log").read_text()
 
 
 def test_unresponsive_host_is_declared_lost_after_timeout(
