@@ -63,6 +63,7 @@ class UploadSelection:
         names = [
             f"the directory {path}" if path.is_dir() else os.path.relpath(path)
             for path in self._named
+            if not any(parent in self._named for parent in path.parents)
         ]
         count = len(self._list_files())
         noun = "file" if count == 1 else "files"
