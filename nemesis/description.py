@@ -81,7 +81,10 @@ class FaultDescriber:
             lines = [f"{start}, {actions[0]}."]
         else:
             lines = [f"{start}, do one of the following:", *(f"- {text}" for text in actions)]
-        return [*lines, self._describe_end(options, default_duration), *_list_remarks(options)]
+        lines.append(self._describe_end(options, default_duration))
+        if options.until and (options.every or options.at is UNSET):
+            lines.append(f"At {format_duration(options.until)}, the fault ends for good.")
+        return [*lines, *_list_remarks(options)]
 
     def _describe_start(self, schedule: ScheduleOptions) -> str:
         if schedule.trigger is not UNSET:
@@ -107,11 +110,14 @@ class FaultDescriber:
         interval = options.interval or self._interval
         is_upgrade = isinstance(options, rolling_restart.UpgradeOptions)
         duration = options.duration or default_duration
+        end = min(self._time_limit, options.until or self._time_limit)
         if is_random and (duration is None or duration > interval):
             length = _format_range(interval)
-        elif is_upgrade and not options.duration:
+        elif is_upgrade and not (options.duration or options.until):
             return "The upgrade is never rolled back."
-        elif duration is None or (start or 0) + duration >= self._time_limit:
+        elif duration is None or (start or 0) + duration >= end:
+            if end < self._time_limit:
+                return f"This lasts until {format_duration(end)}."
             return f"This lasts until the end, at {format_duration(self._time_limit)}."
         else:
             length = format_duration(duration)
@@ -190,6 +196,10 @@ def _describe_effect(options: FaultOptions, subject: str) -> str:
         case clock.BumpClockOptions(delta=int(delta)):
             direction = "forward" if delta > 0 else "back"
             return f"set the clock of {subject} {direction} by {format_duration(abs(delta))}"
+        case disk.LoseUnsyncedOptions():
+            return f"cut the power of {subject}, which discards unsynced writes"
+        case disk.FillDiskOptions():
+            return f"fill the disk of {subject}, which may crash until there is space again"
         case disk.SlowDiskOptions():
             return f"delay each disk sync of {subject} by {format_duration(options.delay)}"
     summary = (getdoc(type(options)) or "").partition("\n")[0].rstrip(".")

@@ -35,6 +35,7 @@ from weaklink.harness.contracts.steps import STEP_TRIGGER_PREFIX
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.generator.base import IgnoresEvents
 from weaklink.harness.generator.threads import PackageThread
+from weaklink.harness.generator.timing import TimeLimit
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op
 from weaklink.harness.injection.triggers import PROGRAM_VERBS, ScheduleOptions, trigger_verb
@@ -147,7 +148,11 @@ def schedule_fault(
     else:
         mean_gap = schedule.interval or interval
         ops = _schedule_randomly(start_ops, stop_op, mean_gap, rng, max_duration, cycle)
-    return NemesisPackage(name, fault.nemesis, PackageThread(gen.to_generator(ops), name), stop_op)
+    generator = gen.to_generator(ops)
+    if schedule.until:
+        limited = TimeLimit(generator, schedule.until, deadline=schedule.until)
+        generator = gen.concat(limited, stop_op)
+    return NemesisPackage(name, fault.nemesis, PackageThread(generator, name), stop_op)
 
 
 def _make_nemesis_op(f: str, value: Mapping[str, Any]) -> Op:
@@ -159,6 +164,8 @@ def _require_duration(schedule: ScheduleOptions, default: Nanos | None, needed_b
     duration = schedule.duration or default
     if duration is None:
         message = "requires `duration`, how long the fault lasts"
+        if needed_by == "every":
+            message += "; for random times and durations, use `interval` instead"
         raise OptionError((needed_by,), message, OptionCode.MISSING_KEY)
     return duration
 

@@ -346,7 +346,7 @@ def restart_fault(options: RestartOptions) -> FaultDefinition:
 class UpgradeOptions(RollingOptions):
     """Restart nodes one at a time with other system options, and roll back after `duration`.
 
-    An upgrade that has `at` or `trigger`, but no `duration`, is not rolled back.
+    An upgrade that has `at` or `trigger`, but no `duration` or `until`, is not rolled back.
 
     Attributes:
         to: The options of `system` to override, such as `{binary: ./server-v2}`.
@@ -357,9 +357,8 @@ class UpgradeOptions(RollingOptions):
 
 def upgrade_fault(options: UpgradeOptions) -> FaultDefinition:
     """Define the `upgrade` fault, which restarts nodes with new options one at a time."""
-    is_random = options.at is UNSET and options.trigger is UNSET
-    inner = UpgradeNemesis(
-        options.to, options.grace_period, is_permanent=options.duration is UNSET and not is_random
-    )
+    is_random = options.start_time is None and options.trigger is UNSET
+    has_end = options.duration or options.until or is_random
+    inner = UpgradeNemesis(options.to, options.grace_period, is_permanent=not has_end)
     nemesis = RollingNemesis(inner, "upgrade", options.node_interval, FOREVER, inner)
     return FaultDefinition(nemesis, "upgrade", "roll-back")

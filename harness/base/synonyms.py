@@ -91,11 +91,7 @@ SYNONYMS = (
     SynonymEntry("targets", "node nodes role victim victims selector mode shape grudge"),
     SynonymEntry("at", "start start_at start_time begin time"),
     SynonymEntry("duration", "for length lasts downtime heal_after restart_after recover_after"),
-    SynonymEntry(
-        "duration",
-        "until end stop heal_at",
-        "the length of one injection; repetitions continue until `time_limit`",
-    ),
+    SynonymEntry("until", "end end_at stop stop_at heal_at restart_at"),
     SynonymEntry("every", "period frequency repeat"),
     SynonymEntry("groups", "sides partitions components split"),
     SynonymEntry("links", "between pairs", "as in `links: [[n1, n2]]`"),

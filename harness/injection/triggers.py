@@ -127,13 +127,14 @@ class ScheduleOptions(Options):
             is the plan's `nemesis_interval`. With a `trigger`, the mean rest between injections.
         at: The time of the first injection, from the start of the run.
         duration: How long the fault lasts once it is applied. Requires `at`, `every` or `trigger`.
-            With only `at`, a fault lasts until the end of the run.
+            With only `at`, a fault lasts to its `until`, or to the end of the run.
         every: The time between the starts of two injections, and by default until the first.
         trigger: The event that starts the fault: a node takes a role (`leader`), enters a state
             (`joining`) or does something (`{sends: InstallSnapshot}`). A list means any of its
             entries.
         trigger_delay: The time between the trigger and the injection.
         not_before: Inject only once, on the first trigger at or after this time.
+        until: The time at which the fault is healed, and after which it is not injected again.
     """
 
     interval: PositiveDuration | UnsetType = UNSET
@@ -143,6 +144,7 @@ class ScheduleOptions(Options):
     trigger: Trigger | Annotated[list[Trigger], Meta(min_length=1)] | UnsetType = UNSET
     trigger_delay: Duration | UnsetType = UNSET
     not_before: Duration | UnsetType = UNSET
+    until: PositiveDuration | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
         """Yield errors for conflicting or missing schedule keys, and for invalid triggers."""
@@ -159,6 +161,9 @@ class ScheduleOptions(Options):
                 if key == "duration" and "interval" in given:
                     message += ". `interval` chooses random durations, so replace it with `every`"
                 yield OptionError((key,), message, OptionCode.MISSING_KEY)
+        if self.until and self.until <= (self.start_time or self.not_before or 0):
+            message = "must be later than the first injection"
+            yield OptionError(("until",), message, OptionCode.OUT_OF_RANGE)
         for path, name in self.written_triggers():
             verb = trigger_verb(name)  # An event may also be written as text: "logs elected".
             yield from _check_pattern(verb, name.removeprefix(f"{verb} "), path)

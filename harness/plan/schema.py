@@ -91,7 +91,10 @@ def _parse_component(
         if not isinstance(data[key], str):
             message = f"expected a name, got {describe_value(data[key])}"
             if key == "fault":
-                message += "; give each fault its own entry, or let `weaklink fuzz` choose faults"
+                message += (
+                    "; for a random mix, give each fault its own entry with an `interval`. They "
+                    "may then overlap"
+                )
             raise OptionError((key,), message, OptionCode.WRONG_TYPE)
         return ComponentSpec(data[key], {k: v for k, v in data.items() if k != key})
     for option, name in implied.items():

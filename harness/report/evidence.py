@@ -105,7 +105,7 @@ def _count_faults(
 
 def _describe_affected(fault: FaultInterval, node_kinds: Mapping[str, str]) -> str:
     kinds = {node: node_kinds.get(node.rstrip(digits)) for node in fault.nodes}
-    if fault.kind not in ("partition", "packet"):
+    if fault.kind not in ("partition", "packet", "clock"):
         return "+".join(f"{node} ({kind})" if kind else node for node, kind in kinds.items())
     detail = fault.detail.replace(": ", " with ")  # As in "n1 with loss 10%".
     remarks = ", ".join(f"{node} is a {kind}" for node, kind in kinds.items() if kind)

@@ -723,6 +723,9 @@ def _map_times(plan: Plan, map_time: Callable[[Nanos], Nanos]) -> Plan:
 
     def retime_fault(fault: ComponentSpec) -> ComponentSpec:
         at = map_time(_fault_start(fault))
+        if "until" in fault.options:
+            until = max(at + MS, map_time(parse_duration(fault.options["until"])))
+            fault = replace(fault, options={**fault.options, "until": serialize_duration(until)})
         if "not_before" in fault.options:
             return ComponentSpec(
                 fault.name, {**fault.options, "not_before": serialize_duration(at)}

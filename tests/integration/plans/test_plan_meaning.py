@@ -84,6 +84,12 @@ def list_injections(plan: Plan) -> list[tuple[str, int, int]]:
             [("n2", 2, 3), ("n2", 4, 5)],
             ["At 2 s and then every 2 s, pause n2.", "This lasts 900 ms."],
         ),
+        (
+            "fault: slow, targets: n2, at: 0s, every: 2s, duration: 1900ms, until: 3s",
+            [("n2", 0, 2), ("n2", 2, 3)],
+            ["At 3 s, the fault ends for good."],
+        ),
+        ("fault: kill, targets: n2, at: 1s, until: 3s", [("n2", 1, 3)], ["This lasts until 3 s."]),
     ],
 )
 def test_run_does_what_the_description_says(
@@ -203,6 +209,7 @@ def test_generated_plans_load_without_warnings(seeds: Seeds) -> None:
         ("fault: kill, targets: {together: [trigger-node, n2]}", "targets"),
         ("fault: slow, links: [[head, n1]]", "links.0.0"),
         ("fault: partition, targets: bridge, direction: inbound", "direction"),
+        ("fault: kill, at: 2s, until: 2s", "until"),
         ("fault: kill, every: 2s", "every"),
     ],
 )
