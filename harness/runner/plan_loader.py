@@ -272,8 +272,15 @@ def _has_name(path: Path, root: Path, name: str) -> bool:
 
 
 def find_plans_for_system(system: str, roots: Sequence[Path]) -> list[Path]:
-    """Return the plans for a system that are in these directories or their subdirectories."""
-    files = [file for root in roots for file in list_plans_recursively(root)]
+    """Return the plans for a system that are in these directories or their subdirectories.
+
+    A plan hides those with the same relative path in later directories.
+    """
+    by_relative_path: dict[Path, Path] = {}
+    for root in roots:
+        for file in list_plans_recursively(root):
+            by_relative_path.setdefault(file.relative_to(root), file)
+    files = by_relative_path.values()
     candidates = [
         file for file in files if system in file.read_text(encoding="utf-8", errors="replace")
     ]
