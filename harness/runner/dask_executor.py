@@ -58,12 +58,14 @@ R = TypeVar("R")
 CONNECT_TIMEOUT_S = 5.0
 # Dask itself waits forever for a process that accepts a connection and then does not respond.
 RESPONSE_TIMEOUT_S = 120.0
+NO_WORKERS_TIMEOUT_S = 120.0  # Enough for a cluster manager to start or replace a worker.
 WORKER_POLL_INTERVAL_S = 5.0  # How often the client looks for new workers.
 CANCEL_POLL_INTERVAL_S = 1.0  # How often a worker checks whether its task was cancelled.
 # Dask's state for a task that is still running but whose result is no longer wanted.
 CANCELLED_STATE = "cancelled"
 # The versions of these packages can affect histories and verdicts.
 VERSION_SENSITIVE_PACKAGES = ("python", "msgspec", "numpy")
+SCHEDULER_LOST = "the scheduler is gone, or has canceled the runs: check its log"
 SUBPROCESS_CODE = "from weaklink.harness.runner.remote_task import main; main()"
 
 for name in (__name__, unpack_archive.__module__):  # Workers cannot import these modules.
@@ -84,8 +86,8 @@ def imap_unordered(
     files that `fn` writes are copied back.
 
     Raises:
-        InfrastructureError: If the scheduler is unreachable, a worker is incompatible, or either
-            stops responding.
+        InfrastructureError: If the scheduler is unreachable, a worker is incompatible, either
+            stops responding, or the cluster has no workers for NO_WORKERS_TIMEOUT_S.
     """
     try:
         client = Client(address, timeout=CONNECT_TIMEOUT_S)
@@ -107,7 +109,11 @@ def imap_unordered(
                 # means that the plugin never reached the scheduler.
                 with suppress(OSError, ValueError):
                     _call_with_timeout(client, client.unregister_worker_plugin, plugin_name)
-        except (OSError, CancelledError) as error:  # the scheduler was lost, or a disk is full
+        except CancelledError as error:
+            raise InfrastructureError(
+                f"--dask-scheduler {address}: {SCHEDULER_LOST}", code=ErrorCode.DASK_UNAVAILABLE
+            ) from error
+        except OSError as error:  # A connection failed or timed out, or a disk is full.
             raise InfrastructureError(
                 f"--dask-scheduler {address}: {error}", code=ErrorCode.DASK_UNAVAILABLE
             ) from error
@@ -121,6 +127,8 @@ def _call_with_timeout(
     async def call() -> Any:
         return await method(*args, **kwargs)  # On the client's event loop, it is awaitable.
 
+    if client.status != "running":
+        raise ConnectionError(SCHEDULER_LOST)
     try:
         return client.sync(call, callback_timeout=RESPONSE_TIMEOUT_S)
     except TimeoutError:
@@ -147,6 +155,7 @@ def _distribute_tasks(
     """
     running: dict[Future, tuple[int, T]] = {}
     pending, known_workers = enumerate(items), set[str]()
+    no_workers_since: float | None = None
     try:
         while True:
             threads = _call_with_timeout(client, client.nthreads)
@@ -164,25 +173,32 @@ def _distribute_tasks(
                 running[future] = index, item
             if not running:
                 return
+            if threads:
+                no_workers_since = None
+            elif no_workers_since is None:
+                no_workers_since = monotonic()
+                log_warning(f"the cluster has no workers: waiting up to {NO_WORKERS_TIMEOUT_S:g} s")
+            elif monotonic() - no_workers_since > NO_WORKERS_TIMEOUT_S:
+                raise TimeoutError(
+                    f"the cluster has had no workers for {NO_WORKERS_TIMEOUT_S:g} s: "
+                    "check the workers' logs, and start one with `dask worker`"
+                )
             with suppress(TimeoutError):
                 wait([*running], WORKER_POLL_INTERVAL_S, "FIRST_COMPLETED")
-            for future in [future for future in running if future.done()]:
-                yield *running.pop(future), _collect_result(future)
+            for future in list(running):
+                if (payload := _fetch_payload(client, future)) is not None:
+                    yield *running.pop(future), _unpack_result(payload)
     finally:
-        _call_with_timeout(client, client.cancel, [*running])
+        with suppress(OSError):  # A lost scheduler must not hide an earlier error.
+            _call_with_timeout(client, client.cancel, [*running])
 
 
 def _check_worker_versions(client: Client) -> None:
-    """Raise InfrastructureError if a worker has missing or incompatible packages.
-
-    Log a warning if the cluster has no workers yet.
-    """
+    """Raise InfrastructureError if a worker has missing or incompatible packages."""
     requirements = [line for line in requires("weaklink") or () if "extra ==" not in line]
     libraries = [re.split(r"[^\w.-]", line)[0] for line in requirements]
     versions = _call_with_timeout(client, client.get_versions, packages=libraries)
     local_versions = {name: versions["client"]["packages"][name] for name in ("python", *libraries)}
-    if not versions["workers"]:
-        log_warning("the cluster has no workers yet: waiting for one")
     for address, worker in versions["workers"].items():
         if mismatches := find_version_mismatches(local_versions, worker["packages"]):
             raise InfrastructureError(
@@ -252,19 +268,31 @@ class _RelativePathPickler(pickle.Pickler):
         return NotImplemented
 
 
-def _collect_result(future: Future) -> Any:
-    """Return the result of a finished Dask task, and write its output files on this machine.
+def _fetch_payload(client: Client, future: Future) -> bytes | InfrastructureError | None:
+    """Download the pickled response of a task from its worker.
 
     Return an InfrastructureError if the task's subprocess died, or if several workers died while
-    executing it. An exception from the task is raised again.
+    executing it. Return None if the task has not finished, or must be repeated because the
+    response was lost with its worker.
     """
+    if not future.done():
+        return None
     try:
-        payload = future.result()
+        payload: bytes | InfrastructureError = _call_with_timeout(client, client.gather, future)
+    except TimeoutError:
+        if future.done():
+            raise
+        return None
     except KilledWorker:
         return InfrastructureError(
             "several Dask workers in a row died while executing this run",
             code=ErrorCode.WORKER_CRASHED,
         )
+    return payload
+
+
+def _unpack_result(payload: bytes | InfrastructureError) -> Any:
+    """Return a task's result or raise its exception, and write its files on this machine."""
     if isinstance(payload, InfrastructureError):
         return payload
     succeeded, value = pickle.loads(payload)

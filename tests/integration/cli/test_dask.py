@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from importlib import import_module
 from pathlib import Path
 from threading import Thread
@@ -18,9 +19,15 @@ import pytest
 
 from tests.integration.sweep.test_sweep import write_plan as write_shop_plan
 from tests.support.paths import ROOT
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, PlanError
 from weaklink.harness.cli.main import main
-from weaklink.harness.search.campaign import ShrinkTask
+from weaklink.harness.runner.execution import ExecutorConfig
+from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.search.campaign import CampaignOptions, ShrinkTask
+from weaklink.harness.search.chaos import chaos_search
+from weaklink.harness.search.events import RunFinished, SearchEvent, run_search
+from weaklink.harness.store.triage import load_triage
 
 pytest.importorskip("distributed", reason="pip install distributed")
 import psutil
@@ -79,16 +86,29 @@ rate: 60
 
 
 class LocalDaskCluster(NamedTuple):
-    """The scheduler's address, and the working directory of the workers."""
+    """The scheduler's address, the working directory of the workers, and the processes."""
 
     address: str
     directory: Path
+    scheduler: subprocess.Popen[bytes]
+    workers: list[subprocess.Popen[bytes]]
 
 
 @pytest.fixture(scope="module")
 def dask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalDaskCluster]:
-    """Start a scheduler and three workers as separate processes."""
-    directory = tmp_path_factory.mktemp("dask")
+    with start_cluster(tmp_path_factory.mktemp("dask"), worker_count=3) as started:
+        yield started
+
+
+@pytest.fixture
+def disposable_dask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalDaskCluster]:
+    with start_cluster(tmp_path_factory.mktemp("dask"), worker_count=1) as started:
+        yield started
+
+
+@contextmanager
+def start_cluster(directory: Path, worker_count: int) -> Iterator[LocalDaskCluster]:
+    """Start a scheduler and its workers as separate processes."""
     scheduler_file = directory / "scheduler.json"
     args = ["--scheduler-file", str(scheduler_file), "--no-dashboard"]
     processes = [
@@ -99,12 +119,13 @@ def dask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalDaskCluster]
             time.sleep(0.05)
         worker_args = ["--no-nanny", "--nthreads", "1", "--local-directory", str(directory)]
         processes += [
-            start_dask_process(directory, "worker", *args, *worker_args) for _ in range(3)
+            start_dask_process(directory, "worker", *args, *worker_args)
+            for _ in range(worker_count)
         ]
         with Client(scheduler_file=str(scheduler_file)) as client:
             client.wait_for_workers(len(processes) - 1)
             address = client.scheduler.address
-        yield LocalDaskCluster(address, directory)
+        yield LocalDaskCluster(address, directory, processes[0], processes[1:])
     finally:
         for process in processes:
             process.kill()
@@ -184,6 +205,57 @@ def test_frozen_worker_is_reported_instead_of_hanging_the_run(
             list(cluster.imap_unordered(dask.address, user_module.handle, ["a"], 0))
     finally:
         os.kill(worker_pid, signal.SIGCONT)
+    assert raised.value.code == "dask-unavailable"
+
+
+@pytest.mark.parametrize(
+    ("victim", "message"), [("worker", "has had no workers"), ("scheduler", "scheduler is gone")]
+)
+def test_search_that_loses_its_cluster_ends_and_keeps_its_runs(
+    victim: str, message: str, disposable_dask: LocalDaskCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def kill_after_first_run(event: SearchEvent) -> None:
+        if not isinstance(event, RunFinished):
+            return
+        if victim == "worker":
+            disposable_dask.workers[0].kill()
+            disposable_dask.workers[0].wait()
+            return
+        client = Client.current()
+        disposable_dask.scheduler.kill()
+        while client.status != "closed":
+            time.sleep(0.01)
+
+    monkeypatch.setattr(cluster, "NO_WORKERS_TIMEOUT_S", 0)
+    monkeypatch.setattr(cluster, "WORKER_POLL_INTERVAL_S", 0.1)
+    Path("own.yaml").write_text(PLAN)
+    executor = ExecutorConfig(jobs=1, dask_scheduler=disposable_dask.address)
+    options = CampaignOptions(PlanOverrides(seed=0), 3600 * SECOND, executor)
+    with pytest.raises(InfrastructureError, match=message) as raised:
+        run_search(chaos_search(["own.yaml"], options), kill_after_first_run)
+    assert raised.value.code == "dask-unavailable"
+    assert load_triage(Path("results")).sessions[-1].passed == 1
+
+
+def test_result_that_is_lost_with_the_last_worker_is_not_awaited_forever(
+    disposable_dask: LocalDaskCluster, user_module: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gather = Client.gather
+
+    def kill_worker_and_gather(client: Client, future: Any) -> Any:
+        disposable_dask.workers[0].kill()
+        disposable_dask.workers[0].wait()
+        return gather(client, future)
+
+    def shorten_timeouts(task: str) -> float:  # This is called once the workers are prepared.
+        monkeypatch.setattr(cluster, "RESPONSE_TIMEOUT_S", 2)
+        monkeypatch.setattr(cluster, "NO_WORKERS_TIMEOUT_S", 0)
+        return 200
+
+    monkeypatch.setattr(Client, "gather", kill_worker_and_gather)
+    address = disposable_dask.address
+    with pytest.raises(InfrastructureError) as raised:
+        list(cluster.imap_unordered(address, user_module.handle, ["a"], 1, shorten_timeouts))
     assert raised.value.code == "dask-unavailable"
 
 
