@@ -539,8 +539,9 @@ def sweep(
 @register_command(
     'weaklink accept compose.yaml --outcome leftovers --reason "A nightly job deletes them"',
     'weaklink accept shop.yaml --request "POST /orders" --reason "Issue 481"',
+    'weaklink accept plans/my-store.yaml --signature element-lost --reason "Issue 7"',
 )
-@argument("plan", metavar="FILE", help="The Compose file or plan that was swept.")
+@argument("plan", metavar="FILE", help="The Compose file or plan that was searched.")
 @click.option("--reason", metavar="TEXT", help="Why the findings are acceptable.")
 @click.option(
     "--request",
@@ -554,23 +555,31 @@ def sweep(
     metavar="NAME",
     help="Accept only this outcome, such as leftovers, or failed for a check. Repeatable.",
 )
+@click.option(
+    "--signature",
+    multiple=True,
+    metavar="TEXT",
+    help="Accept only the failures of chaos or fuzz whose signature contains this. Repeatable.",
+)
 @results_dir_option
 def accept(
     plan: str,
     reason: str | None,
     request: tuple[str, ...],
     outcome: tuple[str, ...],
+    signature: tuple[str, ...],
     results_dir: Path,
 ) -> int:
-    """Accept findings of the last sweep, so that only new ones fail.
+    """Accept findings of the last search, so that only new ones fail.
 
-    For shop.yaml, they are saved in shop.accepted.yaml, which you should commit. Entries that no
-    longer occur are removed. Without --reason, nothing is added.
+    This applies to `sweep`, `chaos` and `fuzz`. For shop.yaml, the findings are saved in
+    shop.accepted.yaml, which you should commit. A sweep's entries that no longer occur are removed.
+    Without --reason, nothing is added.
     """
     from weaklink.harness.cli.commands.accept import accept_findings
     from weaklink.harness.search.accept import FindingSelection
 
-    return accept_findings(plan, results_dir, reason, FindingSelection(request, outcome))
+    return accept_findings(plan, results_dir, reason, FindingSelection(request, outcome, signature))
 
 
 @register_command("weaklink mutate raft-bank --runs-per-mutation 3")

@@ -206,6 +206,8 @@ def _describe_check(
     verdict = str(check.verdict)
     if check.exit_code == EXIT_OK:
         verdict += ", as the plan expects"
+    if check.accepted_reason:
+        verdict += f", accepted ({sanitize_line(check.accepted_reason)})"
     reasons = _list_reasons(check, results)
     if not is_unknown_from_early_stop(check, results):
         reasons += check.remedy.splitlines()
@@ -338,5 +340,8 @@ def print_totals(outcomes: Sequence[RunResult], paragraphs: Sequence[str]) -> No
     for text in (*paragraphs, *describe_gap_counts(gaps)):
         echo(text)
     counts = format_exit_counts([outcome.exit_code for outcome in outcomes])
-    color = STATUS_COLORS[combine_exit_codes([outcome.exit_code for outcome in outcomes])]
+    exit_codes = [outcome.exit_code for outcome in outcomes if not outcome.accepted_reason]
+    if accepted_count := len(outcomes) - len(exit_codes):
+        counts += f" ({pluralize(accepted_count, 'failure')} accepted)"
+    color = STATUS_COLORS[combine_exit_codes(exit_codes)]
     echo(f"{pluralize(len(outcomes), 'run')}: {counts}", color=color)

@@ -52,9 +52,9 @@ def write_junit_xml(
     """Write the results of runs as a JUnit XML file.
 
     An unexpected verdict is a failure. An unknown verdict and an error in the harness are errors of
-    different types. Runs whose exit code is in `skipped_exit_codes` are marked as skipped. The
-    evidence of a run is its `system-out`, and each disabled check and gap is also a property.
-    `extra_tests` are added to the last suite.
+    different types. Accepted failures, and runs whose exit code is in `skipped_exit_codes`, are
+    marked as skipped. The evidence of a run is its `system-out`, and each disabled check and gap is
+    also a property. `extra_tests` are added to the last suite.
 
     Raises:
         UserError: If the file cannot be written, or exists and was not written by Weaklink.
@@ -110,11 +110,12 @@ def _count_results(
 
     A run whose exit code is in `skipped_exit_codes` counts as skipped.
     """
-    skipped = sum(run.exit_code in skipped_exit_codes for run in runs)
+    tags = [_choose_tag(run, skipped_exit_codes) for run in runs if run.exit_code != EXIT_OK]
+    skipped = tags.count("skipped")
     return {
         "tests": str(len(runs)),
-        "failures": str(sum(run.exit_code == EXIT_FAILED for run in runs)),
-        "errors": str(sum(run.exit_code not in (EXIT_OK, EXIT_FAILED) for run in runs) - skipped),
+        "failures": str(tags.count("failure")),
+        "errors": str(tags.count("error")),
         **({"skipped": str(skipped)} if skipped else {}),
         "time": f"{sum(run.duration_s for run in runs):.3f}",
     }
@@ -141,13 +142,19 @@ def _build_test_case(run: RunResult, skipped_exit_codes: Collection[int]) -> xml
     return case
 
 
+def _choose_tag(run: RunResult, skipped_exit_codes: Collection[int]) -> str:
+    if run.accepted_reason or run.exit_code in skipped_exit_codes:
+        return "skipped"
+    return "failure" if run.exit_code == EXIT_FAILED else "error"
+
+
 def _build_problem(run: RunResult, skipped_exit_codes: Collection[int]) -> xml.Element:
     """Build the `failure`, `error` or `skipped` element of a run that did not pass."""
-    tag = "failure" if run.exit_code == EXIT_FAILED else "error"
-    if run.exit_code in skipped_exit_codes:
-        tag = "skipped"
+    tag = _choose_tag(run, skipped_exit_codes)
     reasons = _list_failure_reasons(run)
     message = run.summary or EXIT_DESCRIPTIONS[run.exit_code]
+    if run.accepted_reason:
+        message += f" (accepted: {run.accepted_reason})"
     problem = xml.Element(
         tag, type=EXIT_DESCRIPTIONS[run.exit_code], message=_sanitize_xml(message)
     )

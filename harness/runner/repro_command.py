@@ -61,6 +61,14 @@ def format_report_command(run_dir: Path) -> str:
     return shlex.join([executable_name(), "report", str(run_dir)])
 
 
+def format_accept_command(plan_name: str, results_dir: Path) -> str:
+    """Return the shell command that accepts a search's findings, with a placeholder as reason."""
+    argv = [executable_name(), "accept", plan_name]
+    if results_dir != Path("results"):
+        argv += ["--results-dir", str(results_dir)]
+    return shlex.join([*argv, "--reason", "TEXT"])
+
+
 def _format_env_prefix(variables: Mapping[str, str | None]) -> str:
     """Return the shell assignments of `variables`, in which None stands for a secret.
 

@@ -71,7 +71,12 @@ from weaklink.harness.report.warnings import (
     warn_uniform_failures,
     warn_weak_reads,
 )
-from weaklink.harness.runner import build, plan_info, run_gaps, seeded_bugs
+from weaklink.harness.runner import build, plan_info, run_gaps
+from weaklink.harness.runner.accepted_failures import (
+    format_signature,
+    mark_accepted_checks,
+    put_new_finding_first,
+)
 from weaklink.harness.runner.check_suite import CheckSuite, note_omissions
 from weaklink.harness.runner.driver_options import get_max_events
 from weaklink.harness.runner.health_check import OperationHealthCheck
@@ -99,6 +104,7 @@ from weaklink.harness.store.run_result import (
     compare_all_with_expected,
     failure_signatures,
     format_headline,
+    get_accepted_reason,
     get_main_remedy,
     primary_failures,
 )
@@ -215,9 +221,13 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
     if options.on_verdict:
         options.on_verdict(_summarize_verdicts(run, suite.results | other_results, started, start))
     check_results = suite.explain(findings_only=options.findings_only) | other_results
+    check_results = {
+        name: put_new_finding_first(plan, name, result, options.accepted_failures)
+        for name, result in check_results.items()
+    }
     if options.on_checked:
         options.on_checked(run.history, check_results)
-    outcome = _build_run_result(run, check_results, started, options.command, start)
+    outcome = _build_run_result(run, check_results, started, options, start)
 
     is_known = outcome.signature in options.known_failures
     passed = outcome.exit_code in retention.passing_exit_codes
@@ -515,22 +525,29 @@ def _build_run_result(
     run: _FinishedRun,
     check_results: Mapping[str, CheckResult],
     started: datetime,
-    command: str,
+    options: RunOptions,
     start: float,
 ) -> RunResult:
     """Summarize a finished run and its check results as a RunResult with no directory yet.
 
-    `command` reproduces the run. `started` and `start` are as in `_summarize_verdicts`.
+    `started` and `start` are as in `_summarize_verdicts`.
     """
     from weaklink.checker.run import node_reports
 
     verdicts = _summarize_verdicts(run, check_results, started, start)
-    plan, history, outcomes = run.plan, run.history, verdicts.results
+    plan = run.plan
+    history = run.history
+    outcomes = mark_accepted_checks(plan, verdicts.results, options.accepted_failures)
     system = run.test.driver_config.system
     node_kinds = get_system_traits(plan.system.name).node_kinds
     return replace(
         verdicts,
-        reproduce=command,
+        results=outcomes,
+        exit_code=combine_exit_codes(
+            check.exit_code for check in primary_failures(outcomes).values()
+        ),
+        accepted_reason=get_accepted_reason(outcomes),
+        reproduce=options.command,
         signature=run_signature(plan, outcomes),
         summary=format_headline(outcomes),
         remedy=get_main_remedy(outcomes),
@@ -556,8 +573,7 @@ def run_signature(plan: Plan, results: Mapping[str, CheckOutcome]) -> str:
     """
     if not (signatures := failure_signatures(results)):
         return ""
-    name, bugs = plan_info.system_name(plan), ", ".join(seeded_bugs.bugs_in_plan(plan))
-    return f"{name} with {bugs}: {signatures[0]}" if bugs else f"{name}: {signatures[0]}"
+    return format_signature(plan, signatures[0])
 
 
 def _collect_notes(

@@ -63,6 +63,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
             signature, are final. Other consistency levels and partial linearizations are omitted.
         known_failures: Signatures of failures that were already reported. Such a run gets no
             report, and may be discarded if its seed reproduces it.
+        accepted_failures: The user's reason for each signature that does not fail a search.
         replay_failure: Whether to repeat a simulated run that has a new, unexpected failure, and
             report whether the failure reproduced.
         is_cancelable: Whether an interrupt discards the run, without a note.
@@ -81,6 +82,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     plot: bool = False
     findings_only: bool = False
     known_failures: Collection[str] = ()
+    accepted_failures: Mapping[str, str] = {}
     replay_failure: bool = False
     is_cancelable: bool = False
     command: str = ""

@@ -1,32 +1,38 @@
-"""Update the file of accepted differences from the saved results of the last sweep."""
+"""Update the file of accepted differences from the saved results of the last search."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.contracts.effects import EffectOutcome
 from weaklink.harness.contracts.scenarios import SweepFinding
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.runner.plan_loader import find_plan_files
-from weaklink.harness.search.acceptance import AcceptedEntry
+from weaklink.harness.runner.plan_loader import find_plan_files, relative_to_cwd
+from weaklink.harness.search.acceptance import AcceptedEntry, CampaignFailure
 from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted, save_accepted
 from weaklink.harness.search.sweep_result import STATE_FILE, SWEEPS_DIRECTORY, SweepState
+from weaklink.harness.store.campaign_stats import group_into_sessions, load_tallies
 from weaklink.harness.store.run_directory import safe_read_json
 
 _OUTCOMES = ("failed", *map(str, EffectOutcome))
 
 
 class FindingSelection(Struct, frozen=True):
-    """The findings with one of the `requests` and one of the `outcomes`. Empty means any."""
+    """The findings to accept. An empty list allows any.
+
+    `requests` and `outcomes` apply to a sweep, and `signatures` to `chaos` and `fuzz`.
+    """
 
     requests: Sequence[str] = ()
     outcomes: Sequence[str] = ()
+    signatures: Sequence[str] = ()
 
     def select(self, findings: Sequence[SweepFinding], labels: Sequence[str]) -> list[SweepFinding]:
         """Return the selected findings. One of the `labels` selects no longer label.
@@ -55,7 +61,7 @@ class AcceptanceUpdate(Struct, frozen=True):
     """The changes to the file at `path`. `remaining` describes the findings that are still new."""
 
     path: Path
-    added: Sequence[AcceptedEntry]
+    added: Sequence[AcceptedEntry | CampaignFailure]
     removed: Sequence[AcceptedEntry]
     remaining: Sequence[str]
 
@@ -65,14 +71,77 @@ def update_accepted_file(
 ) -> AcceptanceUpdate:
     """Remove the obsolete entries and, given a `reason`, accept the selected findings.
 
+    If both a sweep and a campaign have results, the selection decides between them. Otherwise the
+    campaign is used if it is more recent and has failures.
+
     Raises:
-        UserError: If `name` has not been swept, or the file or an argument is invalid.
+        UserError: If `name` has not been searched, or the file or an argument is invalid.
     """
-    swept, *others = find_plan_files(name)
+    plan_file, *others = find_plan_files(name)
     if others:
         raise UserError(f"{name}: expected one plan, found {len(others) + 1}")
-    path, reason = get_accepted_path(swept), (reason or "").strip()
-    accepted, states = load_accepted(path), _load_last_sweep(swept, results_dir)
+    reason = (reason or "").strip()
+    if selection.requests or selection.outcomes:
+        if selection.signatures:
+            raise UserError("--signature cannot be combined with a sweep's --request or --outcome")
+        return _accept_sweep_findings(plan_file, results_dir, reason, selection)
+
+    path = get_accepted_path(plan_file)
+    key = str(relative_to_cwd(path))
+    tallies = [tally for tally in load_tallies(results_dir).values() if key in tally.unaccepted]
+    sweeps = {} if selection.signatures else _load_sweep_states(plan_file, results_dir)
+    if tallies:
+        session = group_into_sessions(tallies, [])[-1]
+        found = session.unaccepted[key]
+        is_newer = all(file.lstat().st_mtime < session.ended.timestamp() for file in sweeps)
+        if not sweeps or (found and is_newer):
+            return _accept_campaign_failures(path, found, reason, selection.signatures)
+    if not sweeps:
+        searches = "chaos or fuzz" if selection.signatures else "sweep, chaos or fuzz"
+        raise UserError(
+            f"{results_dir} has no {searches} results for {plan_file}: run the search first, or "
+            "pass its --results-dir"
+        )
+    return _accept_sweep_findings(plan_file, results_dir, reason, selection)
+
+
+def _accept_campaign_failures(
+    path: Path, found: Collection[str], reason: str, texts: Sequence[str]
+) -> AcceptanceUpdate:
+    """Add the signatures in `found` that contain one of the `texts`, or all if there are none.
+
+    No entry is removed, because a random search cannot show that a failure is gone.
+    """
+    accepted = load_accepted(path)
+    new = sorted(set(found) - accepted.campaign_reasons.keys())
+    for text in texts:
+        if not any(text in signature for signature in found):
+            raise UserError(
+                f"--signature {text}: no match among the new failures:{_format_list(new)}"
+            )
+    selected = new
+    if texts:
+        selected = [signature for signature in new if any(text in signature for text in texts)]
+    if selected and not reason:
+        raise UserError(f"--reason: say why these failures are acceptable:{_format_list(selected)}")
+    added = [CampaignFailure(signature=signature, reason=reason) for signature in selected]
+    if added:
+        entries = (*accepted.campaign_failures, *added)
+        save_accepted(path, replace(accepted, campaign_failures=entries))
+    remaining = [signature for signature in new if signature not in selected]
+    return AcceptanceUpdate(path, added, [], remaining)
+
+
+def _format_list(signatures: Sequence[str]) -> str:
+    return "".join(f"\n  {signature}" for signature in signatures) or " there are none"
+
+
+def _accept_sweep_findings(
+    swept: Path, results_dir: Path, reason: str, selection: FindingSelection
+) -> AcceptanceUpdate:
+    path = get_accepted_path(swept)
+    accepted = load_accepted(path)
+    states = _load_last_sweep(swept, results_dir)
     findings = [it for state in states for it in state.findings]
     selected = selection.select(findings, [it.label for state in states for it in state.requests])
     removed = [it for it in accepted.entries if all(it in s.obsolete.entries for s in states)]
@@ -90,15 +159,23 @@ def _describe(findings: Sequence[SweepFinding]) -> list[str]:
     return [*dict.fromkeys(f"{it.request or 'under load'}: {it.outcome}" for it in findings)]
 
 
-def _load_last_sweep(swept: Path, results_dir: Path) -> list[SweepState]:
-    """Return the newest results for a file, followed by those of the other shards."""
+def _load_sweep_states(swept: Path, results_dir: Path) -> dict[Path, SweepState]:
+    """Return the results of each sweep of a file by their path, the newest first."""
     paths = (results_dir / SWEEPS_DIRECTORY).glob(f"*/{STATE_FILE}")
-    states: dict[str, SweepState] = {}
+    states: dict[Path, SweepState] = {}
     for path in sorted(paths, key=lambda it: -it.lstat().st_mtime_ns):
         with suppress(UserError):  # It may belong to another plan, or to another version.
             state = safe_read_json(path, SweepState)
             if Path(state.source).resolve() == swept.resolve():
-                states.setdefault(state.shard, state)
+                states[path] = state
+    return states
+
+
+def _load_last_sweep(swept: Path, results_dir: Path) -> list[SweepState]:
+    """Return the newest results for a file, followed by those of the other shards."""
+    states: dict[str, SweepState] = {}
+    for state in _load_sweep_states(swept, results_dir).values():
+        states.setdefault(state.shard, state)
     if not states:
         raise UserError(f"{results_dir} has no sweep of {swept}: run `weaklink sweep` first")
     count = next(iter(states)).partition("/")[2]

@@ -108,6 +108,16 @@ class KnownFailure(Options):
 AcceptedEntry: TypeAlias = AcceptedDifference | KnownFailure
 
 
+class CampaignFailure(Options):
+    """A failure of a plan's runs that does not fail `chaos` or `fuzz`. Sweeps ignore it."""
+
+    signature: Annotated[str, Meta(min_length=1)]
+    reason: Reason
+
+    def __str__(self) -> str:
+        return self.signature
+
+
 class SweepScope(Struct, frozen=True):
     """What a sweep has tried.
 
@@ -137,10 +147,16 @@ class AcceptedFindings(Options):
     ignore: OneOrMany[Annotated[str, Meta(min_length=1)]] = ()
     differences: tuple[AcceptedDifference, ...] = ()
     failures: tuple[KnownFailure, ...] = ()
+    campaign_failures: tuple[CampaignFailure, ...] = ()
+
+    @property
+    def campaign_reasons(self) -> dict[str, str]:
+        """The reason for each signature that `chaos` and `fuzz` accept."""
+        return {entry.signature: entry.reason for entry in self.campaign_failures}
 
     @property
     def entries(self) -> list[AcceptedEntry]:
-        """The failures and the differences."""
+        """The failures and the differences that apply to sweeps."""
         return [*self.failures, *self.differences]
 
     def with_entries(self, entries: Collection[AcceptedEntry]) -> AcceptedFindings:

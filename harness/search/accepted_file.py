@@ -11,15 +11,22 @@ from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
 from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, convert_options, dump_options
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
+from weaklink.harness.runner.plan_loader import BUNDLED_PLANS_DIR, USER_PLANS_DIR
 from weaklink.harness.search.acceptance import AcceptedFindings
 from weaklink.harness.store.run_directory import write_atomic
 
-_HEADER = "# Findings that do not fail `weaklink sweep`. `weaklink accept` drops other comments.\n"
+_HEADER = "# Findings that do not fail a search. `weaklink accept` drops other comments.\n"
 
 
-def get_accepted_path(swept_file: Path) -> Path:
-    """Return the file of accepted differences that belongs to a plan or a Compose file."""
-    return swept_file.with_name(swept_file.stem + ACCEPTED_SUFFIX)
+def get_accepted_path(plan_file: Path) -> Path:
+    """Return the file of accepted differences that belongs to a plan or a Compose file.
+
+    A bundled plan's file is under ./plans, because the installation may be read-only, and is not
+    part of the user's repository.
+    """
+    if plan_file.resolve().is_relative_to(BUNDLED_PLANS_DIR):
+        plan_file = USER_PLANS_DIR / plan_file.resolve().relative_to(BUNDLED_PLANS_DIR)
+    return plan_file.with_name(plan_file.stem + ACCEPTED_SUFFIX)
 
 
 def load_accepted(path: Path) -> AcceptedFindings:
@@ -60,6 +67,7 @@ def save_accepted(path: Path, accepted: AcceptedFindings) -> None:
             deviation.flow_style = True
     text = yaml.serialize(root, allow_unicode=True, width=math.inf)
     try:
+        path.parent.mkdir(parents=True, exist_ok=True)
         write_atomic(path, _HEADER + text.replace("${", "$${"))
     except OSError as error:
         raise UserError(f"{path}: cannot be written: {error.strerror}") from None

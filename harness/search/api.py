@@ -50,7 +50,8 @@ def chaos(
             results so far are saved, and the exception propagates.
 
     Returns:
-        The result. A run with an unknown verdict counts as a failure.
+        The result. A run with an unknown verdict counts as a failure. Failures that
+            `weaklink accept` has recorded are in `accepted`, and do not fail the search.
 
     Raises:
         UserError: If a plan or an argument is invalid.

@@ -7,7 +7,7 @@ import secrets
 import sys
 import time
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 from datetime import datetime
 from functools import partial
@@ -21,18 +21,20 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.state_coverage import CoveragePoint
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import UserError, WeaklinkError
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN, combine_exit_codes
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN, combine_exit_codes
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report import junit
+from weaklink.harness.runner.accepted_failures import list_new_signatures
 from weaklink.harness.runner.execution import ExecutorConfig, as_run_result, run_catching_errors
-from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.plan_loader import PlanOverrides, relative_to_cwd
 from weaklink.harness.runner.reports import write_reports
 from weaklink.harness.runner.repro_command import executable_name, format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.subprocess_run import run_timeout
+from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted
 from weaklink.harness.search.campaign_result import (
     CampaignResult,
     RandomizedSettings,
@@ -110,7 +112,8 @@ class RunTask(Struct, frozen=True):
         known_signatures: Failures that were already seen. A recurrence is only counted.
         retried_signature: The failure of which the plan is a saved example, or "".
         is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
-        is_screening: As in `PlannedRun`, like `is_cancelable`.
+        is_screening: As in `PlannedRun`, like `is_cancelable` and `base_file`.
+        accepted_failures: The reason for each signature that is accepted for `base_file`.
     """
 
     plan: Plan
@@ -120,6 +123,8 @@ class RunTask(Struct, frozen=True):
     is_minimal: bool = False
     is_screening: bool = False
     is_cancelable: bool = False
+    base_file: Path | None = None
+    accepted_failures: Mapping[str, str] = {}
 
     @property
     def is_shrunk_example(self) -> bool:
@@ -141,6 +146,7 @@ class ShrinkTask(Struct, frozen=True):
     run_dir: Path
     time_limit: Nanos
     start: float = 0.0
+    accepted_failures: Mapping[str, str] = {}
 
 
 class Campaign(Generic[R]):
@@ -165,6 +171,11 @@ class Campaign(Generic[R]):
         self._outcomes: list[RunResult] = []
         self._unknown_runs: list[tuple[RunResult, RandomizedSettings]] = []
         self._failures: dict[str, FailedRuns] = {}  # Keyed by signature.
+        self._accepted_runs: dict[str, list[RunResult]] = {}  # Keyed by signature.
+        self._accepted_by_file: dict[Path, Mapping[str, str]] = {}
+        self._failed_plan_files: set[Path] = set()
+        for plan in source.plans:  # Report an invalid file before the first run.
+            self._load_accepted_failures(plan.path)
         self._stats = campaign_stats.RunTally(self._started_at, self._started_at)
         file_name = f"{format_directory_name(self._started_at)}-{secrets.token_hex(3)}.json"
         self._stats_file = self._results_dir / campaign_stats.TALLIES_DIRECTORY / file_name
@@ -194,7 +205,7 @@ class Campaign(Generic[R]):
                 self._stats.search_gaps = {name: [*gaps]}
             reasons = self._source.get_accepted_reasons()
             for signature, stats in self._stats.failures.items():
-                stats.accepted_reason = reasons.get(signature, "")
+                stats.accepted_reason = reasons.get(signature, stats.accepted_reason)
             self._save_failures()
             try:
                 events.append(SearchFinished(self._source.finish(self._build_result())))
@@ -285,9 +296,10 @@ class Campaign(Generic[R]):
                 if (count := math.ceil(i / SEEDS_PER_EXAMPLE)) < len(examples):
                     log_warning(f"only {count} of {len(examples)} saved plans were retried in time")
                 return
-            if example.signature not in self._failures:
+            if example.signature not in self._list_known_signatures(example.base_file):
                 plan = replace(example.plan, seed=example.plan.seed + offset)
-                task = self._make_run_task(PlannedRun(plan, example.is_minimal), overrides)
+                run = PlannedRun(plan, example.is_minimal, base_file=example.base_file)
+                task = self._make_run_task(run, overrides)
                 yield replace(task, retried_signature=example.signature)
 
     def _schedule_next(
@@ -315,15 +327,32 @@ class Campaign(Generic[R]):
                 self._failures[failed.signature].needs_shrinking = False
                 assert failed.directory is not None
                 self._unreported_shrinks.append(ShrinkStarted(failed.plan, time_limit))
-                return ShrinkTask(failed.signature, failed.directory, time_limit, now)
+                accepted = self._load_accepted_failures(self._failures[failed.signature].base_file)
+                return ShrinkTask(failed.signature, failed.directory, time_limit, now, accepted)
             run = next(runs, None)
             return self._make_run_task(run, self._source.overrides) if run else None
         return None
 
+    def _load_accepted_failures(self, base_file: Path | None) -> Mapping[str, str]:
+        """Return the reason for each signature that is accepted for a plan file."""
+        if base_file is None:
+            return {}
+        if base_file not in self._accepted_by_file:
+            accepted = load_accepted(get_accepted_path(base_file))
+            self._accepted_by_file[base_file] = accepted.campaign_reasons
+        return self._accepted_by_file[base_file]
+
+    def _list_known_signatures(self, base_file: Path | None) -> set[str]:
+        """Return the failures that need no further example from a plan file."""
+        accepted = self._load_accepted_failures(base_file)
+        return self._failures.keys() | (self._accepted_runs.keys() & accepted.keys())
+
     def _make_run_task(self, run: PlannedRun, overrides: PlanOverrides) -> RunTask:
         """Create the task for a run, and record it as in progress."""
         command = format_repro_command(run.plan, overrides)
-        known = frozenset(() if run.saves_known_failure else self._failures)
+        known = frozenset(
+            () if run.saves_known_failure else self._list_known_signatures(run.base_file)
+        )
         task = RunTask(
             run.plan,
             command,
@@ -331,6 +360,8 @@ class Campaign(Generic[R]):
             is_minimal=run.is_minimal,
             is_screening=run.is_screening,
             is_cancelable=run.is_cancelable,
+            base_file=run.base_file,
+            accepted_failures=self._load_accepted_failures(run.base_file),
         )
         self._in_flight[command] = task
         return task
@@ -365,10 +396,15 @@ class Campaign(Generic[R]):
             self._register_run_dir(outcome.directory),
         )
         self._stats.add_run(outcome, started_at, run_dir, outcome.signature if is_failure else "")
-        if outcome.signature in self._failures:
+        self._record_unaccepted(task, outcome)
+        if outcome.accepted_reason:
+            self._accepted_runs.setdefault(outcome.signature, []).append(outcome)
+        elif outcome.signature in self._failures:
             self._failures[outcome.signature].runs.append(outcome)
         elif is_failure:
-            self._failures[outcome.signature] = FailedRuns(task.plan, [outcome])
+            self._failures[outcome.signature] = FailedRuns(
+                task.plan, [outcome], base_file=task.base_file
+            )
             self._save_failures()
             if outcome.exit_code == EXIT_FAILED and outcome.directory and not task.is_minimal:
                 self._shrink_queue.append(outcome)
@@ -377,6 +413,16 @@ class Campaign(Generic[R]):
         elif outcome.exit_code == EXIT_UNKNOWN:
             self._unknown_runs.append((self._outcomes[-1], assessment.settings))
         return events
+
+    def _record_unaccepted(self, task: RunTask, outcome: RunResult) -> None:
+        """Save what `weaklink accept` must add so that this run would be accepted."""
+        if task.base_file is None:
+            return
+        signatures = list_new_signatures(task.plan, outcome.results)
+        accepted_file = str(relative_to_cwd(get_accepted_path(task.base_file)))
+        self._stats.unaccepted.setdefault(accepted_file, set()).update(signatures)
+        if signatures:
+            self._failed_plan_files.add(task.base_file)
 
     def _report_progress(self) -> Iterator[CampaignProgress]:
         if time.monotonic() - self._last_progress > PROGRESS_INTERVAL_S:
@@ -436,7 +482,11 @@ class Campaign(Generic[R]):
 
     def _build_result(self) -> CampaignResult:
         tolerated = self._tolerated_exit_codes()
-        exit_codes = [run.exit_code for run in self._outcomes if run.exit_code not in tolerated]
+        exit_codes = [
+            EXIT_OK if run.accepted_reason else run.exit_code
+            for run in self._outcomes
+            if run.exit_code not in tolerated
+        ]
         gaps = self._source.list_gaps()
         exit_codes += [EXIT_UNKNOWN for gap in gaps if not gap.is_accepted]
         return CampaignResult(
@@ -449,6 +499,8 @@ class Campaign(Generic[R]):
             state_coverage=self._coverage,
             assertion_coverage=self._stats.assertion_coverage,
             gaps=gaps,
+            accepted=self._accepted_runs,
+            failed_plan_files=sorted(self._failed_plan_files),
         )
 
     def _load_triage(self) -> TriageReport:
@@ -493,12 +545,15 @@ def _execute_task(
                 command=task.command,
                 retention=Retention.NONE if task.is_screening else retention,
                 known_failures=task.known_signatures,
+                accepted_failures=task.accepted_failures,
                 replay_failure=not task.plan.sweep_session,
                 is_cancelable=task.is_cancelable,
             ),
         )
     try:
-        return shrink_saved_run(task.run_dir, task.time_limit, results_dir)
+        return shrink_saved_run(
+            task.run_dir, task.time_limit, results_dir, accepted_failures=task.accepted_failures
+        )
     except WeaklinkError:  # The failure is still reported, with its original plan.
         return None
     except OSError as error:  # The disk is full, or the directory was deleted.

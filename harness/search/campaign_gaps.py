@@ -71,7 +71,8 @@ class BasePlanVerdicts:
             self._has_verdict = True
             return
         self._unknown = self._unknown or run
-        codes = {finding.code for check in run.results.values() for finding in check.findings}
+        checks = [check for check in run.results.values() if not check.accepted_reason]
+        codes = {finding.code for check in checks for finding in check.findings}
         # An unknown run has an error only if the program rejected its random settings.
         if not run.error and not codes <= _EXPECTED_OF_RANDOM_PLANS:
             self._suspicious = self._suspicious or run

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from pathlib import Path
 
 from msgspec import Struct
 
@@ -35,13 +36,16 @@ class CampaignResult(Struct, frozen=True):
         exit_code: 0 if the runs passed, 1 if one failed, 2 if the verdict is unknown or nothing
             ran, and 255 after an error. An error outranks a failure, which outranks the rest.
         runs: The result of each run, in the order in which they finished.
-        failures: The failed runs, by failure signature.
+        failures: The failed runs that are not accepted, by failure signature.
         unknown_reasons: Why other runs had no verdict, the most frequent reason first.
         retried: The signatures of the earlier failures whose saved plans were run again.
         triage: All failures in the results directory, or None if nothing ran.
         state_coverage: The index of the first run to reach each combination of roles and fault.
         assertion_coverage: The coverage of each of the nodes' assertions, over all runs.
         gaps: What the campaign as a whole should have checked, but did not.
+        accepted: The failed runs that have an `accepted_reason`, by failure signature. They count
+            as passed in `exit_code`.
+        failed_plan_files: The plans that have failures which `weaklink accept` can accept.
     """
 
     exit_code: int
@@ -53,10 +57,12 @@ class CampaignResult(Struct, frozen=True):
     state_coverage: Mapping[CoveragePoint, int]
     assertion_coverage: Mapping[str, AssertionCoverage]
     gaps: Sequence[Gap] = ()
+    accepted: Mapping[str, Sequence[RunResult]] = {}
+    failed_plan_files: Sequence[Path] = ()
 
     @property
     def passed(self) -> bool:
-        """Whether at least one run passed, without `failures` or unaccepted `gaps`."""
+        """Whether a run passed or was accepted, without `failures` or unaccepted `gaps`."""
         return self.exit_code == EXIT_OK
 
     @property
@@ -68,6 +74,9 @@ class CampaignResult(Struct, frozen=True):
             run = shrunk.outcome if shrunk and shrunk.reproductions else failure.runs[0]
             lines += [f"{run.plan}: {run.summary}", *_indent(run.remedy)]
             lines.append(f"  Reproduce: {run.reproduce}")
+        for runs in self.accepted.values():
+            lines.append(f"accepted in {pluralize(len(runs), 'run')}: {runs[0].summary}")
+            lines.append(f"  Reason: {runs[0].accepted_reason}")
         for reason in self.unknown_reasons:
             lines += [f"unknown verdict: {reason.message}", *_indent(reason.remedy)]
         lines += [line for gap in self.gaps for line in gap.format_lines()]

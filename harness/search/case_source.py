@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Protocol, TypeAlias, TypeVar
 
 from msgspec import Struct
@@ -27,6 +28,7 @@ class PlannedRun(Struct, frozen=True):
         saves_known_failure: Whether to save the run even if its failure has been seen before.
         is_screening: Whether another run will confirm a failure, so that this one is not saved.
         is_cancelable: Whether the source may stop during the run, which then leaves no files.
+        base_file: The plan file whose accepted failures apply to the run, if any.
     """
 
     plan: Plan
@@ -34,6 +36,7 @@ class PlannedRun(Struct, frozen=True):
     saves_known_failure: bool = False
     is_screening: bool = False
     is_cancelable: bool = False
+    base_file: Path | None = None
 
 
 RunBatch: TypeAlias = Iterable[PlannedRun]  # It is consumed lazily, and may be endless.
@@ -105,7 +108,7 @@ class CaseSource(Protocol[R_co]):
         return ()
 
     def get_accepted_reasons(self) -> Mapping[str, str]:
-        """Return the user's reason for each failure signature that does not fail the search."""
+        """Return the user's reason for each signature that the source's own rules accept."""
         return {}
 
     def finish(self, campaign: CampaignResult) -> R_co:

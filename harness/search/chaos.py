@@ -42,10 +42,11 @@ class _ChaosSource(CaseSource[CampaignResult]):
 
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
         yield CampaignStarted(pluralize(len(self.plans), "plan"), self._first_seed)
-        yield (
-            PlannedRun(replace(self.plans[n % len(self.plans)], seed=self._first_seed + n))
-            for n in self._indices
-        )
+        yield map(self._plan_run, self._indices)
+
+    def _plan_run(self, index: int) -> PlannedRun:
+        plan = self.plans[index % len(self.plans)]
+        return PlannedRun(replace(plan, seed=self._first_seed + index), base_file=plan.path)
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
         self._not_run = {index for index in self._not_run if self.plans[index].path != plan.path}

@@ -37,6 +37,7 @@ class FailedRuns(Struct):
         shrink_result: The result of shrinking that plan, if any.
         needs_shrinking: Whether that plan could be shrunk, but shrinking has not started.
         saved_count: How many of the runs the database has already counted.
+        base_file: The plan file from which `plan` was derived, if any.
     """
 
     plan: Plan
@@ -44,6 +45,7 @@ class FailedRuns(Struct):
     shrink_result: ShrinkResult | None = None
     needs_shrinking: bool = False
     saved_count: int = 0
+    base_file: Path | None = None
 
 
 class SavedExample(NamedTuple):
@@ -52,6 +54,7 @@ class SavedExample(NamedTuple):
     signature: str
     plan: Plan
     is_minimal: bool
+    base_file: Path | None
 
 
 def load_examples(results_dir: Path, plans: Sequence[Plan]) -> Iterator[SavedExample]:
@@ -65,7 +68,15 @@ def load_examples(results_dir: Path, plans: Sequence[Plan]) -> Iterator[SavedExa
             for example in failure.examples:
                 plan = _load_example_plan(results_dir / example.plan)
                 if plan and is_covered_by(plan, plans):
-                    yield SavedExample(signature, plan, example.is_smallest)
+                    base_file = _find_base_file(example, plan, plans)
+                    yield SavedExample(signature, plan, example.is_smallest, base_file)
+
+
+def _find_base_file(example: FailureExample, saved: Plan, plans: Sequence[Plan]) -> Path | None:
+    """Return the file from which an example came. If it is gone, one of `plans` takes its place."""
+    if os.path.isfile(example.base_file):
+        return Path(example.base_file)
+    return next((plan for plan in plans if is_covered_by(saved, [plan])), plans[0]).path
 
 
 def _load_example_plan(path: Path) -> Plan | None:
@@ -174,7 +185,7 @@ def _updated_examples(
 
     - Shrinking produced the plan.
     - The existing examples no longer fail, which `is_resolved` indicates.
-    - No existing example tests the same system and guarantees as the new runs.
+    - No existing example has the same base file, system and guarantees as the new runs.
     """
     first = failed_runs.runs[0]
     # Use the shrunk plan only if it reproduced the failure in a new process.
@@ -205,7 +216,11 @@ def _updated_examples(
     if path is None:
         return examples
     relative_path = os.path.relpath(path.resolve(), results_dir.resolve())
-    new_example = FailureExample(relative_path, bool(shrink_result and shrink_result.is_minimal))
+    new_example = FailureExample(
+        relative_path,
+        bool(shrink_result and shrink_result.is_minimal),
+        str(failed_runs.base_file or ""),
+    )
     others = [
         other
         for other in examples
@@ -221,6 +236,11 @@ def _updated_examples(
 def _has_applicable_example(
     failed_runs: FailedRuns, examples: Sequence[FailureExample], results_dir: Path
 ) -> bool:
-    """Return whether any saved example tests the same system and guarantees as `failed_runs`."""
-    plans = (_load_example_plan(results_dir / example.plan) for example in examples)
+    """Return whether an example has the base file, system and guarantees of `failed_runs`."""
+    base_file = str(failed_runs.base_file or "")
+    plans = (
+        _load_example_plan(results_dir / example.plan)
+        for example in examples
+        if example.base_file == base_file
+    )
     return any(plan and is_covered_by(plan, [failed_runs.plan]) for plan in plans)

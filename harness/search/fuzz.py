@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import count
 
 from msgspec.structs import replace
@@ -96,7 +96,11 @@ class _FuzzSource(CaseSource[CampaignResult]):
         yield from _describe_search_space(plans)
         yield CampaignStarted(f"generated from {pluralize(len(plans), 'plan')}", self._first_seed)
         steps, self._recording_gaps = _record_application_steps(plans, self._executor)
-        yield (PlannedRun(generate_plan(plans, seed, steps)) for seed in self._seeds)
+        yield (self._plan_run(seed, steps) for seed in self._seeds)
+
+    def _plan_run(self, seed: int, steps: Mapping[str, Sequence[StepEvent]]) -> PlannedRun:
+        base = self.plans[choose_base_index(self.plans, seed)]
+        return PlannedRun(generate_plan(self.plans, seed, steps), base_file=base.path)
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
         settings = get_generated_values(plan, self.plans)

@@ -160,12 +160,14 @@ def shrink_saved_run(
     results_dir: Path,
     *,
     max_slowdown: float = MAX_CAMPAIGN_SLOWDOWN,
+    accepted_failures: Mapping[str, str] = {},
 ) -> ShrinkResult | None:
     """Find the smallest plan that reproduces a run's failure, and save it in `run_dir`.
 
     The shrunk run has no more faults and no more operations than the original. Return None if no
     such plan is found within `time_limit`. On KeyboardInterrupt, the best plan so far is saved, and
     a note on the exception gives its path. `_start_stopwatch` explains how time is counted.
+    `accepted_failures` is as in `RunOptions`, and keeps those from hiding the run's own failure.
     """
     search_time_s = time_limit / SECOND
     stored = load_run(run_dir)
@@ -183,6 +185,7 @@ def shrink_saved_run(
         signature,
         original,
         timeout_s=max(MIN_TRIAL_TIMEOUT_S, TRIAL_TIMEOUT_FACTOR * run_duration_s),
+        accepted_failures=accepted_failures,
     )
     path, overrides = run_dir / SHRUNK_PLAN_FILE, plan_loader.PlanOverrides(results_dir=results_dir)
 
@@ -333,9 +336,10 @@ def _confirm_shrunk_plan(
         The result of the first run that reproduced the failure (or else of the last run), and the
             number of runs that reproduced it.
     """
-    execute = partial(
-        run_catching_errors, options=RunOptions(results_dir=results_dir, command=repro_command)
+    options = RunOptions(
+        results_dir=results_dir, command=repro_command, accepted_failures=trials.accepted_failures
     )
+    execute = partial(run_catching_errors, options=options)
     ((_, _, result),) = imap_unordered(execute, [plan], 1, run_timeout)
     outcome = as_run_result(result, plan, repro_command)
     reproductions = int(trials.reproduces_failure(outcome))
@@ -399,14 +403,21 @@ class _TrialRunner:
     Attributes:
         best: The smallest failing run so far.
         run_count: The number of runs so far.
+        accepted_failures: As in `RunOptions`.
     """
 
     def __init__(
-        self, signature: FailureSignature, original: FailingRun, *, timeout_s: float
+        self,
+        signature: FailureSignature,
+        original: FailingRun,
+        *,
+        timeout_s: float,
+        accepted_failures: Mapping[str, str] = {},
     ) -> None:
         self._signature, self._timeout_s = signature, timeout_s
         self._original = self.best = original
         self.run_count = 0
+        self.accepted_failures = accepted_failures
 
     def __call__(self, plan: Plan) -> FailingRun | None:
         """Run a candidate plan, and return the run if it reproduces the failure being shrunk.
@@ -471,6 +482,7 @@ class _TrialRunner:
                         results_dir=scratch_dir,
                         retention=Retention.NONE,
                         findings_only=True,
+                        accepted_failures=self.accepted_failures,
                         on_checked=lambda history, results: captured.append((history, results)),
                     ),
                 )

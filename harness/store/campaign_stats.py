@@ -75,6 +75,7 @@ class SavedRunSummary(Struct):
     signature: str = ""
     summary: str = ""
     remedy: str = ""
+    accepted_reason: str = ""
     evidence: _SavedEvidence = _SavedEvidence()
     assertion_coverage: dict[str, AssertionCoverage] = {}
     directory: str = ""
@@ -116,6 +117,8 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         assertion_coverage: The combined coverage of each of the nodes' assertions.
         gaps: The number of runs with each kind of gap, whether or not it was accepted.
         search_gaps: The gaps of each search as a whole, by its name and shard.
+        unaccepted: The signatures that `weaklink accept` can add to each file of accepted failures.
+            Every plan that ran has an entry.
     """
 
     started: AwareDatetime
@@ -129,6 +132,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
     assertion_coverage: dict[str, AssertionCoverage] = {}
     gaps: dict[str, RunCount] = {}
     search_gaps: dict[str, list[Gap]] = {}
+    unaccepted: dict[str, set[str]] = {}
 
     def add_run(
         self, run: RunResult | SavedRunSummary, start_time: datetime, directory: str, signature: str
@@ -161,6 +165,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
                 run.reproduce,
                 directory,
                 run.remedy,
+                run.accepted_reason,
             )
             self._add_failure_stats(signature, stats)
 
@@ -336,6 +341,8 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
             session.gaps[name] = session.gaps.get(name, 0) + runs
         merge_coverage(session.assertion_coverage, tally.assertion_coverage)
         session.search_gaps |= tally.search_gaps
+        for file, signatures in tally.unaccepted.items():
+            session.unaccepted.setdefault(file, set()).update(signatures)
         session.campaigns += tally.campaigns
         for name, stats in tally.failures.items():
             session.failures[name] = (
@@ -351,13 +358,17 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
 def _merge_failure_stats(preferred: FailureStats, other: FailureStats) -> FailureStats:
     """Add up two sets of statistics for the same failure, keeping the better example run.
 
-    A run whose directory still exists is best, and then a run of a shrunk plan. In a tie, the
-    example of `preferred` is kept.
+    A run that is not accepted is best, then one whose directory still exists, and then a run of a
+    shrunk plan. In a tie, the example of `preferred` is kept.
     """
     best = max(
         preferred,
         other,
-        key=lambda stats: (bool(stats.directory), is_replay_command(stats.reproduce)),
+        key=lambda stats: (
+            not stats.accepted_reason,
+            bool(stats.directory),
+            is_replay_command(stats.reproduce),
+        ),
     )
     return replace(
         best,

@@ -60,7 +60,8 @@ class CheckOutcome(Struct, frozen=True):
 
     There is one tuple of partial linearizations per anomaly, or none at all. The one-line summary
     is "" unless the checker supplied one. If `is_disabled`, the plan turned the check off, and
-    its valid verdict means nothing.
+    its valid verdict means nothing. `accepted_reason` is "" unless `chaos` or `fuzz` ran the check,
+    and the user has accepted all its findings.
     """
 
     verdict: Verdict
@@ -76,6 +77,7 @@ class CheckOutcome(Struct, frozen=True):
     is_disabled: bool = False
     omitted: tuple[Detail, ...] = ()  # As in CheckResult.
     gaps: tuple[Gap, ...] = ()
+    accepted_reason: str = ""
 
     def has_code(self, *codes: str) -> bool:
         """Return whether any finding has one of these codes."""
@@ -136,6 +138,7 @@ class RunResult(Struct, frozen=True):
         evidence: What the verdicts rest on, and which checks were disabled.
         replay: Whether a simulated failure reproduced, or None if the run was not replayed.
         changed_settings: How each built-in database differed from a stock server.
+        accepted_reason: Why this failed run does not fail `chaos` or `fuzz`, or "".
     """
 
     plan: str
@@ -164,6 +167,7 @@ class RunResult(Struct, frozen=True):
     remedy: str = ""
     traffic: UndecodedTraffic = UndecodedTraffic()
     scenario_records: tuple[ScenarioRecord, ...] = ()
+    accepted_reason: str = ""
 
     @property
     def gaps(self) -> tuple[Gap, ...]:
@@ -328,11 +332,35 @@ def capitalize_sentence(sentence: str) -> str:
     return re.sub(r"^[a-z](?=[a-z]*[ :,])", lambda first: first[0].upper(), sentence)
 
 
+def select_new_failures(outcomes: Mapping[str, CheckOutcome]) -> dict[str, CheckOutcome]:
+    """Return the unexpected outcomes that the user has not accepted.
+
+    An unexpected violation of an invariant ends the run, which explains all unknown verdicts.
+    """
+    invariants = outcomes.get("invariants")
+    exit_codes = [EXIT_FAILED, EXIT_UNKNOWN]
+    if invariants and invariants.verdict == Verdict.INVALID and invariants.exit_code == EXIT_FAILED:
+        exit_codes = [EXIT_FAILED]
+    return {
+        name: outcome
+        for name, outcome in outcomes.items()
+        if outcome.exit_code in exit_codes and not outcome.accepted_reason
+    }
+
+
+def get_accepted_reason(outcomes: Mapping[str, CheckOutcome]) -> str:
+    """Return the user's reasons if all of a run's failures are accepted, and otherwise ""."""
+    if select_new_failures(outcomes):
+        return ""
+    reasons = [outcome.accepted_reason for outcome in outcomes.values() if outcome.accepted_reason]
+    return "; ".join(dict.fromkeys(reasons))
+
+
 def primary_failures(outcomes: Mapping[str, CheckOutcome]) -> dict[str, CheckOutcome]:
     """Return the unexpected outcomes that are worth reporting, most important first.
 
     A violated invariant ends the run, so it is returned alone. Unknown verdicts are included only
-    if no other verdict is unexpected.
+    if no other verdict is unexpected, and accepted outcomes only if nothing is new.
     """
 
     def priority(name: str) -> tuple[bool, bool, bool, bool, str]:
@@ -347,6 +375,7 @@ def primary_failures(outcomes: Mapping[str, CheckOutcome]) -> dict[str, CheckOut
 
     names = sorted(outcomes, key=priority)
     unexpected = {name: outcomes[name] for name in names if outcomes[name].exit_code}
+    unexpected = select_new_failures(unexpected) or unexpected
     if "invariants" in unexpected and unexpected["invariants"].verdict == Verdict.INVALID:
         return {"invariants": unexpected["invariants"]}
     return {

@@ -30,7 +30,7 @@ FAILURES_FILE = "failures.json"
 
 NEW, REGRESSED, ONGOING = "new", "regressed", "ongoing"  # Seen in the latest session.
 NOT_SEEN, NOT_RUN, RESOLVED = "not seen", "not run", "resolved"
-ACCEPTED = "accepted"  # Seen in the latest session, by a sweep that accepts it.
+ACCEPTED = "accepted"  # Seen in the latest session, by a search that accepts it.
 TRIAGE_STATES = (NEW, REGRESSED, ONGOING, ACCEPTED, NOT_SEEN, NOT_RUN, RESOLVED)
 
 # A failure is resolved once it would have been expected this many times without occurring.
@@ -47,10 +47,15 @@ _WEAKLINK_COMMAND = re.compile(
 
 
 class FailureExample(Struct):
-    """A plan that triggered a failure. `plan` is a path relative to the results directory."""
+    """A plan that triggered a failure.
+
+    `plan` is a path relative to the results directory. `base_file` is the plan file from which it
+    was derived, and whose accepted failures apply to it.
+    """
 
     plan: str
     is_smallest: bool = False
+    base_file: str = ""
 
 
 class FailureRecord(Struct):
@@ -328,7 +333,10 @@ def _explain_state(
     session = tallies[-1]
     stats, retried = sightings[-1], session.retried.get(tracker.signature, [])
     if tracker.state == ACCEPTED:
-        return [f"Reason: {sanitize_line(stats.accepted_reason)}"]
+        return [
+            f"Seen in {pluralize(stats.runs, 'run')}.",
+            f"Reason: {sanitize_line(stats.accepted_reason)}",
+        ]
     is_fixed = bool(retried) and not any(retried)
     if tracker.state in (NEW, REGRESSED, ONGOING):
         sentences = [

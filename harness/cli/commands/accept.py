@@ -12,7 +12,7 @@ from weaklink.harness.search.accept import FindingSelection, update_accepted_fil
 def accept_findings(
     name: str, results_dir: Path, reason: str | None, selection: FindingSelection
 ) -> int:
-    """Accept findings of the last sweep of `name`, and print what has changed."""
+    """Accept findings of the last search of `name`, and print what has changed."""
     update = update_accepted_file(name, results_dir, reason, selection)
     for entry in update.added:
         echo(f"accepted   {entry}")

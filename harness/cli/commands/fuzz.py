@@ -14,8 +14,8 @@ from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.layout import format_block, format_exit_counts, format_fields
 from weaklink.harness.cli.terminal import echo, echo_progress
-from weaklink.harness.history.formatting import join_with_conjunction, pluralize
-from weaklink.harness.runner.repro_command import executable_name
+from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
+from weaklink.harness.runner.repro_command import executable_name, format_accept_command
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.campaign_result import (
     CampaignResult,
@@ -35,6 +35,7 @@ from weaklink.harness.search.events import (
 )
 from weaklink.harness.search.failures import FailedRuns
 from weaklink.harness.search.fuzz import fuzz_search
+from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import NOT_RUN, TriageReport
 
 MAX_ITEMS_SHOWN = 3  # Truncates lists in the summary, such as the reasons for unknown verdicts.
@@ -71,12 +72,18 @@ def _print_event(options: CampaignOptions, event: SearchEvent) -> None:
             echo_progress(f"runs so far: {format_exit_counts(exit_codes)}", err=True)
         case SearchFinished(result):
             _print_result(result)
+            if not result.passed:
+                for file in result.failed_plan_files:
+                    command = format_accept_command(str(file), options.overrides.results_dir)
+                    echo(f"Accept: {command} [--signature TEXT]")
 
 
 def _print_result(result: CampaignResult) -> None:
     if result.triage is None:
         return
-    paragraphs = _format_failure_groups(result.triage, result.failures, result.retried)
+    retried = set(result.retried) - result.accepted.keys()
+    paragraphs = _format_failure_groups(result.triage, result.failures, retried)
+    paragraphs += map(_format_accepted_runs, result.accepted.values())
     paragraphs += map(_format_unknown_reason, result.unknown_reasons[:MAX_ITEMS_SHOWN])
     paragraphs += _format_state_coverage(result.state_coverage, len(result.runs))
     paragraphs += summary.format_uncovered_assertions(result.assertion_coverage)
@@ -125,6 +132,17 @@ def _format_failure_groups(
         heading = f"{group.state}: {subject}"
         paragraphs.append(format_block(heading, format_fields(fields)) + "\n")
     return paragraphs
+
+
+def _format_accepted_runs(runs: Sequence[RunResult]) -> str:
+    first = runs[0]
+    fields = {
+        "Reason": sanitize_line(first.accepted_reason),
+        "Directory": str(first.directory or ""),
+        "Reproduce": first.reproduce,
+    }
+    heading = f"accepted in {pluralize(len(runs), 'run')}: {sanitize_line(first.summary)}"
+    return format_block(heading, format_fields(fields)) + "\n"
 
 
 def _format_unknown_reason(reason: UnknownReason) -> str:

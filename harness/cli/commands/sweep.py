@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from functools import partial
 from pathlib import Path
 
@@ -14,7 +13,7 @@ from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.report.finding_text import format_bug, group_by_request
 from weaklink.harness.runner.compose_plan import TRIAL_NOTICE, is_compose_file
-from weaklink.harness.runner.repro_command import executable_name
+from weaklink.harness.runner.repro_command import format_accept_command
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.events import (
     CampaignStarted,
@@ -43,10 +42,8 @@ def run_sweep(name: str, options: CampaignOptions, sweep: SweepOptions) -> int:
     search = sweep_search(name, options, sweep)
     result: SweepResult = run_search(search, partial(_print_event, list_only=sweep.list_only))
     if not sweep.list_only and any(it.accepted_reason is None for it in result.findings):
-        command = [executable_name(), "accept", name]
-        if result.results_dir != Path("results"):
-            command += ["--results-dir", str(result.results_dir)]
-        echo(f"Accept: {shlex.join(command)} --reason TEXT [--request TEXT] [--outcome NAME]")
+        command = format_accept_command(name, result.results_dir)
+        echo(f"Accept: {command} [--request TEXT] [--outcome NAME]")
     return EXIT_OK if sweep.list_only and result.cases else result.exit_code
 
 

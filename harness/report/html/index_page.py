@@ -44,7 +44,7 @@ _STATE_DESCRIPTIONS = {
     NEW: "First seen in the latest session.",
     REGRESSED: "These failures were resolved, but occurred again in the latest session.",
     ONGOING: "Seen in earlier sessions and in the latest one.",
-    ACCEPTED: "Seen in the latest session, and listed in a file of accepted differences.",
+    ACCEPTED: "Seen in the latest session, and accepted with `weaklink accept`.",
     NOT_SEEN: "Not seen in the latest session, but too few runs have passed to "
     "consider these failures resolved.",
     NOT_RUN: "The latest session has no passing run of the plans that showed these failures.",

@@ -1,0 +1,181 @@
+"""Tests of `weaklink accept` after `chaos` and `fuzz`."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import shutil
+from collections.abc import Callable
+from itertools import count
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from xml.etree import ElementTree as xml
+
+import pytest
+
+import weaklink
+from weaklink.harness.cli.main import main
+from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.search.accepted_file import load_accepted
+from weaklink.harness.search.events import RunFinished
+from weaklink.harness.search.sweep_result import SweepState
+from weaklink.harness.store.run_directory import write_json
+
+PLAN = "system: toy\nnodes: 1\nworkload: register\ntime_limit: 2s\nrate: 20\n"
+ONE_RUN = ["--max-time", "1ms", "--seed", "0", "--jobs", "1"]
+ACCEPTED_FILE = Path("a.accepted.yaml")
+
+Output = pytest.CaptureFixture[str]
+
+
+def make_violation(*codes: str) -> CheckResult:
+    findings = tuple(Finding(code, f"the {code} bug") for code in codes)
+    return CheckResult(Verdict.INVALID, findings[0].message, findings=findings)
+
+
+@pytest.fixture(autouse=True)
+def checks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_process_runs: None
+) -> dict[str, CheckResult]:
+    """Change to a project with two plans, and return the results that are added to every run."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
+    ticks = count()
+    clock = SimpleNamespace(monotonic=lambda: next(ticks) / 10)
+    monkeypatch.setattr("weaklink.harness.search.campaign.time", clock)
+    monkeypatch.setattr("secrets.randbelow", lambda upper_bound: 0)
+    monkeypatch.setattr("weaklink.harness.report.write_report", lambda *args, **kwargs: [])
+    results = {"data": make_violation("old")}
+    monkeypatch.setattr(
+        "weaklink.harness.runner.run._driver_check_results", lambda *_: dict(results)
+    )
+    Path("a.yaml").write_text(PLAN)
+    Path("b.yaml").write_text(PLAN)
+    return results
+
+
+def fail_and_accept() -> None:
+    assert main(["chaos", "a.yaml", *ONE_RUN]) == 1
+    assert main(["accept", "a.yaml", "--reason", "Issue 7"]) == 0
+
+
+@pytest.mark.parametrize("search", [pytest.param("chaos", marks=pytest.mark.quick), "fuzz"])
+def test_accepted_failure_passes_in_a_fresh_checkout_and_stays_visible(
+    search: str, capsys: Output
+) -> None:
+    command = [search, "a.yaml", *ONE_RUN, "--junit-xml", "junit.xml"]
+    assert main(command) == 1
+    hint = capsys.readouterr().out.partition("Accept: weaklink ")[2].partition(" [")[0]
+    assert main(["accept", "a.yaml"]) == 254
+    assert main(shlex.split(hint.replace("TEXT", "'Issue 7'"))) == 0
+    shutil.rmtree("results")
+
+    assert main(command) == 0
+    assert "Issue 7" in capsys.readouterr().out
+    assert "Issue 7" in Path("results/index.html").read_text()
+    assert (
+        json.loads(Path("results/latest/results.json").read_text())["accepted_reason"] == "Issue 7"
+    )
+    report = xml.parse("junit.xml").getroot()
+    assert [report.get(name) for name in ("failures", "errors", "skipped")] == ["0", "0", "1"]
+    assert "Issue 7" in Path("junit.xml").read_text()
+    assert main(["github"]) == 0
+    assert "Issue 7" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("old_check", "new_check"), [("data", "data"), ("data", "other"), ("invariants", "other")]
+)
+def test_new_violation_next_to_an_accepted_one_is_saved_and_shrunk(
+    old_check: str, new_check: str, checks: dict[str, CheckResult], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def map_in_process(function: Callable[[Any], Any], items: list[Any], *_: Any) -> list[Any]:
+        return [(0, items[0], function(items[0]))]
+
+    def add_bug_after_first_run(event: object) -> None:
+        if isinstance(event, RunFinished):
+            codes = ["old", "new"] if new_check == old_check else ["new"]
+            checks[new_check] = make_violation(*codes)
+
+    monkeypatch.setattr("weaklink.harness.search.shrink.imap_unordered", map_in_process)
+    monkeypatch.setattr("weaklink.harness.search.shrink._start_stopwatch", lambda *_: lambda: 0.0)
+    checks[old_check] = checks.pop("data")
+    fail_and_accept()
+    result = weaklink.chaos(
+        "a.yaml", max_time="3s", seed=0, jobs=1, on_event=add_bug_after_first_run
+    )
+    assert result.exit_code == 1
+    assert list(result.accepted) == [f"toy: {old_check}: old"]
+    failure = result.failures[f"toy: {new_check}: new"]
+    assert failure.runs[0].directory
+    assert failure.shrink_result and failure.shrink_result.reproductions
+    assert failure.shrink_result.outcome.summary == "The new bug"
+
+
+def test_accepted_failure_does_not_hide_an_unknown_verdict(checks: dict[str, CheckResult]) -> None:
+    fail_and_accept()
+    checks["other"] = CheckResult.unknown(Finding("checker-crashed", "it crashed"))
+    assert main(["fuzz", "a.yaml", *ONE_RUN]) == 2
+    assert main(["chaos", "a.yaml", *ONE_RUN]) == 2
+    assert main(["accept", "a.yaml", "--reason", "A consequence"]) == 0
+    assert main(["chaos", "a.yaml", *ONE_RUN]) == 0
+    del checks["data"]
+    assert main(["chaos", "a.yaml", *ONE_RUN]) == 2
+
+
+def test_same_signature_in_another_plan_is_new(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("weaklink.harness.search.campaign.shrink_saved_run", lambda *_, **__: None)
+    fail_and_accept()
+    result = weaklink.chaos(".", max_time="2s", seed=0, jobs=1)
+    assert result.exit_code == 1
+    assert result.failed_plan_files == [Path("b.yaml")]
+    assert result.triage
+    (group,) = result.triage.groups
+    assert group.state != "accepted"
+    assert group.run_dir and group.run_dir.parent.name == "b"
+
+
+def test_retried_failure_is_accepted_by_the_plan_from_which_it_came() -> None:
+    fail_and_accept()
+    result = weaklink.chaos("b.yaml", max_time="1ms", jobs=1)
+    assert [(run.plan, run.accepted_reason) for run in result.runs] == [("a", "Issue 7"), ("b", "")]
+
+
+def test_signatures_are_selected_from_all_shards_of_the_last_campaign(
+    checks: dict[str, CheckResult],
+) -> None:
+    for shard, code in [("1/2", "fixed"), ("2/2", "fixed"), ("1/2", "lost"), ("2/2", "stale")]:
+        checks["data"] = make_violation(code)
+        assert main(["chaos", "a.yaml", *ONE_RUN, "--shard", shard]) == 1
+    assert main(["accept", "a.yaml", "--signature", "fixed", "--reason", "0"]) == 254
+    assert main(["accept", "a.yaml", "--signature", "lost", "--reason", "1"]) == 0
+    assert main(["accept", "a.yaml", "--reason", "2"]) == 0
+    reasons = load_accepted(ACCEPTED_FILE).campaign_reasons
+    assert reasons == {"toy: data: lost": "1", "toy: data: stale": "2"}
+
+
+def test_sweep_and_campaign_keep_each_others_entries() -> None:
+    ACCEPTED_FILE.write_text("failures: [{check: data, code: old, reason: Swept}]")
+    swept = load_accepted(ACCEPTED_FILE)
+    state_file = Path("results/sweeps/a/sweep.json")
+    state_file.parent.mkdir(parents=True)
+    write_json(state_file, SweepState("", {}, 0, source="a.yaml", obsolete=swept))
+    os.utime(state_file, (0, 0))
+    fail_and_accept()
+    assert load_accepted(ACCEPTED_FILE).failures == swept.failures
+
+    os.utime(state_file, (2**32, 2**32))
+    assert main(["accept", "a.yaml"]) == 0
+    assert not load_accepted(ACCEPTED_FILE).failures
+    assert main(["chaos", "a.yaml", *ONE_RUN]) == 0
+
+
+def test_failure_of_a_bundled_plan_is_accepted_in_the_users_project() -> None:
+    command = ["chaos", "toy-split-brain", "--set", "rate=10", *ONE_RUN]
+    assert main(command) == 1
+    assert main(["accept", "toy-split-brain", "--reason", "Issue 7"]) == 0
+    assert Path("plans/demo/toy-split-brain.accepted.yaml").is_file()
+    assert main(command) == 0
