@@ -32,6 +32,7 @@ jobs:
           key: weaklink-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: weaklink-
       - name: Search for bugs
+        timeout-minutes: 100  # if the search hangs, this leaves time to publish its results
         run: weaklink ${{ env.WEAKLINK_ARGS }}
       - name: Publish the summary
         if: ${{ !cancelled() }}

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 RUN_LOG_FILE = "weaklink.log"
-ACCEPTED_SUFFIX = ".accepted.yaml"  # The accepted differences of a sweep, next to its plan.
+ACCEPTED_SUFFIX = ".accepted.yaml"  # The accepted findings of searches, next to their plan.
+UNFINISHED_SUFFIX = ".unfinished"  # In results/sessions/, marks a command that has not finished.
 
 # The subdirectories of a node's directory that hold its disk.
 WORK_DIR, SYNCED_DIR, DATA_DIR = "work", "safe", "data"

@@ -26,6 +26,7 @@ from weaklink.harness.cli.help_format import (
     SectionedGroup,
     argument,
 )
+from weaklink.harness.cli.reported_command import ReportedCommand
 
 DEFAULT_RESULTS_DIR = Path("results")
 CONTEXT_SETTINGS = {
@@ -179,6 +180,7 @@ def register_command(
     "weaklink run demo-craq",
     "weaklink run shop.yaml --smoke",
     "weaklink run plans/raft --driver sim --test-count 10 --junit-xml results.xml",
+    cls=ReportedCommand,
 )
 @plans_argument
 @driver_option
@@ -271,7 +273,10 @@ def run(
     )
 
 
-@register_command("weaklink chaos plans/raft --driver sim --max-time 30m")
+@register_command(
+    "weaklink chaos plans/raft --driver sim --max-time 30m",
+    cls=ReportedCommand,
+)
 @plans_argument
 @max_time_option
 @time_limit_option
@@ -325,6 +330,7 @@ def chaos(
 @register_command(
     "weaklink fuzz craq --max-time 10m",
     "weaklink fuzz plans/my-store.yaml --driver sim --junit-xml results.xml",
+    cls=ReportedCommand,
 )
 @argument(
     "names",
@@ -396,6 +402,7 @@ entry_option = click.option(
     "weaklink sweep compose.yaml -- pytest tests/e2e/test_checkout.py",
     "weaklink sweep shop.yaml --driver sim --depth 2 --resume",
     "weaklink sweep shop.yaml --service worker --effect 429 --fail-fast",
+    cls=ReportedCommand,
 )
 @argument(
     "plan",
@@ -820,7 +827,8 @@ def report(run: str) -> int:
 def github(results_dir: Path, upload_images: bool, issues: bool) -> int:
     """Publish the latest results in a GitHub Actions job.
 
-    Write the job summary and annotations for the latest session of runs.
+    Write the job summary and annotations for the latest session of runs. If the job's search did
+    not run or did not finish, the summary says so, and the exit code is 2.
     """
     from weaklink.harness.cli.commands import github as commands
 

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from weaklink.harness.history.history import History
     from weaklink.harness.plan.schema import Plan
     from weaklink.harness.report.item_sequence import ItemSequence
+    from weaklink.harness.store.job_status import JobStatus
     from weaklink.harness.store.replay_result import ReplayResult
     from weaklink.harness.store.run_result import CheckOutcome
 
@@ -190,11 +191,14 @@ def _list_plotters(
     }
 
 
-def write_results_index(results_dir: Path, executable: str = "weaklink") -> Path:
+def write_results_index(
+    results_dir: Path, executable: str = "weaklink", job: JobStatus | None = None
+) -> Path:
     """Write index.html and runs.html into `results_dir`, and return the path of index.html.
 
-    The commands that the pages show start with `executable`.
+    The commands that the pages show start with `executable`. If `job` is incomplete, the index
+    says so.
     """
     from weaklink.harness.report.html import index_page
 
-    return index_page.write_index_pages(results_dir, executable)
+    return index_page.write_index_pages(results_dir, executable, job)

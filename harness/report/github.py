@@ -19,6 +19,7 @@ from weaklink.harness.report import failure_report
 from weaklink.harness.report.evidence import describe_gap_counts
 from weaklink.harness.report.html.index_page import format_triage_title
 from weaklink.harness.report.markdown import escape_markdown, format_code_block
+from weaklink.harness.store.job_status import JobStatus
 from weaklink.harness.store.triage import (
     ACCEPTED,
     NEW,
@@ -61,13 +62,20 @@ def select_active_groups(triage: TriageReport) -> list[FailureGroup]:
     return [group for group in triage.groups if group.state in ACTIVE_STATES]
 
 
-def format_job_summary(triage: TriageReport, links: GitHubLinks, notes: list[str]) -> str:
+def format_job_summary(
+    triage: TriageReport, links: GitHubLinks, notes: list[str], job: JobStatus | None = None
+) -> str:
     """Format the job summary as Markdown: the failure groups, then a table of recent sessions.
 
-    `triage` must have at least one session.
+    If `job` has no results, the summary says only that. Otherwise `triage` must have a session.
     """
+    parts = [f"## {format_triage_title(triage, job)}"]
+    if job:
+        parts += map(escape_markdown, job.notes)
+        if not job.has_results:
+            return "\n\n".join(parts) + "\n"
     notes = [*notes, *describe_gap_counts(triage.sessions[-1].gaps)]
-    parts = [f"## {format_triage_title(triage)}", *(f"> {escape_markdown(note)}" for note in notes)]
+    parts += [f"> {escape_markdown(note)}" for note in notes]
     for name, gaps in triage.search_gaps.items():
         text = "\n".join(line for gap in gaps for line in gap.format_lines())
         parts += [f"### Gaps of {escape_markdown(name)}", format_code_block(text)]

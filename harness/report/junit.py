@@ -74,7 +74,32 @@ def write_junit_xml(
             if shows_titles:
                 case.set("name", _sanitize_xml(run.title))
     for test in extra_tests:
-        _add_test(root, root[-1], test)
+        _add_test(root, test)
+    _save_report(path, root)
+
+
+def make_unfinished_test(message: str) -> JUnitTest:
+    """Return the error that keeps the report of an unfinished command from passing."""
+    return JUnitTest("the command finished", "error", "unfinished", message, "")
+
+
+def ensure_test(path: Path, test: JUnitTest) -> None:
+    """Add a test to the report at `path`, unless it has one of that name.
+
+    Raises:
+        UserError: If the file cannot be written.
+    """
+    try:
+        root = xml.parse(path).getroot()
+    except (OSError, xml.ParseError):  # Writing it was interrupted.
+        write_junit_xml(path, [], extra_tests=[test])
+        return
+    if all(case.get("name") != test.name for case in root.iter("testcase")):
+        _add_test(root, test)
+        _save_report(path, root)
+
+
+def _save_report(path: Path, root: xml.Element) -> None:
     xml.indent(root)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -85,7 +110,10 @@ def write_junit_xml(
         ) from None
 
 
-def _add_test(root: xml.Element, suite: xml.Element, test: JUnitTest) -> None:
+def _add_test(root: xml.Element, test: JUnitTest) -> None:
+    if len(root) == 0:
+        xml.SubElement(root, "testsuite", _count_results([], ()), name="weaklink")
+    suite = root[-1]
     name, tag, kind, message, text = map(_sanitize_xml, test)
     case = xml.SubElement(suite, "testcase", classname=suite.attrib["name"], name=name, time="0")
     totals = ["tests"]

@@ -5,8 +5,7 @@ from __future__ import annotations
 import base64
 import os
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
-from datetime import datetime
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -18,17 +17,17 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.base.safe_paths import ensure_inside
-from weaklink.harness.report import github as text
+from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.report import github as text, junit
 from weaklink.harness.report.github import GitHubLinks
 from weaklink.harness.runner.reports import note_skipped_runs, write_index
 from weaklink.harness.store import failure_db
-from weaklink.harness.store.campaign_stats import SESSION_GAP
+from weaklink.harness.store.job_status import JobStatus, load_job_status
 from weaklink.harness.store.run_directory import safe_read_bytes
 from weaklink.harness.store.triage import (
     NEW,
     REGRESSED,
     FailureGroup,
-    format_day_and_time,
     load_triage,
 )
 
@@ -46,10 +45,12 @@ class Publication(Struct, frozen=True):
     Attributes:
         output: The annotations in GitHub Actions, and the summary elsewhere.
         errors: The requests to GitHub that failed. The summary is complete regardless.
+        job: Whether the job's searches ran and finished.
     """
 
     output: Sequence[str]
     errors: Sequence[str]
+    job: JobStatus
 
 
 def publish_results(
@@ -64,23 +65,18 @@ def publish_results(
         on_filed: Called with the failure and the URL of each new issue.
 
     Raises:
-        UserError: If there are no runs, or, in GitHub Actions, no recent runs.
+        UserError: If there are no runs, outside GitHub Actions.
     """
     triage = load_triage(results_dir)
     note_skipped_runs(results_dir)
-    if not triage.sessions:
-        raise UserError(f"{results_dir}: no saved runs were found")
     in_actions = "GITHUB_STEP_SUMMARY" in os.environ
-    if (
-        in_actions
-        and datetime.now().astimezone() - (last_ended := triage.sessions[-1].end_time) > SESSION_GAP
-    ):
-        raise UserError(
-            f"{results_dir}: nothing has run since {format_day_and_time(last_ended)}, so there is "
-            "nothing to publish"
-        )
+    job = load_job_status(results_dir, triage.sessions[-1].end_time if triage.sessions else None)
+    if not (triage.sessions or job.unfinished or in_actions):
+        raise UserError(f"{results_dir}: no saved runs were found")
+    if in_actions and not job.has_results:
+        _replace_cached_junit_reports(results_dir, job)
     links, errors = _links_from_environment(), []
-    if upload_images or file_issues:
+    if job.has_results and (upload_images or file_issues):
         with closing(_GitHubClient()) as client:
             try:
                 if upload_images:
@@ -101,17 +97,28 @@ def publish_results(
             except InfrastructureError as error:
                 errors.append(f"Could not file issues, which requires `issues: write`: {error}")
         triage = load_triage(results_dir)
-    write_index(results_dir)  # To add the issues, and because a search that was killed wrote none.
-    summary, output = text.format_job_summary(triage, links, errors), []
+    write_index(results_dir, job)  # To add the issues, and because a killed search wrote none.
+    summary, output = text.format_job_summary(triage, links, errors, job), []
     if path := os.environ.get("GITHUB_STEP_SUMMARY"):
         _append_job_summary(path, summary)
     else:
         output.append(summary)
     if in_actions:
+        output += [f"::error::{sanitize_line(note)}" for note in job.notes]
+    if in_actions and job.has_results:
         output += [
             text.format_annotation(it) for it in triage.groups if it.state in (NEW, REGRESSED)
         ]
-    return Publication(output, errors)
+    return Publication(output, errors, job)
+
+
+def _replace_cached_junit_reports(results_dir: Path, job: JobStatus) -> None:
+    """Replace Weaklink's JUnit reports, which a cache has restored, with an error."""
+    unfinished = junit.make_unfinished_test(" ".join(job.notes))
+    for path in results_dir.glob("*.xml"):
+        with suppress(UserError):  # It is another program's file.
+            ensure_inside(results_dir, path)
+            junit.write_junit_xml(path, [], extra_tests=[unfinished])
 
 
 def _links_from_environment() -> GitHubLinks:

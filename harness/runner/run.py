@@ -87,6 +87,7 @@ from weaklink.harness.runner.run_options import Retention, RunOptions, StatusCal
 from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.store.causal_trace import TRACE_FILE as TRAIL
 from weaklink.harness.store.error_findings import error_to_finding, summarize_errors
+from weaklink.harness.store.job_status import stamp_workflow_run
 from weaklink.harness.store.replay_result import ReplayResult, ReplayStatus, find_first_difference
 from weaklink.harness.store.run_directory import (
     HISTORY_FILE,
@@ -806,6 +807,7 @@ def _save_results(run_dir: RunDirectory, outcome: RunResult) -> RunResult:
     if outcome.exit_code == EXIT_OK:
         run_dir.delete_node_data()
     run_dir.save_results(outcome)
+    stamp_workflow_run(run_dir.path.parent.parent)
     if not run_dir.write_errors:
         return outcome
     reason, names = next(iter(run_dir.write_errors.values())), ", ".join(run_dir.write_errors)

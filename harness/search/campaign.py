@@ -26,7 +26,6 @@ from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.report import junit
 from weaklink.harness.runner.accepted_failures import list_new_signatures
 from weaklink.harness.runner.execution import ExecutorConfig, as_run_result, run_catching_errors
 from weaklink.harness.runner.plan_loader import PlanOverrides, relative_to_cwd
@@ -53,6 +52,7 @@ from weaklink.harness.search.events import (
 from weaklink.harness.search.failures import FailedRuns, load_examples, save_failures
 from weaklink.harness.search.shrink import ShrinkResult, shrink_saved_run
 from weaklink.harness.store import campaign_stats, failure_db
+from weaklink.harness.store.job_status import stamp_workflow_run
 from weaklink.harness.store.run_directory import (
     delete_run_directory,
     format_directory_name,
@@ -155,13 +155,11 @@ class Campaign(Generic[R]):
     The time counts from its construction.
 
     Raises:
-        UserError: If the JUnit file cannot be written, or the saved results have a newer format.
+        UserError: If a file of accepted failures is invalid, or the results have a newer format.
     """
 
     def __init__(self, source: CaseSource[R], options: CampaignOptions) -> None:
         campaign_stats.list_current_tallies(options.overrides.results_dir)  # Checks their format.
-        if options.junit_path is not None:
-            junit.write_junit_xml(options.junit_path, [])
         self._source, self._options = source, options
         self._results_dir = options.overrides.results_dir
         self._start = self._last_progress = time.monotonic()
@@ -479,6 +477,7 @@ class Campaign(Generic[R]):
                 ensure_inside(self._results_dir, self._stats_file)
                 self._stats_file.parent.mkdir(parents=True, exist_ok=True)
                 write_json(self._stats_file, self._stats)
+                stamp_workflow_run(self._results_dir)
 
     def _build_result(self) -> CampaignResult:
         tolerated = self._tolerated_exit_codes()

@@ -36,7 +36,6 @@ from weaklink.harness.contracts.steps import StepEffect
 from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import COMPOSE, Plan, dump_plan
-from weaklink.harness.report import junit
 from weaklink.harness.report.finding_text import map_accepted_reasons
 from weaklink.harness.report.sweep_report import CaseReport
 from weaklink.harness.runner import build, plan_loader
@@ -150,8 +149,7 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
     if _can_run_side_by_side(plan) and not (executor.jobs or executor.dask_scheduler):
         options = replace(options, executor=replace(executor, jobs=LIVE_JOBS))
     source = _SweepSource(plan, options, sweep)
-    if options.junit_path:  # Its tests are cases rather than runs, so the source writes it.
-        junit.write_junit_xml(options.junit_path, [])
+    # The JUnit file's tests are cases rather than runs, so the source writes it.
     return Campaign(source, replace(options, junit_path=None)).run()
 
 

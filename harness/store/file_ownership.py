@@ -15,7 +15,7 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.file_names import ACCEPTED_SUFFIX, RUN_LOG_FILE
+from weaklink.harness.base.file_names import ACCEPTED_SUFFIX, RUN_LOG_FILE, UNFINISHED_SUFFIX
 
 HEAD_BYTES = 1024
 RUN_DIRECTORY_NAME = re.compile(r"\d{8}T\d{6}\.\d{3}[-+\d]*")
@@ -101,6 +101,9 @@ def is_results_directory(directory: Path) -> bool:
         with suppress(OSError):
             if RUN_DIRECTORY_NAME.fullmatch(os.readlink(directory / name).partition("/")[2]):
                 return True
+    with suppress(OSError):  # The first command has yet to save a run.
+        if any(directory.glob(f"sessions/*{UNFINISHED_SUFFIX}")):
+            return True
     with suppress(OSError), open(directory / "index.html", "rb") as file:
         return bool(INDEX_PAGE.search(file.read(HEAD_BYTES)))
     return False

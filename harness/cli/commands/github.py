@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.runner.github_publishing import publish_results
 
 
 def publish_to_github(results_dir: Path, *, upload_images: bool, file_issues: bool) -> int:
-    """Publish the results, and return EXIT_ERROR if a request to GitHub failed."""
+    """Publish the results, and return the exit code."""
     publication = publish_results(
         results_dir,
         upload_images=upload_images,
@@ -21,4 +21,6 @@ def publish_to_github(results_dir: Path, *, upload_images: bool, file_issues: bo
         echo(text)
     for message in publication.errors:
         echo(message, err=True)
-    return EXIT_ERROR if publication.errors else EXIT_OK
+    if publication.errors:
+        return EXIT_ERROR
+    return EXIT_OK if publication.job.is_complete else EXIT_UNKNOWN

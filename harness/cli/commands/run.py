@@ -22,7 +22,6 @@ from weaklink.harness.cli.progress import show_count_progress, show_run_progress
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.report import junit
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.batch import list_runs, run_in_parallel, run_with_overrides
 from weaklink.harness.runner.execution import (
@@ -54,9 +53,6 @@ def run_plans(
     outcomes: list[RunResult] = []
     built = plan_loader.build_plans(names, overrides)
     plans = [entry.plan for entry in built]
-    if junit_path is not None:
-        # Report an unwritable path now, and not after the last run.
-        junit.write_junit_xml(junit_path, [])
     runs = list(executor.select_shard(list_runs(built)))
     if not runs:
         echo("this shard has no runs", err=True)

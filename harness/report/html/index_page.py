@@ -20,6 +20,7 @@ from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.report.html.run_page import create_jinja_env, read_stylesheet
 from weaklink.harness.store.campaign_stats import SavedRunSummary
 from weaklink.harness.store.file_ownership import INDEX_PAGE, check_replaceable
+from weaklink.harness.store.job_status import JobStatus
 from weaklink.harness.store.run_directory import write_atomic
 from weaklink.harness.store.triage import (
     ACCEPTED,
@@ -67,7 +68,7 @@ class RunTableRow(Struct, frozen=True):
     link: str
 
 
-def write_index_pages(results_dir: Path, executable: str) -> Path:
+def write_index_pages(results_dir: Path, executable: str, job: JobStatus | None = None) -> Path:
     """Write index.html and runs.html, and return the path of index.html.
 
     The commands that the pages show start with `executable`.
@@ -95,7 +96,8 @@ def write_index_pages(results_dir: Path, executable: str) -> Path:
     results_dir.mkdir(parents=True, exist_ok=True)
     html = env.get_template("index.html.j2").render(
         style=stylesheet,
-        title=format_triage_title(triage),
+        title=format_triage_title(triage, job),
+        job_notes=job.notes if job else [],
         groups={state: groups for state, groups in groups_by_state.items() if groups},
         meaning=_STATE_DESCRIPTIONS,
         all_groups=triage.groups,
@@ -117,20 +119,23 @@ def write_index_pages(results_dir: Path, executable: str) -> Path:
     return index_path
 
 
-def format_triage_title(triage: TriageReport) -> str:
+def format_triage_title(triage: TriageReport, job: JobStatus | None = None) -> str:
     """Summarize the triage results in one line, such as "1 new, 3 ongoing, 1 resolved"."""
+    if job and not job.has_results:
+        return "The search did not run"
+    if job and job.unfinished:
+        return "The search did not finish"
     if not triage.sessions:
         return "No run yet"
     counts = Counter(group.state for group in triage.groups)
     parts = [f"{counts[state]:,} {state}" for state in TRIAGE_STATES if counts[state]]
     if counts[NEW] or counts[REGRESSED]:
         return ", ".join(parts)
-    if parts:
-        return f"Nothing new: {', '.join(parts)}"
-    if gaps := sum(not gap.is_accepted for it in triage.search_gaps.values() for gap in it):
-        return f"Nothing failed, but the searches have {pluralize(gaps, 'gap')}"
-    last_session = triage.sessions[-1]
-    return "Nothing failed" if last_session.passed else "No run passed"
+    title = f"Nothing new: {', '.join(parts)}" if parts else "Nothing failed"
+    gaps = [gap for found in triage.search_gaps.values() for gap in found if not gap.is_accepted]
+    if gaps:
+        return f"{title}, but the searches have {pluralize(len(gaps), 'gap')}"
+    return title if parts or triage.sessions[-1].passed else "No run passed"
 
 
 def _build_run_row(results_dir: Path, run: SavedRunSummary) -> RunTableRow:

@@ -36,6 +36,7 @@ from tests.unit.harness.store.test_triage import (
 )
 from weaklink.harness.cli.main import main
 from weaklink.harness.report import github as report
+from weaklink.harness.store.job_status import stamp_workflow_run
 from weaklink.harness.store.triage import load_triage
 
 RESULTS, SUMMARY = Path("results"), Path("summary.md")
@@ -132,6 +133,8 @@ def github(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeGitH
 
 def record_session(days_ago: int, runs: dict[str, int]) -> None:
     write_campaign(RESULTS, NOW_HOURS - 24 * days_ago - 1, {"a": runs})
+    if days_ago == 0:
+        stamp_workflow_run(RESULTS)
     for run_dir in RESULTS.glob("a/*"):
         (run_dir / "anomalies").mkdir(exist_ok=True)
         (run_dir / "anomalies/1.png").write_bytes(PNG)
@@ -213,8 +216,8 @@ def test_permission_error_is_reported_and_summary_is_still_written(
 
 def test_stale_results_are_rejected(github: FakeGitHub, capsys: Output) -> None:
     record_session(1, FAILS_OFTEN)
-    assert main(["github", "--issues"]) == 254
-    assert "nothing has run since" in capsys.readouterr().err and not github.issues
+    assert run_github_command("--issues", code=2).startswith("## The search did not run")
+    assert "title=New" not in capsys.readouterr().out and not github.issues
 
 
 def test_results_cannot_inject_commands_or_upload_linked_files(
@@ -222,6 +225,7 @@ def test_results_cannot_inject_commands_or_upload_linked_files(
 ) -> None:
     hostile_text = "100%\n::add-mask::x\r![a](http://x) <img src=y> @everyone"
     run_dir = write_run(RESULTS, NOW_HOURS, summary=hostile_text)
+    stamp_workflow_run(RESULTS)
     Path("private.png").write_bytes(PNG)
     (run_dir / "anomalies").mkdir()
     (run_dir / "anomalies/1.png").symlink_to(Path("private.png").resolve())
