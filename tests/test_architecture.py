@@ -58,6 +58,7 @@ IO_BOUNDARY = (
     "weaklink.harness.search.campaign",
     "weaklink.harness.search.mutate",
     "weaklink.harness.scenario.command",
+    "weaklink.harness.scenario.command_engine",
     "weaklink.harness.scenario.command_network",
     "weaklink.harness.scenario.gate",
     "weaklink.harness.scenario.gate_exchange",

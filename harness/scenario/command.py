@@ -6,7 +6,7 @@ import asyncio
 import os
 import re
 import signal
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -29,6 +29,7 @@ from weaklink.harness.drivers.live.hosts.child_env import (
 from weaklink.harness.drivers.live.hosts.host import ProcessHandle, ProcessSpec
 from weaklink.harness.drivers.live.hosts.local import LocalHost
 from weaklink.harness.plan.schema import COMMAND
+from weaklink.harness.scenario.command_engine import EXPLANATION, EngineBlocker
 from weaklink.harness.scenario.command_network import CommandNetwork
 from weaklink.harness.scenario.gate import RequestGate
 from weaklink.harness.scenario.gate_queue import RequestGroup, RequestQueue
@@ -56,12 +57,15 @@ class CommandScenario:
         self._options, self._directory = options, locate_working_directory(directory)
         self._gate = RequestGate(cluster, options.repeated)
         self._network = CommandNetwork(cluster, self._gate)
+        self._engine_blocker = EngineBlocker()
         self._execution: CommandExecution | None = None
 
     async def open(self) -> None:
-        """Open the gate, or raise InfrastructureError."""
+        """Open the gate and isolate the command, or raise InfrastructureError."""
         try:
-            self._spec = self._describe_process(await self._network.open())
+            spec = self._describe_process(await self._network.open())
+            variables = await self._engine_blocker.open(self._network.thread, spec.environment)
+            self._spec = replace(spec, environment=variables)
         except BaseException:
             await self.close()
             raise
@@ -89,7 +93,8 @@ class CommandScenario:
         if self._execution:
             await self._execution.close()
         output = CommandOutput(Path(self._spec.log_path))
-        execution = CommandExecution(self._gate, output, self._network.limitation)
+        self._engine_blocker.was_contacted = False
+        execution = CommandExecution(self._gate, output, self._explain_isolation)
         self._gate.queue = self._execution = execution
         spec = replace(self._spec, log_path=output.pipe_path)
         try:
@@ -98,11 +103,21 @@ class CommandScenario:
             execution.failure = str(error).removeprefix(f"{self._host.name}: ")
         return execution
 
+    def _explain_isolation(self) -> str:
+        """Return how the command's isolation may have caused its failure, or an empty string."""
+        reasons = []
+        if self._engine_blocker.was_contacted:
+            reasons.append(EXPLANATION)
+        if self._network.limitation:
+            reasons.append(self._network.limitation)
+        return ". ".join(reasons)
+
     async def close(self) -> None:
         if self._execution:
             await self._execution.close()
         await self._gate.close()
         self._network.close()
+        self._engine_blocker.close()
 
 
 def _make_url_variables(
@@ -165,10 +180,12 @@ class CommandExecution(RequestQueue):
     client with a timeout for each read then finds the data before it notices the time.
     """
 
-    def __init__(self, gate: RequestGate, output: CommandOutput, network_limitation: str) -> None:
+    def __init__(
+        self, gate: RequestGate, output: CommandOutput, explain_isolation: Callable[[], str]
+    ) -> None:
         super().__init__()
         self._gate, self._output, self._loop = gate, output, asyncio.get_running_loop()
-        self._network_limitation = network_limitation
+        self._explain_isolation = explain_isolation
         self.failure = ""
         self._process: ProcessHandle | None = None
         self._watcher: asyncio.Task[None] | None = None
@@ -237,8 +254,8 @@ class CommandExecution(RequestQueue):
         event = f"exited with status {status}" if status > 0 else f"was killed by signal {-status}"
         if not status:
             event = "sent no HTTP request to the system: have it use $BASE_URL"
-        if self._network_limitation:
-            event += f". {self._network_limitation}"
+        if explanation := self._explain_isolation():
+            event += f". {explanation}"
         if tail := self._output.read_tail():
             event += f". Its output ends with:\n{tail}"
         if self._longest_hold_s > SHORTEST_CLIENT_TIMEOUT_S:

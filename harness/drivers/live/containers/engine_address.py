@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import glob
 import hashlib
 import ipaddress
 import json
 import os
 import subprocess
 import tempfile
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlsplit
 
 from msgspec import Struct
@@ -20,6 +23,7 @@ from weaklink.harness.base.errors import InfrastructureError
 
 UNIX_SCHEME = "unix://"
 DEFAULT_SOCKET = "/var/run/docker.sock"
+ADDRESS_VARIABLES = ("DOCKER_HOST", "CONTAINER_HOST")  # The second is Podman's.
 CONSENT_VARIABLE = "WEAKLINK_REMOTE_ENGINE"
 START_HINT = (
     "start Docker, or Podman's API with `systemctl --user start podman.socket`, or set DOCKER_HOST"
@@ -85,6 +89,33 @@ def find_engine_address() -> EngineAddress:
     return address
 
 
+def find_engine_sockets(environment: Mapping[str, str]) -> set[str]:
+    """Find the sockets of all engines that a client could select without being given an address.
+
+    Args:
+        environment: The client's variables.
+
+    Returns:
+        The real paths of the existing sockets that are a default, or that a variable or any Docker
+        context names.
+    """
+    home = environment.get("HOME") or os.path.expanduser("~")
+    urls = [environment.get(name, "") for name in ADDRESS_VARIABLES]
+    for config in filter(None, (environment.get("DOCKER_CONFIG"), f"{home}/.docker")):
+        for file in glob.glob("contexts/meta/*/meta.json", root_dir=config):
+            with suppress(OSError, ValueError, KeyError):
+                urls.append(_read_endpoint(Path(config, file))["Host"])
+    paths = [url.removeprefix("unix:") for url in urls if url.startswith("unix:")]
+    paths += _list_default_sockets(environment)
+    paths += _list_default_sockets({})  # The client may drop its variables.
+    sockets = set()
+    for path in paths:
+        with suppress(PermissionError):
+            if Path(path).is_socket():
+                sockets.add(os.path.realpath(path))
+    return sockets
+
+
 def _is_on_this_machine(url: str) -> bool:
     if url.startswith(UNIX_SCHEME):
         return True
@@ -117,8 +148,8 @@ def _read_context(config: Path) -> EngineAddress | None:
         return None
     key = hashlib.sha256(name.encode()).hexdigest()
     try:
-        metadata = json.loads((config / "contexts/meta" / key / "meta.json").read_bytes())
-        url = (endpoint := metadata["Endpoints"]["docker"])["Host"]
+        endpoint = _read_endpoint(config / "contexts/meta" / key / "meta.json")
+        url = endpoint["Host"]
     except (OSError, ValueError, KeyError):
         message = f"cannot read the Docker context {name!r}: see `docker context ls`"
         raise make_unavailable_error(message) from None
@@ -127,14 +158,22 @@ def _read_context(config: Path) -> EngineAddress | None:
     return EngineAddress(url, str(tls), not skips_check) if has_tls else EngineAddress(url)
 
 
-def _find_default_socket() -> EngineAddress:
-    runtime = os.environ.get("XDG_RUNTIME_DIR", f"/run/user/{os.getuid()}")
-    sockets = (
+def _read_endpoint(context_file: Path) -> Any:
+    return json.loads(context_file.read_bytes())["Endpoints"]["docker"]
+
+
+def _list_default_sockets(environment: Mapping[str, str]) -> tuple[str, ...]:
+    runtime = environment.get("XDG_RUNTIME_DIR", f"/run/user/{os.getuid()}")
+    return (
         DEFAULT_SOCKET,
         f"{runtime}/docker.sock",
         f"{runtime}/podman/podman.sock",
         "/run/podman/podman.sock",
     )
+
+
+def _find_default_socket() -> EngineAddress:
+    sockets = _list_default_sockets(os.environ)
     present = sorted(filter(os.path.exists, sockets), key=lambda it: not os.access(it, os.W_OK))
     if not present:
         raise make_unavailable_error(f"no container engine is running: {START_HINT}")

@@ -1,0 +1,57 @@
+"""A sweep's command cannot change anything on a real container engine."""
+
+from __future__ import annotations
+
+import shlex
+
+from tests.support.container_engine_main import SOCKETS
+from tests.support.container_engines import (
+    DOCKER,
+    DOCKER_GROUP,
+    ENGINE_KINDS,
+    PODMAN,
+    EngineSession,
+    on_engines,
+)
+from weaklink.harness.drivers.live.containers.compose_command import find_compose
+from weaklink.harness.scenario.command_engine import EXPLANATION, REFUSAL
+
+COMPOSE = """
+name: shop
+services:
+  api:
+    image: python:3.13-alpine
+    command: [python, -m, http.server, "8000"]
+    ports: ["8000:8000"]
+    volumes: ["data:/data"]
+  tests:
+    image: python:3.13-alpine
+    profiles: [test]
+    depends_on: [api]
+    command: [python, -c, pass]
+volumes: {data: {}}
+"""
+
+
+@on_engines(DOCKER, DOCKER_GROUP, PODMAN, ci=DOCKER_GROUP)
+def test_command_does_not_start_the_users_project(engine: EngineSession) -> None:
+    run_tests = shlex.join([*find_compose(), "run", "--rm", "tests"])
+    socket = SOCKETS[ENGINE_KINDS[engine.situation]]
+    attempts = [run_tests, f"DOCKER_HOST=unix://{socket} {run_tests}"]
+    if engine.situation == PODMAN:
+        shell = shlex.join(f"{name}={value}" for name, value in engine.environment.items())
+        attempts += [f"env {shell} podman volume create shop_remote"]
+        attempts += [f"env -i {shell} podman volume create shop_direct"]
+    else:
+        attempts += [f"env -u DOCKER_HOST {run_tests}"]
+    # The script fails only if every attempt does.
+    engine.write_files({"compose.yaml": COMPOSE, "e2e.sh": " || ".join(attempts)})
+
+    result = engine.run("weaklink", "sweep", "compose.yaml", "--", "sh", "e2e.sh")
+
+    assert not [resource for resource in engine.list_resources() if " shop" in resource]
+    output = " ".join((result.stdout + result.stderr).split())
+    assert result.returncode != 0
+    assert "exited with status" in output
+    assert EXPLANATION in output
+    assert output.count(REFUSAL) >= 2
