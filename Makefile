@@ -19,6 +19,7 @@ demo: .venv/ready
 	@$(BIN)/weaklink run demo-zookeeper demo-craq --driver live
 
 test: .venv/ready-dev
+	@echo "starting the quick tests ..."
 	@$(TESTS) --suite quick
 
 test-slow: .venv/ready-dev
@@ -59,27 +60,28 @@ format: .venv/ready-dev
 
 # Existing pins are kept where possible. To upgrade them all: make constraints UV_FLAGS=--upgrade
 # uv ignores pip's configuration, so set UV_DEFAULT_INDEX if you use a mirror.
-constraints: | .venv/bin/python
+constraints: .venv/bin/pip
 	@$(BIN)/python -m pip install -q --disable-pip-version-check uv
 	@$(BIN)/uv pip compile --quiet pyproject.toml --extra dev --universal --python-version 3.11 \
 		--no-annotate --custom-compile-command "make constraints" --output-file constraints.txt $(UV_FLAGS)
 
-.venv/bin/python:
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "weaklink needs Python 3.11 or newer, this is " + sys.version.split()[0] + "; try: make PYTHON=python3.12 demo")'
+# pip is the last thing that venv creates, so an environment without it is incomplete.
+.venv/bin/pip:
+	@$(PYTHON) scripts/check_python.py
 	@echo "creating .venv ..."
-	@$(PYTHON) -m venv .venv
+	@$(PYTHON) -m venv --clear .venv
 
-.venv/ready: pyproject.toml $(NATIVE_SOURCES) | .venv/bin/python
+.venv/ready: pyproject.toml $(NATIVE_SOURCES) .venv/bin/pip
 	@echo "installing weaklink and its dependencies into .venv ..."
 	@$(INSTALL) -e .
 	@touch $@
 
-.venv/ready-dev: pyproject.toml constraints.txt $(NATIVE_SOURCES) | .venv/bin/python
+.venv/ready-dev: pyproject.toml constraints.txt $(NATIVE_SOURCES) .venv/bin/pip
 	@echo "installing weaklink and the test tools into .venv ..."
 	@$(INSTALL) -c constraints.txt -e '.[dev]'
 	@touch $@ .venv/ready
 
-.venv/ready-docs: pyproject.toml | .venv/bin/python
+.venv/ready-docs: pyproject.toml .venv/bin/pip
 	@echo "installing weaklink and the documentation tools into .venv ..."
 	@$(INSTALL) -e '.[docs]'
 	@touch $@

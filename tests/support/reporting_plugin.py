@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import threading
 import time
 
 import pytest
@@ -35,9 +36,31 @@ class ProgressReporter:
         self.next_line_s = 0.0
         self.failed: list[pytest.TestReport] = []
         self.start_time = time.monotonic()
+        self.collection_ended = threading.Event()
+        self.collection_reporter = threading.Thread(target=self._report_collection, daemon=True)
 
     def pytest_sessionstart(self, session: pytest.Session) -> None:
         self.session = session
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_xdist_setupnodes(self) -> None:
+        """Report from a thread, because no hook is called here while the workers collect."""
+        self.collection_reporter.start()
+
+    def pytest_runtest_logstart(self) -> None:
+        self._stop_reporting_collection()
+
+    def pytest_sessionfinish(self) -> None:
+        self._stop_reporting_collection()
+
+    def _report_collection(self) -> None:
+        while not self.collection_ended.wait(1):
+            self._show_progress("collecting tests")
+
+    def _stop_reporting_collection(self) -> None:
+        self.collection_ended.set()
+        if self.collection_reporter.is_alive():
+            self.collection_reporter.join()
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.failed:
@@ -46,17 +69,22 @@ class ProgressReporter:
             self._print_failure(report)
         if report.when != "teardown":
             return
-        total, self.finished_count = self.session.testscollected, self.finished_count + 1
-        elapsed_s = time.monotonic() - self.start_time
-        progress = (
-            f"{self.finished_count:,} of {total:,} tests, {len(self.failed)} failed, "
-            f"{elapsed_s:.0f} s"
+        self.finished_count += 1
+        total = self.session.testscollected
+        self._show_progress(
+            f"{self.finished_count:,} of {total:,} tests, {len(self.failed)} failed",
+            is_last=self.finished_count == total,
         )
+
+    def _show_progress(self, status: str, *, is_last: bool = False) -> None:
+        elapsed_s = time.monotonic() - self.start_time
+        progress = f"{status}, {elapsed_s:.0f} s"
         if self.is_terminal:
             self.reporter.rewrite(progress, erase=True)
-        elif elapsed_s >= self.next_line_s or self.finished_count == total:
+        elif elapsed_s >= self.next_line_s or is_last:
             self.next_line_s = elapsed_s + PROGRESS_INTERVAL_S
             self.reporter.write_line(progress)
+        self.reporter.flush()
 
     def pytest_terminal_summary(self) -> None:
         """Repeat the failures after pytest's tracebacks."""
