@@ -49,7 +49,7 @@ def test_command_does_not_start_the_users_project(engine: EngineSession) -> None
 
     result = engine.run("weaklink", "sweep", "compose.yaml", "--", "sh", "e2e.sh")
 
-    assert not [resource for resource in engine.list_resources() if " shop" in resource]
+    assert not [resource for resource in engine.list_resources() if "shop" in resource]
     output = " ".join((result.stdout + result.stderr).split())
     assert result.returncode != 0
     assert "exited with status" in output
