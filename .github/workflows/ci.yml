@@ -12,6 +12,19 @@ jobs:
         with: {python-version: "3.11"}
       - run: make check
       - run: make docs
+  # This job and the next run the steps of .ci/run.
+  minimal:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    container:
+      image: python:3.11-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      - name: Trust the checkout, which belongs to the runner's user
+        run: git config --global --add safe.directory '*'
+      - run: apt-get update -qq && apt-get install -y -qq debootstrap
+      - run: .ci/minimal
   test:
     runs-on: ubuntu-latest
     timeout-minutes: 90
@@ -41,10 +54,10 @@ jobs:
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Allow unprivileged user namespaces
         run: sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
-      # If the installation fails, .ci/run goes on without it. This step fails the job at once.
       - name: Install the databases
         run: .ci/install
-      - run: bash .ci/run
+      - run: make test
+      - run: make test-slow
       - if: failure()
         uses: actions/upload-artifact@v4
         with: {name: "results-${{ matrix.python }}", path: results/}
