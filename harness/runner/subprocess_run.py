@@ -50,15 +50,17 @@ def run_timeout(plan: Plan) -> float:
 def run_in_user_namespace(fn: Callable[[Plan | BuiltPlan], R], runnable: Plan | BuiltPlan) -> R:
     """Return `fn(runnable)`, computed in a subprocess if the plan needs a Linux user namespace.
 
-    A live run without root needs a user namespace to create network namespaces for its nodes.
-    Exceptions from `fn` propagate.
+    A live run without root needs a user namespace to create network namespaces for its nodes, and
+    to isolate a scenario's command, wherever the nodes are. Exceptions from `fn` propagate.
 
     Raises:
         InfrastructureError: If the subprocess crashes or times out.
     """
     plan = as_plan(runnable)
     is_bundled = plan.system.name in REGISTRY
-    needs_namespaces = plan.hosts == "namespaces" or (plan.hosts == "local" and not is_bundled)
+    needs_namespaces = (
+        plan.has_command or plan.hosts == "namespaces" or (plan.hosts == "local" and not is_bundled)
+    )
     # Another process cannot import such a system.
     is_defined_in_main = plan.system.name.startswith("__main__:")
     if (

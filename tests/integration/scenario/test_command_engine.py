@@ -14,6 +14,8 @@ import pytest
 from tests.support.scenario_runs import run_session, send_all
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.runner import subprocess_run
+from weaklink.harness.runner.build import load_plan
 from weaklink.harness.scenario.command_engine import EXPLANATION, REFUSAL
 from weaklink.harness.scenario.ports import ScenarioClient
 
@@ -112,3 +114,18 @@ for path in {paths!r}:
         for path in paths:
             stack.enter_context(socket.socket(socket.AF_UNIX)).connect(path)
     assert volumes.exists()
+
+
+def test_command_gets_namespaces_even_if_the_nodes_are_remote(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(unshare, "can_gain_capabilities", lambda: True)
+    monkeypatch.setattr(subprocess_run, "run_in_subprocess", lambda *_: "isolated")
+    plan = load_plan(
+        {
+            "system": {"services": {"api": {"command": ["sleep", "60"]}}},
+            "workload": {"command": ["true"]},
+            "hosts": ["ssh://localhost"],
+        }
+    )
+    assert subprocess_run.run_in_user_namespace(lambda _: "direct", plan) == "isolated"
