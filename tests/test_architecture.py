@@ -331,6 +331,22 @@ def test_infrastructure_errors_and_bundled_invariants_have_their_own_codes() -> 
     assert [location for location, keywords in calls if "code" not in keywords] == []
 
 
+def test_no_regular_expression_repeats_a_group_possessively() -> None:
+    """Require `(?>(?:...)*)` in place of `(?:...)*+`.
+
+    The latter matches wrongly before Python 3.11.5 (CPython issue 106052), and Debian 12 has
+    3.11.2. A possessive repeat of a single character is not affected.
+    """
+    possessive_group = re.compile(r"(?<!\\)\)([*+?]|\{+[\d,]+\}+)\+")
+    found = [
+        f"{path.relative_to(ROOT)}:{number}"
+        for path in FILES
+        for number, line in enumerate(path.read_text().splitlines(), start=1)
+        if possessive_group.search(line) and not line.lstrip().startswith("#")
+    ]
+    assert found == []
+
+
 BROAD_HANDLER = re.compile(
     r"\bexcept:|\b(except |suppress\()[^:]*\b(Exception|BaseException|WeaklinkError)\b"
 )

@@ -38,8 +38,8 @@ _INJECTED_BODY = b'{"error": "injected by Weaklink"}\n'
 _EXTENSION_METHODS = "PROPFIND", "PROPPATCH", "MKCOL", "COPY", "MOVE", "REPORT", "PURGE", "QUERY"
 _METHOD_PREFIXES = [f"{method} ".encode() for method in (*HTTPMethod, *_EXTENSION_METHODS)]
 _REQUEST_LINE = re.compile(rb"[\r\n]*+([A-Z_-]++) ([^\0- ]++) HTTP/1\.[01]\r?\n")
-_REQUEST_HEAD = re.compile(_REQUEST_LINE.pattern + rb"(?:(?:[!-9;-~]++:|[ \t]).*+\n)*+\r?\n")
-_RESPONSE_HEAD = re.compile(rb"[\r\n]*+HTTP/1\.[01] (\d{3}).*+\n(?:[^\r\n].*+\n)*+\r?\n")
+_REQUEST_HEAD = re.compile(_REQUEST_LINE.pattern + rb"(?>(?:(?:[!-9;-~]++:|[ \t]).*+\n)*)\r?\n")
+_RESPONSE_HEAD = re.compile(rb"[\r\n]*+HTTP/1\.[01] (\d{3}).*+\n(?>(?:[^\r\n].*+\n)*)\r?\n")
 # These match the beginnings of a head, however short.
 _REQUEST_START = re.compile(rb"[A-Z_-]++( [^\0- ]*+( [HTP/.01]{0,8}\r?)?)?\Z|.* HTTP/1\.[01]\r?\n")
 _RESPONSE_START = re.compile(rb"HTTP/1\.|H[TP/1]{0,5}\Z")

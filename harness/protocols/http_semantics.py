@@ -32,7 +32,7 @@ IDEMPOTENCY_HEADERS = frozenset(
 _READ_METHODS = frozenset(("GET", "HEAD", "OPTIONS"))
 _IDEMPOTENT_METHODS = _READ_METHODS | {"PUT", "DELETE"}
 _ORIGIN = re.compile(r"^\w+://[^/]*")
-_GRAPHQL_TOKEN = re.compile(r'#.*|"""(?s:.*?)(?:"""|\Z)|"(?:[^"\\]|\\.)*+"?|(@?\w+|[{}():])')
+_GRAPHQL_TOKEN = re.compile(r'#.*|"""(?s:.*?)(?:"""|\Z)|"(?>(?:[^"\\]++|\\.)*)"?|(@?\w+|[{}():])')
 _GRAPHQL_OPERATION = re.compile(  # The type, the name and the first field, without its alias.
     r"(?:^|(?<=\} ))(?:(query|mutation|subscription) (?:(\w+) )?)?\{ (?:\w+ : )?(\w+)"
 )

@@ -32,10 +32,11 @@ _SEGMENT = re.compile(r'(?=[^/: ])[^/: ;?"\ufffd]*(?:;[^/?]*)?(?:[?"\ufffd].*)?'
 _MIN_TOKEN_LENGTH = 20
 _COMPOUND = re.compile(r"[A-Za-z0-9_+-]{6,}")
 _NUMBERED_NAME = re.compile(
-    r"(?:[A-Za-z]*+\d[^\W_]*+|[A-Z]?[a-z]{2,}+|[a-z]|[_+-])*+|(?:(?:[A-Z]++|\d++)(?:[_-]|$))*+"
+    r"(?>(?:[A-Za-z]*+\d[^\W_]*+|[A-Z]?[a-z]{2,}+|[a-z]|[_+-])*)"
+    r"|(?>(?:(?:[A-Z]++|\d++)(?:[_-]|$))*)"
 )
 _AFFIX = r"(?:[a-z]{2,}|[A-Z][a-z]{3,}|[A-Z]{4,})(?:[A-Z][a-z]{3,})*"
-_AFFIXED_NAME = re.compile(rf"((?:{_AFFIX}[_-])*+)(.*?)((?:[_-](?=.[a-z].){_AFFIX}){{0,5}})")
+_AFFIXED_NAME = re.compile(rf"((?>(?:{_AFFIX}[_-])*))(.*?)((?:[_-](?=.[a-z].){_AFFIX}){{0,5}})")
 _WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+")
 _MIXED_CASE = re.compile(r"[a-z]\d*[A-Z]")
 _WORD_WITH_DIGIT = re.compile(r"(?<![^\W_])(?!v\d\b)[^\W_\d]*+\d[^\W_]*")

@@ -44,11 +44,11 @@ _SETUP = re.compile(rf"{_API}\w+\.(DURABLE\.)?CREATE\b")
 _INBOX = re.compile(r"^(_INBOX|_R_|_GR_).+")  # The last two cross accounts and gateways.
 # The generated name of an ephemeral consumer has eight characters, and often no digit.
 _CONSUMER = re.compile(
-    rf"^((?:\$JS\.ACK|{_API}CONSUMER\.(?:MSG\.|DURABLE\.)?+\w+)\.[^.]+\.)[^\W_]{{8}}(?![^.])"
+    rf"^((?:\$JS\.ACK|{_API}CONSUMER\.(?>(?:MSG\.|DURABLE\.)?)\w+)\.[^.]+\.)[^\W_]{{8}}(?![^.])"
 )
 # A NUID has 22 characters that do not form words. In an inbox, what follows it is random too.
 _NUID = re.compile(
-    r"(?<![^\W_])(?![a-z]*+(?:[A-Z][a-z]{2,}+)*+(?![^\W_]))[A-Za-z0-9]{22}(?![^\W_]).*"
+    r"(?<![^\W_])(?![a-z]*+(?>(?:[A-Z][a-z]{2,}+)*)(?![^\W_]))[A-Za-z0-9]{22}(?![^\W_]).*"
 )
 
 

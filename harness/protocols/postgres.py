@@ -50,7 +50,7 @@ _ENCRYPTION_REQUESTS = (b"\x04\xd2\x16\x2f", b"\x04\xd2\x16\x30")
 _MAX_NAME_BYTES = 63  # The server ignores the rest of a statement's or portal's name.
 _MALFORMED = "a PostgreSQL message is malformed"
 # A function that returns a table's row, such as the next job, returns only NULLs if there is none.
-_NULL_ROW = re.compile(rb"..(?:\xff{4}){2,}+", re.DOTALL)
+_NULL_ROW = re.compile(rb"..(?>(?:\xff{4}){2,})", re.DOTALL)
 _SQLSTATE = re.compile(rb"(?:^|\0)C([0-9A-Z]{5})\0")
 _MISSING_PORTAL = re.compile(rb"\0C34000\0.*Weaklink injects ([a-z-]+)")
 _ERROR_FIELDS = {

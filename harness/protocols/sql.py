@@ -27,7 +27,7 @@ _NAME = r'([\w.$"]+|\?)'
 _VERB = re.compile(r"[( ]*([A-Za-z]*)")
 _WRITE = re.compile(
     r'(?<![\w."])(INSERT|REPLACE|MERGE|(DELETE)|(?<!FOR )(?<!KEY )UPDATE)\b'
-    r"(?: (?:LOW_PRIORITY|HIGH_PRIORITY|DELAYED|QUICK|IGNORE)\b)*+"
+    r"(?>(?: (?:LOW_PRIORITY|HIGH_PRIORITY|DELAYED|QUICK|IGNORE)\b)*)"
     rf'(?(2)[\w.,*" ]{{0,200}}? FROM\b|(?: INTO\b)?)(?: ONLY\b)? ?{_NAME}',
     re.IGNORECASE,
 )
@@ -188,7 +188,7 @@ _split_cached = functools.lru_cache(maxsize=512)(_split)
 @functools.cache
 def _compile_lexer(quoting: Quoting) -> re.Pattern[str]:
     """Return the pattern of strings, quoted names and comments. Each may lack its end."""
-    plain, escaped = r"(?:[^']++|'')*+'?", r"(?:[^'\\]++|\\.?|'')*+'?"
+    plain, escaped = r"(?>(?:[^']++|'')*)'?", r"(?>(?:[^'\\]++|\\.?|'')*)'?"
     has_escapes = quoting in (Quoting.MYSQL, Quoting.POSTGRES_WITH_BACKSLASHES)
     string = "'" + (escaped if has_escapes else plain)
     if quoting >= Quoting.MYSQL:
@@ -198,9 +198,9 @@ def _compile_lexer(quoting: Quoting) -> re.Pattern[str]:
     else:
         comment = r"/\*.*"
         for _ in range(_MAX_COMMENT_DEPTH):
-            comment = rf"/\*(?:[^/*]++|{comment}|(?!\*/).)*+(?:\*/)?"
-        e_string = rf"'(?<=\b[eE]'){escaped}(?:(?:\s|--[^\n]*+)++'{escaped})*+"
-        dollars = r"\$(?<![\w$]\$)(?P<tag>(?!\d)(?:\w|[^\0-\x7f])*+)\$.*?(?:\$(?P=tag)\$|\Z)"
+            comment = rf"/\*(?>(?:[^/*]++|{comment}|(?!\*/).)*)(?:\*/)?"
+        e_string = rf"'(?<=\b[eE]'){escaped}(?>(?:(?>(?:\s|--[^\n]*+)+)'{escaped})*)"
+        dollars = r"\$(?<![\w$]\$)(?P<tag>(?!\d)(?>(?:\w|[^\0-\x7f])*))\$.*?(?:\$(?P=tag)\$|\Z)"
         tokens = [e_string, string, dollars, r'"(?P<name>[^"]*)"?', comment, r"--[^\r\n]*"]
     return re.compile("|".join(tokens), re.DOTALL)
 

@@ -17,7 +17,7 @@ from weaklink.harness.history.formats.edn_values import (
     strip_notation,
 )
 
-_LIST_START = re.compile(rb"(?:[\s,]|;[^\n]*+)*+[\[(]")
+_LIST_START = re.compile(rb"(?>(?:[\s,]++|;[^\n]*+)*)[\[(]")
 _BATCH_BYTES = 1 << 15  # Small enough for the entries of a batch to stay in the CPU cache.
 _HEAD_BYTES = 256  # More than an error message quotes.
 

@@ -41,8 +41,8 @@ _DIGITS_TO_ZERO = str.maketrans("123456789", "000000000")
 _NUMERAL_MARKS = [("-", "-0"), *((mark, rf"[{mark}](?<=[0-9].)") for mark in ".eE")]
 # A Python list or dict that becomes JSON if its quotes and its three constants are replaced.
 _SIMPLE_PYTHON_LITERAL = re.compile(
-    r"(?:[-0-9.,: \[\]{}]*+(?:'[^'\\NTF]*+(?:(?!None|True|False)[NTF][^'\\NTF]*+)*+'"
-    r"|None|True|False|\Z))*+"
+    r"(?>(?:[-0-9.,: \[\]{}]*+(?:'[^'\\NTF]*+(?>(?:(?!None|True|False)[NTF][^'\\NTF]*+)*)'"
+    r"|None|True|False|\Z))*)"
 )
 _POSTGRESQL_ARRAY = re.compile(r"\{[\w,.-]+\}")
 _INTEGER_ARRAY = re.compile(r"\{[0-9,]+\}")
