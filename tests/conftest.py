@@ -22,7 +22,7 @@ from typing import Any
 import pytest
 
 import weaklink
-from weaklink.harness.base.kernels import are_kernels_compiled, explain_uncompiled_kernels
+from weaklink.harness.base.kernels import are_kernels_compiled
 
 # With the default thresholds, garbage collection takes a fifth of the time to collect the tests.
 gc.set_threshold(50_000, 20, 20)
@@ -46,7 +46,7 @@ pytest_plugins = [
 
 NEEDS_COMPILED_KERNELS = pytest.mark.skipif(
     not are_kernels_compiled(),
-    reason=f"needs compiled kernels: {explain_uncompiled_kernels()}",
+    reason="needs compiled kernels; `weaklink doctor` says why they are missing",
 )
 if not are_kernels_compiled():
     os.environ["WEAKLINK_NATIVE"] = "no"  # Keeps the note about that out of the commands' output.
