@@ -11,8 +11,9 @@ import pytest
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
 from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.plan_loader import list_plans_in
 
-PLANS = sorted((ROOT / "plans/services").glob("*.yaml"))
+PLANS = list_plans_in(ROOT / "plans/services")
 
 
 @pytest.mark.live

@@ -12,10 +12,11 @@ from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.plan_loader import list_plans_in
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 
-PLANS = sorted((ROOT / "plans/zookeeper/recipes").glob("*.yaml"))
+PLANS = list_plans_in(ROOT / "plans/zookeeper/recipes")
 STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 MAX_OPS = 2000
 
