@@ -175,7 +175,7 @@ def _load_each(
     """
     plans: list[T] = []
     issues: dict[ValidationIssue, None] = {}  # An ordered set: a bad flag repeats for every plan.
-    for name in names:
+    for name in omit_accepted_files(names):
         try:
             paths = find_plan_files(name)
         except PlanError as error:
@@ -189,6 +189,14 @@ def _load_each(
     if issues:
         raise PlanError(list(issues))
     return plans
+
+
+def omit_accepted_files(names: Sequence[str]) -> Sequence[str]:
+    """Return the arguments without the files of accepted findings, which `plans/*.yaml` matches.
+
+    If nothing else is named, they are kept, so that loading them gives an error.
+    """
+    return [name for name in names if not name.endswith(ACCEPTED_SUFFIX)] or names
 
 
 def find_plan_files(name: str) -> list[Path]:

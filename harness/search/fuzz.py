@@ -191,7 +191,7 @@ def _load_base_plans(
     are left out. Return the base plans, and the names of the others.
     """
     plans: list[Plan] = []
-    for name in names:
+    for name in plan_loader.omit_accepted_files(names):
         system_plans = [
             str(file)
             for file in plan_loader.find_plans_for_system(name, plan_loader.plan_search_roots())

@@ -72,6 +72,7 @@ def test_accepted_failure_passes_in_a_fresh_checkout_and_stays_visible(
     assert main(["accept", "a.yaml"]) == 254
     assert main(shlex.split(hint.replace("TEXT", "'Issue 7'"))) == 0
     shutil.rmtree("results")
+    command.insert(1, "a.accepted.yaml")  # The shell's `*.yaml` now matches it.
 
     assert main(command) == 0
     assert "Issue 7" in capsys.readouterr().out

@@ -162,8 +162,11 @@ USAGE_ERRORS = {
     "plan key as an option": (["run", "toy", "--nodes", "5"], "--set nodes=5"),
     "unknown option": (["run", "toy", "--sed", "1"], "No such option"),
     "seed that is no number": (["run", "toy", "--seed", "x"], "Invalid value for '--seed'"),
-    "missing plan": (["run", "plans/toi.yaml"], "plans/toi.yaml: no such file; did you mean 'toy'"),
-    "unknown name": (["run", "splt"], "splt: no such file; did you mean 'split'?"),
+    "missing plan": (
+        ["run", "plans/toi.yaml"],
+        "plans/toi.yaml: no such file or plan; did you mean 'plans/toy.yaml'",
+    ),
+    "unknown name": (["run", "splt"], "splt: no such file or plan; did you mean 'split'?"),
     "directory without plans": (["run", "."], "no plans (*.yaml) in this directory"),
     "unknown driver": (
         ["run", "toy", "--driver", "simm"],
@@ -459,7 +462,7 @@ def test_json_output_lists_the_issues_of_a_plan(capsys: Output) -> None:
 def test_internal_error_prints_one_line_and_saves_traceback(
     capsys: Output, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("weaklink.harness.cli.commands.list_plans.list_all", lambda _: 1 / 0)
+    monkeypatch.setattr("weaklink.harness.cli.commands.list_plans.list_all", lambda *_: 1 / 0)
     assert main(["list"]) == 255
     stderr = capsys.readouterr().err
     assert stderr.startswith("internal error in Weaklink: ZeroDivisionError: division by zero (")
