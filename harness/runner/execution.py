@@ -152,6 +152,8 @@ def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunR
             raise
         secrets = SecretRedactor(plan)
         info = secrets.redact(describe_exception(error))
+        if run_dir is not None and not isinstance(plan.hosts, str):
+            info = _with_downloaded_log(info, run_dir)
         log_path = write_traceback(run_dir or results_dir)
         secrets.redact_files([log_path] if log_path else [])
         outcome = error_result(plan, started, run_dir, command, info)
@@ -169,6 +171,12 @@ def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunR
             if outcome.signature not in known_signatures:
                 _write_failure_report(run_dir, plan, outcome)
         return outcome
+
+
+def _with_downloaded_log(error: ErrorInfo, run_dir: Path) -> ErrorInfo:
+    """Replace the path of a node's log on a remote host, where it has been deleted."""
+    copy = run_dir.joinpath(*Path(error.fields.get("log_path", "")).parts[-2:])
+    return error.with_context(log_path=str(copy)) if copy.is_file() else error
 
 
 def _point_to_log(error: ErrorInfo, traceback_path: Path | None) -> tuple[RunNote, ...]:

@@ -159,6 +159,8 @@ def _announce(selection: UploadSelection, hosts: str, run_dir: Path) -> None:
     message = f"uploading {selection.describe()} to {hosts}"
     if selection.omitted:
         message += f"; the run's {MANIFEST_FILE} lists what is left out"
+    if not any(path.is_dir() for path in selection.sources):
+        message += "; if the program needs more files, set its `cwd`"
     if not is_quiet():
         log_warning(message)
 

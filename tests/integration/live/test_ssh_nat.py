@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ from tests.support.live.ssh_servers import USER_IDS, SshTestServers, run_checked
 from tests.support.paths import ROOT
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.cli.main import main
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_loader import find_bundled_plan
@@ -77,6 +79,16 @@ def test_tutorial_program_is_uploaded_and_partitioned(sshd: SshTestServers, tmp_
     # The user must remain able to delete the cache.
     owners = {path.stat().st_uid for path in sshd.locate(1, "/home/admin").glob("**/")}
     assert owners == {USER_IDS["admin"]}
+
+
+def test_startup_error_names_the_downloaded_log(
+    sshd: SshTestServers, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    arguments = ["run", str(KVD_PLAN), "--driver", "live", "--results-dir", str(tmp_path)]
+    arguments += ["--hosts", ",".join(sshd.list_urls("root")), "--set", "system.command.1=-mabsent"]
+    assert main(arguments) == 255
+    (path,) = re.findall(r"full log is in (\S+)", capsys.readouterr().out)
+    assert "absent" in Path(path).read_text()
 
 
 @pytest.mark.parametrize("sudo", [False, True], ids=["proxies", "packet filter"])
