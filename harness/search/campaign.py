@@ -7,7 +7,7 @@ import secrets
 import sys
 import time
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from datetime import datetime
 from functools import partial
@@ -25,6 +25,7 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN,
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.accepted_failures import list_new_signatures
 from weaklink.harness.runner.execution import ExecutorConfig, as_run_result, run_catching_errors
@@ -49,7 +50,7 @@ from weaklink.harness.search.events import (
     SearchFinished,
     ShrinkStarted,
 )
-from weaklink.harness.search.failures import FailedRuns, load_examples, save_failures
+from weaklink.harness.search.failures import FailedRuns, SavedExample, load_examples, save_failures
 from weaklink.harness.search.shrink import ShrinkResult, shrink_saved_run
 from weaklink.harness.store import campaign_stats, failure_db
 from weaklink.harness.store.job_status import stamp_workflow_run
@@ -199,7 +200,8 @@ class Campaign(Generic[R]):
         finally:
             events = self._recover_interrupted_runs()
             if gaps := self._source.list_gaps():
-                name = f"{self._source.plans[0].name} {self._options.executor.shard}".strip()
+                plans = join_truncated(plan.name for plan in self._source.plans)
+                name = f"{plans} {self._options.executor.shard}".strip()
                 self._stats.search_gaps = {name: [*gaps]}
             reasons = self._source.get_accepted_reasons()
             for signature, stats in self._stats.failures.items():
@@ -271,12 +273,21 @@ class Campaign(Generic[R]):
 
         1. Retry saved examples of earlier failures, for at most half of the remaining time.
         2. Start one run for each of the source's plans, for at most half of the remaining time.
+        3. Retry the examples of accepted failures, like the others. They come last, so that a
+           known bug does not take the time that a plan needs.
 
         The first run of each step always starts.
         """
         source = self._source
+        unaccepted_examples = []
+        accepted_examples = []
         if source.overrides.seed is None and self._options.max_time:
-            yield from self._schedule_retries()
+            for example in load_examples(self._results_dir, source.plans):
+                if example.signature in self._load_accepted_failures(example.base_file):
+                    accepted_examples.append(example)
+                else:
+                    unaccepted_examples.append(example)
+        yield from self._schedule_retries(unaccepted_examples)
         halfway = (time.monotonic() + self._deadline) / 2
         for i in range(max(len(source.plans), source.min_runs)):
             if (i >= source.min_runs and time.monotonic() >= halfway) or not (
@@ -284,10 +295,10 @@ class Campaign(Generic[R]):
             ):
                 break
             yield self._make_run_task(run, source.overrides)
+        yield from self._schedule_retries(accepted_examples)
 
-    def _schedule_retries(self) -> Iterator[RunTask]:
+    def _schedule_retries(self, examples: Sequence[SavedExample]) -> Iterator[RunTask]:
         overrides = PlanOverrides(results_dir=self._results_dir)
-        examples = list(load_examples(self._results_dir, self._source.plans))
         halfway = (time.monotonic() + self._deadline) / 2
         for i, (example, offset) in enumerate(product(examples, range(SEEDS_PER_EXAMPLE))):
             if i and time.monotonic() > halfway:

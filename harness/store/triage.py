@@ -297,11 +297,14 @@ def _build_failure_group(
     )
     run_dir = run_dirs.get(example.directory)
     plot = find_first_plot(run_dir) if run_dir else None
+    sentences = _explain_state(tracker, tallies, first_seen, runs)
+    if reason := sightings[-1].accepted_reason:
+        sentences.append(f"Accepted: {sanitize_line(reason)}")
     return FailureGroup(
         signature=signature,
         state=tracker.state,
         summary=sanitize_line(example.summary or "A failure without a saved summary"),
-        explanation=" ".join(_explain_state(tracker, tallies, first_seen, runs)),
+        explanation=" ".join(sentences),
         exit_code=example.exit_code,
         first_seen=first_seen,
         last_seen=sightings[-1].last,
@@ -333,10 +336,7 @@ def _explain_state(
     session = tallies[-1]
     stats, retried = sightings[-1], session.retried.get(tracker.signature, [])
     if tracker.state == ACCEPTED:
-        return [
-            f"Seen in {pluralize(stats.runs, 'run')}.",
-            f"Reason: {sanitize_line(stats.accepted_reason)}",
-        ]
+        return [f"Seen in {pluralize(stats.runs, 'run')}."]
     is_fixed = bool(retried) and not any(retried)
     if tracker.state in (NEW, REGRESSED, ONGOING):
         sentences = [
@@ -383,11 +383,8 @@ def _explain_state(
         sentences.append("The plan that showed this failure passes now.")
     elif retried:
         sentences.append(
-            "The plan that showed this failure did not reproduce it in "
-            f"{pluralize(len(retried), 'run')},"
-        )
-        sentences.append(
-            f"but {sum(map(bool, retried)):,} failed in another way or got no verdict."
+            f"In {sum(map(bool, retried)):,} of {pluralize(len(retried), 'run')}, the plan that "
+            "showed this failure had another failure or no verdict, which may hide this one."
         )
     if tracker.state == NOT_SEEN and tracker.expected_occurrences() < MIN_EXPECTED_OCCURRENCES:
         sentences.append("Too few runs have passed to consider this failure resolved.")

@@ -139,10 +139,16 @@ def test_same_signature_in_another_plan_is_new(monkeypatch: pytest.MonkeyPatch) 
     assert group.run_dir and group.run_dir.parent.name == "b"
 
 
-def test_retried_failure_is_accepted_by_the_plan_from_which_it_came() -> None:
+def test_accepted_failure_is_retried_last_with_the_reason_from_its_own_plan(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     fail_and_accept()
+    results = iter([{}, {"data": make_violation("old")}])
+    monkeypatch.setattr(
+        "weaklink.harness.runner.run._driver_check_results", lambda *_: next(results, {})
+    )
     result = weaklink.chaos("b.yaml", max_time="1ms", jobs=1)
-    assert [(run.plan, run.accepted_reason) for run in result.runs] == [("a", "Issue 7"), ("b", "")]
+    assert [(run.plan, run.accepted_reason) for run in result.runs] == [("b", ""), ("a", "Issue 7")]
 
 
 def test_signatures_are_selected_from_all_shards_of_the_last_campaign(
