@@ -8,8 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
-
 ROOT = Path(__file__).resolve().parents[2]
 NON_LINUX = ROOT / "tests/support/non_linux"  # In PYTHONPATH, it imitates a client without Linux.
 DATA = ROOT / "tests" / "data"
@@ -19,7 +17,7 @@ def bundled_system_plans(pattern: str = "*.yaml") -> list[Path]:
     """Return the plans for the bundled systems, without ZooKeeper recipes, sorted by file name."""
     directories = ("craq", "demo", "faults", "raft", "zookeeper")
     paths = (path for name in directories for path in (ROOT / "plans" / name).glob(pattern))
-    plans = [path for path in paths if not path.name.endswith(ACCEPTED_SUFFIX)]
+    plans = [path for path in paths if not path.name.endswith(".accepted.yaml")]
     return sorted(plans, key=lambda path: path.name)
 
 
