@@ -125,6 +125,7 @@ def test_saving_results_writes_json_and_moves_latest(tmp_path: Path) -> None:
     run_dir.save_results(make_result(run_dir.path))
     results = json.loads((run_dir.path / "results.json").read_text())
     assert results["results"]["linearizable"] == {
+        "accepted_reason": "",
         "verdict": "invalid",
         "expected": "valid",
         "message": "stale",
