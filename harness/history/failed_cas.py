@@ -2,7 +2,7 @@
 
 Clients of other tools have their own way to record a mismatch: a failure without an error, or an
 error such as `ErrVersion`. They may also have errors such as `ErrWrongLeader`, and to read one of
-those as a mismatch would accuse a correct system. The option therefore applies to one way only.
+those as a mismatch would fail a correct system. The option therefore applies to one way only.
 """
 
 from __future__ import annotations

@@ -199,7 +199,7 @@ def warn_duplicate_deliveries(results: Mapping[str, CheckResult]) -> list[RunNot
 def warn_weak_reads(
     plan: Plan, results: Mapping[str, CheckResult], linearizable_read_mode: str
 ) -> list[RunNote]:
-    """Return a note if a run fails linearizability, which its `read_mode` does not promise."""
+    """Return a note if a run is not linearizable, and its `read_mode` permits that."""
     result = results.get("linearizable")
     is_invalid = result is not None and result.verdict == Verdict.INVALID
     if not (linearizable_read_mode and is_invalid) or "linearizable" in plan.expect:
