@@ -59,8 +59,7 @@ _STOPPING_OPS = frozenset(
 # The kinds that must reach every target. Others act on links, or choose among their targets.
 _PER_NODE_KINDS = frozenset({"kill", "pause", "restart", "upgrade", "replace", "clock", "disk"})
 _UNSYNCED_REMEDY = (
-    "To leave data unsynced for longer, add the fault `{fault: slow-disk, targets: all, at: 0s}`, "
-    "or repeat this one with `every`."
+    "To leave data unsynced for longer, add the fault `{fault: slow-disk, targets: all, at: 0s}`."
 )
 _OVERLAP_REMEDY = "Change the faults' `at`, `duration` or `targets`, so that they do not overlap."
 
