@@ -104,12 +104,31 @@ def find_layout_problems(page: Any) -> list[str]:
     return list(page.evaluate("measures.misplaced()"))
 
 
+@contextmanager
+def _show_whole_page(page: Any) -> Iterator[None]:
+    """Make the viewport as tall as the page.
+
+    To capture more than the viewport, Chromium briefly resizes it to one pixel. A page that redraws
+    itself on resizing is then sometimes captured with another layout than was measured.
+    """
+    original = page.viewport_size
+    for _ in range(2):  # Elements whose height is limited by the viewport's grow in the first pass.
+        height = page.evaluate("document.documentElement.scrollHeight")
+        page.set_viewport_size({**original, "height": height})
+        page.evaluate(
+            "async () => { for (const _ of [1, 2]) await new Promise(requestAnimationFrame); }"
+        )
+    try:
+        yield
+    finally:
+        page.set_viewport_size(original)
+
+
 def find_low_contrast_text(page: Any) -> list[str]:
-    texts = page.evaluate("measures.inView()")
-    background, foreground = (
-        _capture_pixels(page, _HIDDEN_TEXT_CSS),
-        _capture_pixels(page, _THICK_TEXT_CSS),
-    )
+    with _show_whole_page(page):
+        texts = page.evaluate("measures.inView()")
+        background = _capture_pixels(page, _HIDDEN_TEXT_CSS)
+        foreground = _capture_pixels(page, _THICK_TEXT_CSS)
     problems = []
     for text, left, top, right, bottom in texts:
         a, b = (
