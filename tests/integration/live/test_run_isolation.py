@@ -42,7 +42,11 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         self.send_response(200); self.send_header("Content-Length", 1); self.end_headers()
         self.wfile.write(b"1")
-HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
+class Server(HTTPServer):
+    def handle_error(self, *details):
+        if not isinstance(sys.exception(), ConnectionError):  # A client may stop at any time.
+            super().handle_error(*details)
+Server(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
 """
 # Writes its environment to the file in its first argument.
 DUMP_ENV_SOURCE = "import json, os, sys; json.dump(dict(os.environ), open(sys.argv[1], 'w'))"
