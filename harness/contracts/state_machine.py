@@ -187,6 +187,20 @@ class NodeStateMachine(Protocol):
         """
         return None
 
+    def describe_state(self, keys: Sequence[Any]) -> Mapping[str, object]:
+        """Summarize the node's current state for the run's page. This method is optional.
+
+        It may be called after any step, so it must be quick, and must not change the node.
+
+        Args:
+            keys: The few workload keys that the run's anomalies concern.
+
+        Returns:
+            A few named values of about 20 characters each, such as `{"term": 2, "commit": 17}`.
+                The node's own value for the key K is named "key K".
+        """
+        return {}
+
 
 class ClientStateMachine(Protocol):
     """The protocol logic of a client, without I/O.

@@ -39,6 +39,11 @@ class ChainConfig(Struct, frozen=True, array_like=True):
     nodes: tuple[NodeId, ...] = ()
     joining: NodeId = ""
 
+    def describe_nodes(self) -> str:
+        """List the members from head to tail, with a joining member in parentheses."""
+        names = [f"({node})" if node == self.joining else node for node in self.nodes]
+        return " ".join(names) or "none"
+
 
 class SlotMigration(Struct, frozen=True, array_like=True):
     """A move of the slots `[first_slot, end_slot)` from chain `source` to chain `target`.

@@ -16,7 +16,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import combinations
 from typing import Any
 
@@ -102,6 +102,20 @@ class ChainManager:
     def dump(self) -> None:
         """Return None, because a manager stores no replicated data."""
         return
+
+    def describe_state(self, keys: Sequence[Any]) -> Mapping[str, object]:
+        """Summarize the layout that this manager knows."""
+        layout = self.layout
+        fields: dict[str, object] = {
+            "chain": " | ".join(chain.describe_nodes() for chain in layout.chains) or "none",
+            "epoch": " | ".join(str(chain.epoch) for chain in layout.chains) or 0,
+            "layout": layout.version,
+            "evicting": " ".join(sorted(self.evicting)) or "none",
+        }
+        if migration := layout.migration:
+            slots = f"{migration.first_slot}-{migration.end_slot - 1}"
+            fields["moving slots"] = f"{slots} to chain {migration.target}"
+        return fields
 
     # -- leases --
 

@@ -33,7 +33,7 @@ Differences from the papers:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from random import Random
 from typing import Any
 
@@ -203,6 +203,30 @@ class CraqNode(ChainReplica):
         return replace(
             self.store.dump(), group=f"{self.node_id}" if chain_id == NO_CHAIN else f"{chain_id}"
         )
+
+    def describe_state(self, keys: Sequence[Any]) -> Mapping[str, object]:
+        """Summarize the replica's chain and log, and its clean and dirty versions of `keys`."""
+        fields: dict[str, object] = {
+            "chain": self.position.config.describe_nodes(),
+            "epoch": self.epoch,
+            "last entry": self.store.last_seq,
+            "commit": self.store.committed_seq,
+            "caught up": "yes" if self.is_synced else "no",
+        }
+        if self.is_sharded:
+            fields["layout"] = self.layout.version
+            fields["locked keys"] = len(self.store.locks)
+        for key in keys:
+            versions = self.store.versions_by_key.get(key)
+            if versions is None:
+                fields[f"key {key}"] = None
+                continue
+            fields[f"key {key}"] = versions.value
+            summary = f"v{versions.version}"
+            if versions.dirty:
+                summary += f", dirty v{versions.latest_version}"
+            fields[f"key {key} version"] = summary
+        return fields
 
     # -- a client's request --
 

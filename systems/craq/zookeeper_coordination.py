@@ -14,7 +14,7 @@ session can.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import count
 from typing import Any
 
@@ -270,6 +270,11 @@ class ElectedManager(ChainManager):
             self.last_tick_at = now
             return [SetTimer("tick", TICK_INTERVAL)]
         return [*super().on_timer(name, now), *self._renew_lease(now)]
+
+    def describe_state(self, keys: Sequence[Any]) -> Mapping[str, object]:
+        """Summarize the layout, and the replicas whose ephemeral znodes have disappeared."""
+        deregistered = " ".join(sorted(self.deregistered)) or "none"
+        return {**super().describe_state(keys), "deregistered": deregistered}
 
     # -- the election --
 

@@ -16,7 +16,7 @@ A completion's `position` is the log index of the entry, or of the state that wa
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from heapq import heappop, heappush
 from random import Random
 from typing import Annotated, Any, Generic, Literal, TypeVar
@@ -221,6 +221,11 @@ class KvReplica(ReplicatedService):
         # A heap of reads whose read index is not yet applied.
         self._reads_awaiting_apply: list[tuple[int, int, NodeId, KvRead[Any]]] = []
         self._handlers |= {KvWrite: self._on_write, KvRead: self._on_read}
+
+    def describe_state(self, keys: Sequence[Any]) -> Mapping[str, object]:
+        """Summarize the node's Raft state, and its applied value for each of `keys`."""
+        values = {f"key {key}": self.machine.values.get(key) for key in keys}
+        return {**super().describe_state(keys), **values}
 
     # --- requests
 

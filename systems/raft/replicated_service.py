@@ -8,7 +8,7 @@ can serve requests in between.
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from random import Random
 from typing import Any, Protocol
 
@@ -219,6 +219,21 @@ class ReplicatedService(NodeStateMachine):
                 {**self._describe_entry(self.last_applied, placeholder, None), "type": "snapshot"}
             )
         return make_node_state(entries, self.machine.dump_state())
+
+    def describe_state(self, keys: Sequence[Any]) -> Mapping[str, object]:
+        """Summarize the node's Raft state."""
+        raft = self.raft
+        learners = [f"({node})" for node in sorted(raft.config.learners)]
+        return {
+            "term": raft.term,
+            "vote": raft.voted_for or "none",
+            "leader": raft.leader or "none",
+            "last entry": f"{raft.log.last_index} (term {raft.log.last_term})",
+            "commit": raft.commit_index,
+            "applied": self.last_applied,
+            "snapshot": raft.log.snapshot_index,
+            "members": " ".join([*sorted(raft.config.voters), *learners]),
+        }
 
     def _describe_entry(self, index: int, entry: RaftEntry[Any], result: Any) -> dict[str, Any]:
         """Return the JSON-serializable record of an applied entry, for the node's log dump."""

@@ -16,6 +16,7 @@ from weaklink.harness.contracts.state_machine import Effect, WalRecord
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.message import RaftEntry, position_to_index
 from weaklink.systems.raft.replicated_service import ReplicatedService
+from weaklink.systems.zookeeper.client import register_path
 from weaklink.systems.zookeeper.data_tree import Znode, ZnodeChange
 from weaklink.systems.zookeeper.message import (
     CHILD_WATCH,
@@ -344,6 +345,16 @@ class ZooKeeperServer(ReplicatedService):
         self._last_tick_at = now
         self.set_timer(SESSION_TIMER, self.tick)
         return super().start(records, now)
+
+    def describe_state(self, keys: Sequence[Any]) -> Mapping[str, object]:
+        """Summarize the server's state, with the data of each register or path in `keys`."""
+        fields = {**super().describe_state(keys), "sessions": len(self.machine.sessions)}
+        for key in keys:
+            path = key if str(key).startswith("/") else register_path(key)
+            # A key without a znode gets no field: it may name a lock or a queue, not a register.
+            if znode := self.machine.tree.znodes.get(path):
+                fields[f"key {key}"] = znode.data
+        return fields
 
     # --- clients: sessions
 

@@ -1,0 +1,170 @@
+"""Choose the intervals and the keys that a run's recording covers, from its check results."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from operator import itemgetter
+from typing import Any
+
+from msgspec import Struct
+
+from weaklink.harness.base.durations import HOUR, MS, US, Nanos
+from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.op import Op
+from weaklink.harness.store.run_result import CheckOutcome, primary_failures
+
+MAX_ANOMALIES = 12
+MAX_KEYS = 6
+MAX_MARGIN = 10 * MS  # How much is recorded on either side of an operation.
+
+TimeWindow = tuple[Nanos, Nanos]  # Includes both ends.
+
+
+class RecordingFocus(Struct, frozen=True):
+    """The parts of a run that explain its failure or its anomalies.
+
+    Attributes:
+        time: When the first failure or anomaly became visible.
+        calls: The operations of its counterexample: the violating one, then the latest first.
+        observations: The other events of that counterexample, such as watch notifications.
+        other_intervals: When the operations and events of further anomalies took place.
+        keys: The workload keys of the anomalies, starting with those of the first.
+    """
+
+    time: Nanos
+    calls: tuple[Call, ...] = ()
+    observations: tuple[Op, ...] = ()
+    other_intervals: tuple[TimeWindow, ...] = ()
+    keys: tuple[Any, ...] = ()
+
+    def fit_windows(
+        self, fits: Callable[[list[TimeWindow]], bool], max_lookback: Nanos = HOUR
+    ) -> list[TimeWindow]:
+        """Return the largest windows that `fits` accepts, or [] if it accepts none.
+
+        All windows grow in proportion to the lookback, which is the time covered before the
+        failure. An operation that is long in comparison is covered only at its start and end.
+
+        Args:
+            fits: Tells whether disjoint, ordered windows are small enough.
+            max_lookback: The largest lookback to try.
+        """
+        lookbacks = range(0, max_lookback + US, US)
+        count = bisect_left(lookbacks, True, key=lambda time: not fits(self._list_windows(time)))
+        return self._list_windows(lookbacks[count - 1]) if count else []
+
+    def _list_windows(self, lookback: Nanos) -> list[TimeWindow]:
+        # A failure without operations, such as an outage, only begins at its time.
+        lookahead = lookback // 20 if self.calls else lookback
+        windows = [(self.time - lookback, self.time + lookahead)]
+        for call in self.calls:
+            windows += _cover_ends((call.invoke.time, call.last_op.time), lookback)
+        for op in self.observations:
+            windows.append((op.time - lookback // 4, op.time))
+        for interval in self.other_intervals:
+            windows += _cover_ends(interval, lookback // 20)
+        return merge_windows(windows)
+
+
+def choose_focus(
+    history: History, results: Mapping[str, CheckResult], outcomes: Mapping[str, CheckOutcome]
+) -> RecordingFocus | None:
+    """Choose what to record of a run.
+
+    Args:
+        history: The run's history.
+        results: Each checker's result, by name.
+        outcomes: Each verdict, compared with the plan's expectation.
+
+    Returns:
+        The focus, or None if no check found a violation, whether expected or not.
+    """
+    names = dict.fromkeys([*primary_failures(outcomes), *results])
+    ordered = [results[name] for name in names if name in results]
+    invalid = [result for result in ordered if result.verdict == Verdict.INVALID]
+    if not invalid:
+        return None
+    anomalies = [anomaly for result in invalid for anomaly in result.anomalies][:MAX_ANOMALIES]
+    keys = []
+    intervals = []
+    for anomaly in anomalies:
+        keys.append(anomaly.key)
+        for call in _find_calls(anomaly, history):
+            keys.extend(_list_keys(call.invoke))
+            intervals.append((call.invoke.time, call.last_op.time))
+        intervals += [(op.time, op.time) for op in _find_observations(anomaly, history)]
+    distinct_keys = tuple(dict.fromkeys(key for key in keys if isinstance(key, int | str)))
+
+    first = invalid[0]
+    calls = _find_calls(first.anomalies[0], history) if first.anomalies else ()
+    observations = _find_observations(first.anomalies[0], history) if first.anomalies else ()
+    if calls:
+        time = calls[0].last_op.time
+    else:
+        times = (finding.details.get("time_ns") for finding in first.findings)
+        time = next((time for time in times if isinstance(time, int)), history.end_time)
+    return RecordingFocus(time, calls, observations, tuple(intervals), distinct_keys[:MAX_KEYS])
+
+
+def merge_windows(windows: Iterable[TimeWindow]) -> list[TimeWindow]:
+    """Return the union of some windows, as disjoint windows in order.
+
+    >>> merge_windows([(7, 9), (1, 4), (2, 3), (4, 5)])
+    [(1, 5), (7, 9)]
+    """
+    merged: list[TimeWindow] = []
+    for start, end in sorted(windows):
+        if merged and start <= merged[-1][1]:
+            merged[-1] = (merged[-1][0], max(end, merged[-1][1]))
+        else:
+            merged.append((start, end))
+    return merged
+
+
+def intersect_windows(left: Sequence[TimeWindow], right: Sequence[TimeWindow]) -> list[TimeWindow]:
+    """Return the intersection of two lists of disjoint, ordered windows."""
+    return [
+        (max(start, other_start), min(end, other_end))
+        for start, end in left
+        for other_start, other_end in right
+        if start <= other_end and other_start <= end
+    ]
+
+
+def is_in_windows(time: Nanos, windows: Sequence[TimeWindow]) -> bool:
+    """Return whether one of the disjoint, ordered `windows` contains `time`."""
+    count = bisect_right(windows, time, key=itemgetter(0))
+    return count > 0 and time <= windows[count - 1][1]
+
+
+def _cover_ends(interval: TimeWindow, length: Nanos) -> list[TimeWindow]:
+    """Return windows for the first and the last `length` nanoseconds of an interval."""
+    start, end = interval
+    margin = min(MAX_MARGIN, length // 20)
+    return [(start - margin, min(end, start + length)), (max(start, end - length), end + margin)]
+
+
+def _find_calls(anomaly: Anomaly, history: History) -> tuple[Call, ...]:
+    indices = dict.fromkeys([anomaly.violating_op, *sorted(anomaly.counterexample, reverse=True)])
+    calls = []
+    for index in indices:
+        if 0 <= index < len(history) and history.ops[index].is_client:
+            partner = history.partner[index]
+            calls.append(Call(history.ops[index], history.ops[partner] if partner >= 0 else None))
+    return tuple(calls)
+
+
+def _find_observations(anomaly: Anomaly, history: History) -> tuple[Op, ...]:
+    indices = sorted(anomaly.observations)
+    return tuple(history.ops[index] for index in indices if 0 <= index < len(history))
+
+
+def _list_keys(invocation: Op) -> Iterator[Any]:
+    """Yield an operation's key, and those of its `[f, key, value]` micro-operations."""
+    yield invocation.key
+    if isinstance(invocation.value, list | tuple):
+        for part in invocation.value:
+            if isinstance(part, list | tuple) and len(part) == 3:
+                yield part[1]
