@@ -85,7 +85,6 @@ from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.repro_command import format_report_command
 from weaklink.harness.runner.run_options import Retention, RunOptions, StatusCallback
 from weaklink.harness.runner.subprocess_run import run_timeout
-from weaklink.harness.store.causal_trace import TRACE_FILE as TRAIL
 from weaklink.harness.store.error_findings import error_to_finding, summarize_errors
 from weaklink.harness.store.job_status import stamp_workflow_run
 from weaklink.harness.store.replay_result import ReplayResult, ReplayStatus, find_first_difference
@@ -95,7 +94,6 @@ from weaklink.harness.store.run_directory import (
     create_run_directory,
     discard_run,
     save_provisional_results,
-    write_json,
 )
 from weaklink.harness.store.run_result import (
     END_OF_RUN_CHECKS,
@@ -168,6 +166,7 @@ class _FinishedRun(Struct, frozen=True):
     history: History
     driver_result: DriverResult
     alarm: ViolationAlarm | None
+    secrets: SecretRedactor
 
     @property
     def is_complete(self) -> bool:
@@ -264,7 +263,7 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
     is_notable = outcome.exit_code != EXIT_OK or outcome.has_anomaly
     if retention is Retention.ALL or (is_notable and not is_known):
         save_provisional_results(run_dir.path, outcome)  # Plotting is slow, and may be interrupted.
-        trace_notes = _save_causal_trace(run_dir.path, run, check_results, outcome)
+        trace_notes = _save_recording(run_dir.path, run, check_results, outcome)
         plot = options.plot or outcome.has_anomaly or not plan.driver.deterministic
         if plan.sweep_session and not options.plot:  # Its latencies and rates mean nothing.
             plot = any(result.anomalies for result in check_results.values())
@@ -336,6 +335,7 @@ def _run_and_record(
         history,
         driver_result,
         test.online_checker.alarm if test.online_checker else None,
+        secrets,
     )
 
 
@@ -688,76 +688,36 @@ def _summarize_ending(run: _FinishedRun) -> tuple[object, ...]:
     return run.is_complete, result.node_states, errors
 
 
-def _save_causal_trace(
+def _save_recording(
     run_dir: Path, run: _FinishedRun, results: Mapping[str, CheckResult], outcome: RunResult
 ) -> list[RunNote]:
-    """Replay a failed `sim` run, and save the steps that led to the failure.
+    """Save the steps around a run's violations, and return notes about any problem with that."""
+    if run.test.capabilities.runs_processes or (outcome.replay and outcome.replay.differs):
+        return []
+    from weaklink.harness.runner.sim_recording import record_simulated_run
 
-    Return notes about any problem with the replay. Such a problem never affects the verdict.
-    `results` are the checkers' full results, and `outcome` is the run's summary.
-    """
-    plan, history, driver_result = run.plan, run.history, run.driver_result
-    if run.test.capabilities.runs_processes or SecretRedactor(plan):  # Messages may hold secrets.
-        return []
-    if outcome.replay and outcome.replay.differs:
-        return []
-    from weaklink.harness.drivers.sim.tracer import replay_with_trace, sample_until_divergence
-    from weaklink.harness.report.plots.swimlanes import find_related_observations, index_calls
-
-    anomalies = next((results[name].anomalies for name in primary_failures(outcome.results)), ())
-    op_indices = (
-        [anomalies[0].violating_op, *sorted(anomalies[0].counterexample, reverse=True)]
-        if anomalies
-        else []
+    return record_simulated_run(
+        run_dir,
+        run.history,
+        results,
+        outcome.results,
+        first_run=run.driver_result,
+        secrets=run.secrets,
+        prepare_replay=partial(_prepare_replay, run),
     )
-    calls = index_calls(history, set(op_indices))
-    has_diverged = any(
-        outcome.results[name].has_code(FindingCode.REPLICAS_DIVERGED)
-        for name in primary_failures(outcome.results)
-    )
-    if not (calls or driver_result.violation or has_diverged):
-        return []
-    try:
-        failing_calls = [calls[i] for i in dict.fromkeys(op_indices) if i in calls]
-        observations = find_related_observations(anomalies[0], history) if anomalies else []
-        samples = []
-        if not driver_result.violation:
-            end = max(
-                (call.last_op.time for call in failing_calls),
-                default=driver_result.metrics["simulated_end"],
-            )
-            with _prepare_replay(run) as (config, interpreter, _):
-                samples = sample_until_divergence(config, interpreter, end)
-            if not (calls or samples):
-                return []
-        with _prepare_replay(run) as (config, interpreter, ops):
-            trace = replay_with_trace(
-                config, interpreter, driver_result, failing_calls, observations[-2:], samples
-            )
-        if trace is None or ops != history.ops[: len(ops)]:
-            message = (
-                "a second run with the same seed differed: the system or workload is not "
-                "deterministic"
-            )
-            return [RunNote(NoteCode.NONDETERMINISTIC_RUN, message)]
-        write_json(run_dir / TRAIL, trace)
-    except Exception as error:
-        message = (
-            f"the steps that led to the failure could not be traced: {type(error).__name__}: "
-            f"{error}"
-        )
-        return [RunNote(NoteCode.TRACE_FAILED, message)]
-    return []
 
 
 @contextmanager
 def _prepare_replay(run: _FinishedRun) -> Iterator[tuple[DriverConfig, Interpreter, list[Op]]]:
     """Build a test again. Yield its configuration, its interpreter and its growing history."""
     test = _build_test(run.plan, run.test.driver_config.hook)
-    recorder = OpRecorder(None, test.online_checker, None)
+    recorder = OpRecorder(None, test.online_checker, run.secrets or None)
     try:
         interpreter = Interpreter(test.generator, run.plan.concurrency, recorder)
-        yield test.driver_config, interpreter, recorder.ops
+        if test.python:
+            interpreter.on_observation(encode_declarations(test.python), 0)
+        with redacting(run.secrets.redact):
+            yield test.driver_config, interpreter, recorder.ops
     finally:
         if test.online_checker:
             test.online_checker.close()

@@ -14,11 +14,9 @@ effects. A run has thousands of steps. The trace, saved as trace.json, has the m
 from __future__ import annotations
 
 import re
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
-from typing import Any
 
 from msgspec import Struct
 
@@ -26,21 +24,29 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import (
     CompactWal,
     CompleteOp,
-    Effect,
     Persist,
     PersistSnapshot,
     RecordObservation,
     ReportState,
     Send,
 )
-from weaklink.harness.history.formatting import describe_call, describe_invocation, pluralize
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.store.recorded_steps import (
+    START,
+    CollectionSize,
+    RecordedMessage,
+    RecordedStep,
+    StepDescriber,
+    ValueFormatter,
+    count_function_calls,
+    truncate_list,
+)
+from weaklink.harness.store.recording import MessageOutcome
 from weaklink.harness.store.run_directory import safe_read_json
 
 TRACE_FILE = "trace.json"
-MESSAGE, TIMER, START, INVOKE = "message", "timer", "start", "invoke"  # The kinds of input.
 
 MAX_STEPS = 20  # Per trace.
 MAX_CHAIN_LENGTH = 6  # How many messages are followed backwards from a step.
@@ -48,40 +54,11 @@ MAX_STEPS_PER_HEURISTIC = 6
 MAX_TRACED_OPS = 4  # Operations whose messages are followed.
 RARE_FRACTION = 0.03  # A function is rare if it runs in at most this fraction of the steps.
 COMMON_FRACTION = 0.3  # A function that runs in a larger fraction of the steps is not listed.
-# Display limits for one step, and for one collection.
-MAX_EFFECTS, MAX_CHANGES, MAX_FUNCTIONS, MAX_ITEMS = (5, 8, 14, 3)
-MAX_VALUE_WIDTH = 260  # In characters.
-_SUBSCRIPT = re.compile(r"\[.*?\]")  # The key in a field's name.
-
-
-class CollectionSize(int):
-    """The length of a collection in a state machine, recorded in place of its contents."""
-
-
-class RecordedStep(Struct):
-    """One call of a state machine, as the simulator recorded it.
-
-    Attributes:
-        input: The message, the timer's name, the stored records or the operation.
-        source: The sender of the message.
-        cause: The index of the step that sent the message.
-        changes: The old and new value of each field that changed.
-        functions: The state machine's functions that ran.
-        delivered_effects: The indices in `effects` of the messages that were delivered.
-        is_near_end: True if the run ended too soon to tell whether its messages were delivered.
-    """
-
-    time: Nanos
-    node: NodeId
-    kind: str
-    input: Any
-    source: NodeId = ""
-    cause: int | None = None
-    effects: Sequence[Effect] = ()
-    changes: Mapping[str, tuple[Any, Any]] = {}
-    functions: Sequence[str] = ()
-    delivered_effects: set[int] = set()
-    is_near_end: bool = False
+# Display limits for one step.
+MAX_EFFECTS = 5
+MAX_CHANGES = 8
+MAX_FUNCTIONS = 14
+MAX_CHANGE_WIDTH = 70
 
 
 class TraceStep(Struct, frozen=True):
@@ -249,7 +226,10 @@ def select_operation_steps(
 
 
 def describe_steps(
-    steps: Sequence[RecordedStep], selected: Mapping[int, str]
+    steps: Sequence[RecordedStep],
+    messages: Sequence[RecordedMessage],
+    selected: Mapping[int, str],
+    formatter: ValueFormatter,
 ) -> tuple[TraceStep, ...]:
     """Convert the `selected` state machine steps to text, in time order and numbered from 1.
 
@@ -257,37 +237,27 @@ def describe_steps(
     that change least often are listed first.
     """
     numbers = {i: number for number, i in enumerate(sorted(selected), 1)}
-    call_counts = _count_function_calls(steps)
-    change_counts = Counter(_SUBSCRIPT.sub("", name) for step in steps for name in step.changes)
-    invocations = {step.input.index: step.input for step in steps if step.kind == INVOKE}
+    describer = StepDescriber(steps, formatter)
     described = []
     for i, number in numbers.items():
         step = steps[i]
-        names = sorted(
-            step.changes, key=lambda n: (_is_detail(n), change_counts[_SUBSCRIPT.sub("", n)])
-        )
-        changed = [f"{n} {' → '.join(format_value(v, 70) for v in step.changes[n])}" for n in names]
-        rarest = sorted(step.functions, key=call_counts.__getitem__)[:MAX_FUNCTIONS]
-        ran = [
-            f
-            for f in step.functions
-            if f in rarest and call_counts[f] <= max(COMMON_FRACTION * len(steps), 9)
-        ]
+        sent = [message for message in messages if message.sending_step == i]
+        reports = [effect for effect in step.effects if isinstance(effect, ReportState)]
         described.append(
             TraceStep(
                 number,
                 step.time,
                 step.node,
-                _describe_input(step),
-                _truncate_list(_describe_effects(step, invocations), MAX_EFFECTS),
-                _truncate_list(changed, MAX_CHANGES),
-                tuple(ran),
+                describer.describe_input(step),
+                truncate_list(_describe_effects(step, sent, describer), MAX_EFFECTS),
+                describer.describe_changes(step, MAX_CHANGES, MAX_CHANGE_WIDTH),
+                describer.list_functions(step, MAX_FUNCTIONS, COMMON_FRACTION),
                 list(selected).index(i) + 1,
-                selected[i],
+                formatter.redact(selected[i]),
                 step.source,
                 None if step.cause is None else steps[step.cause].time,
                 None if step.cause is None else numbers.get(step.cause),
-                _truncate_list(_describe_log_entries(step), MAX_EFFECTS),
+                truncate_list(list(map(describer.describe_report, reports)), MAX_EFFECTS),
             )
         )
     return tuple(described)
@@ -412,7 +382,7 @@ def _find_rare_steps(
     rare function is ignored if one of the `selected` steps, which the trace already shows, ran it.
     Recent steps come first, with a strong preference for steps that ran on `nodes`.
     """
-    call_counts = _count_function_calls(steps)
+    call_counts = count_function_calls(steps)
     uncovered = {
         f for f, count in call_counts.items() if count <= max(RARE_FRACTION * len(steps), 2)
     }
@@ -428,47 +398,25 @@ def _changes_state(step: RecordedStep) -> bool:
     return step.kind != START and bool(step.changes)
 
 
-def _count_function_calls(steps: Sequence[RecordedStep]) -> Counter[str]:
-    return Counter(function for step in steps for function in step.functions)
-
-
 # Describing steps
 
 
-def _is_detail(field: str) -> bool:
-    """Return whether a field of a node's state is a minor detail, based on its path."""
-    return "[" in field or field.count(".") > 2
-
-
-def _describe_input(step: RecordedStep) -> str:
-    """Describe what triggered a state machine step: a message, timer, operation or start."""
-    if step.kind == MESSAGE:
-        return f"gets {format_value(step.input)} from {step.source}"
-    if step.kind == TIMER:
-        return f"timer {step.input!r} fires"
-    if step.kind == INVOKE:
-        return f"begins {describe_invocation(step.input).request_text}"
-    if not step.input:
-        return "starts with an empty disk"
-    last = {type(record): record for record in step.input}
-    kinds = ", ".join(format_value(record, 160) for record in last.values())
-    return f"starts from its disk, whose last records are {kinds}"
-
-
-def _describe_effects(step: RecordedStep, invocations: Mapping[int, Op]) -> list[str]:
+def _describe_effects(
+    step: RecordedStep, sent: Sequence[RecordedMessage], describer: StepDescriber
+) -> list[str]:
     """Describe a step's effects, except for timers and log entries.
 
     Consecutive sends of the same message are merged into one description.
     """
+    format_value = describer.formatter.format
     descriptions: list[str] = []
     previous_prefix = ""
     for i, effect in enumerate(step.effects):
         if isinstance(effect, Send):
-            to = (
-                effect.to
-                if i in step.delivered_effects or step.is_near_end
-                else f"{effect.to} (not received)"
-            )
+            to = format_value(effect.to)
+            copies = [message for message in sent if message.effect == i]
+            if copies and all(message.outcome is MessageOutcome.DROPPED for message in copies):
+                to += " (not received)"
             prefix = f"sends {format_value(effect.message)} to "
             descriptions.append(
                 f"{descriptions.pop()}, {to}" if prefix == previous_prefix else prefix + to
@@ -480,71 +428,6 @@ def _describe_effects(step: RecordedStep, invocations: Mapping[int, Op]) -> list
             descriptions.append(f"writes and syncs {format_value(effect.record)}")
         elif isinstance(effect, PersistSnapshot | CompactWal):
             descriptions.append(f"replaces its disk's contents with {format_value(effect.record)}")
-        elif isinstance(effect, CompleteOp):
-            phrase = describe_call(Call(invocations.get(effect.op.index, effect.op), effect.op))
-            descriptions.append(
-                f"completes {phrase.request_text}, which {phrase.outcome}".rstrip(",")
-            )
-        elif isinstance(effect, RecordObservation):
-            descriptions.append(f"sees {describe_invocation(effect.op).request_text}")
+        elif isinstance(effect, CompleteOp | RecordObservation):
+            descriptions.append(describer.describe_client_effect(effect))
     return descriptions
-
-
-def _describe_log_entries(step: RecordedStep) -> list[str]:
-    notes = (effect for effect in step.effects if isinstance(effect, ReportState))
-    return [f"logs {note.kind} {format_value(note.data)}" for note in notes]
-
-
-def _truncate_list(texts: Sequence[str], limit: int) -> tuple[str, ...]:
-    """Keep the first `limit` strings, and replace two or more others with "and N more"."""
-    omitted = len(texts) - limit
-    return (*texts[:limit], f"and {omitted} more") if omitted > 1 else tuple(texts)
-
-
-def format_value(value: Any, max_width: int = MAX_VALUE_WIDTH) -> str:
-    """Format a message, record or field on one line, omitting fields with default values.
-
-    >>> format_value(Send("n2", (1, 2, 3, 4, 5)))
-    'Send(to=n2, message=[1, … 3 more, 5])'
-    >>> format_value({"b", "a"}), format_value(CollectionSize(2))
-    ('{a, b}', '2 items')
-    """
-    for depth in (5, 3, 2, 1):
-        if len(text := _format_to_depth(value, depth)) <= max_width:
-            return text
-    return text[: max_width - 1] + "…"
-
-
-def _format_to_depth(value: Any, depth: int) -> str:
-    """Format a value on one line, eliding long collections and structs below `depth` levels."""
-    if isinstance(value, CollectionSize):
-        return pluralize(value, "item")
-    if isinstance(value, bytes):
-        return f"{len(value)} bytes"
-    if value is None or isinstance(value, str | int | float):
-        return str(value)[:60] or '""'
-    if isinstance(value, Struct):
-        names, defaults = value.__struct_fields__, value.__struct_defaults__
-        default_values = dict(zip(reversed(names), reversed(defaults), strict=False))
-        fields = [(name, getattr(value, name)) for name in names]
-        parts = (
-            f"{n}={_format_to_depth(v, depth - 1)}"
-            for n, v in fields
-            if default_values.get(n, ...) != v
-        )
-        return f"{type(value).__name__}({', '.join(parts) if depth > 0 else '…'})"
-    if isinstance(value, Mapping):
-        pairs = [
-            f"{k}: {_format_to_depth(v, depth - 1)}"
-            for k, v in islice(value.items(), 2 * MAX_ITEMS)
-        ]
-        more = [f"… {len(value) - len(pairs)} more"] if len(value) > len(pairs) else []
-        return "{" + ", ".join(pairs + more) + "}"
-    if isinstance(value, set | frozenset):
-        return "{" + ", ".join(sorted(_format_to_depth(item, depth - 1) for item in value)) + "}"
-    if not isinstance(value, list | tuple):
-        return type(value).__name__
-    if len(value) > MAX_ITEMS + 1 or (len(value) > 2 and isinstance(value[0], Struct)):
-        first, last = _format_to_depth(value[0], depth - 1), _format_to_depth(value[-1], depth - 1)
-        return f"[{first}, … {len(value) - 2} more, {last}]"
-    return f"[{', '.join(_format_to_depth(item, depth - 1) for item in value)}]"

@@ -42,6 +42,7 @@ class MessageRecord(Struct, frozen=True, omit_defaults=True, gc=False):
         type: A short name, such as "AppendEntries".
         text: Its fields on one line, such as "term=2, commit=17".
         sent: When it left the sender. This can be after the sending step, because of a disk write.
+            If the sender stopped before then, it is the time of that step.
         outcome: Whether it was delivered.
         received: When the receiver handled it, if it was delivered.
         reason: Why it was dropped, such as "partition" or "n3 was down", or "" if not known.

@@ -42,6 +42,7 @@ from weaklink.harness.store.recording_focus import (
     intersect_windows,
     is_in_windows,
 )
+from weaklink.harness.store.run_directory import write_atomic
 
 MAX_RECORDED_STEPS = 8_000
 MAX_RECORDING_BYTES = 2_500_000
@@ -102,7 +103,7 @@ def build_recording(
 
 def save_recording(run_dir: Path, recording: Recording) -> None:
     """Write recording.json without indentation, which would double its size."""
-    (run_dir / RECORDING_FILE).write_bytes(json.encode(recording))
+    write_atomic(run_dir / RECORDING_FILE, json.encode(recording))
 
 
 class _RecordingBuilder:
@@ -232,10 +233,12 @@ def _select_states(
         return [StateRecord(start, node, fields) for node, fields in latest.items() if fields]
 
     for state in states:
-        while starts and starts[-1] <= state.time:
+        # A state without a step is older than its time, so it precedes a window that starts then.
+        time = state.time - 1 if state.step is None and state.fields else state.time
+        while starts and starts[-1] <= time:
             yield from open_window()
         step = None if state.step is None else new_indices.get(state.step)
-        if is_in_windows(state.time, windows):
+        if is_in_windows(time, windows):
             is_needed = state.fields != latest.get(state.node)
         else:
             is_needed = step is not None

@@ -31,6 +31,7 @@ class RecordingFocus(Struct, frozen=True):
         observations: The other events of that counterexample, such as watch notifications.
         other_intervals: When the operations and events of further anomalies took place.
         keys: The workload keys of the anomalies, starting with those of the first.
+        origin: When the nodes' states first went wrong, if a replay has shown that.
     """
 
     time: Nanos
@@ -38,6 +39,7 @@ class RecordingFocus(Struct, frozen=True):
     observations: tuple[Op, ...] = ()
     other_intervals: tuple[TimeWindow, ...] = ()
     keys: tuple[Any, ...] = ()
+    origin: Nanos | None = None
 
     def fit_windows(
         self, fits: Callable[[list[TimeWindow]], bool], max_lookback: Nanos = HOUR
@@ -59,6 +61,8 @@ class RecordingFocus(Struct, frozen=True):
         # A failure without operations, such as an outage, only begins at its time.
         lookahead = lookback // 20 if self.calls else lookback
         windows = [(self.time - lookback, self.time + lookahead)]
+        if self.origin is not None:
+            windows.append((self.origin - lookback // 2, self.origin + lookback // 20))
         for call in self.calls:
             windows += _cover_ends((call.invoke.time, call.last_op.time), lookback)
         for op in self.observations:

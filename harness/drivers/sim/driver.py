@@ -87,14 +87,14 @@ class SimDriver:
         """
         run = SimRun(config, interpreter)
         try:
-            with _infrequent_gc():
+            with infrequent_gc():
                 return run.drive(on_status)
         finally:
             run.journal.save()
 
 
 @contextmanager
-def _infrequent_gc() -> Iterator[None]:
+def infrequent_gc() -> Iterator[None]:
     """Run garbage collection less often within this context, to speed up a simulation."""
     thresholds = gc.get_threshold()
     gc.set_threshold(100_000, 20, 100)
@@ -107,7 +107,12 @@ def _infrequent_gc() -> Iterator[None]:
 class SimRun:
     """The main loop of one run. It executes the interpreter's commands and checks invariants."""
 
-    def __init__(self, config: DriverConfig, interpreter: InterpreterPort) -> None:
+    def __init__(
+        self,
+        config: DriverConfig,
+        interpreter: InterpreterPort,
+        create_simulator: Callable[..., StateMachineSimulator] = StateMachineSimulator,
+    ) -> None:
         assert isinstance(config.system, StateMachineSystem)
         self._config = config
         self._interpreter = interpreter
@@ -128,7 +133,7 @@ class SimRun:
         network = SimNetwork(
             streams.create("network", is_busy=True), options.latency, options.jitter
         )
-        self._sim = sim = StateMachineSimulator(
+        self._sim = sim = create_simulator(
             network,
             streams.create("disk"),
             options.fsync,
@@ -213,19 +218,9 @@ class SimRun:
         self._sim.schedule(self._sim.now + interval, call)
 
     def check_invariants(self) -> None:
-        """Check the system's invariants against the current state of the running nodes.
-
-        A node that is waiting for a disk write is skipped. Its new state may still be lost in a
-        crash, and no other node has seen that state yet.
-        """
+        """Check the system's invariants against the current state of the running nodes."""
         self._invariant_checks += 1
-        self._invariants.check(
-            {
-                name: node.state_machine
-                for name, node in self.cluster.nodes.items()
-                if node.state_machine is not None and node.pending_effects is None
-            }
-        )
+        self._invariants.check(self.cluster.durable_machines())
 
     def _find_crashed_node(self, error: BaseException) -> NodeId | None:
         """Return the node whose state machine raised `error`, or None if no node's did."""

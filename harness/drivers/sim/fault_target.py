@@ -24,7 +24,7 @@ from weaklink.harness.contracts.nemesis import (
     StrobeClock,
     has_clock_faults,
 )
-from weaklink.harness.contracts.state_machine import ReportState
+from weaklink.harness.contracts.state_machine import NodeStateMachine, ReportState
 from weaklink.harness.contracts.system import StateMachineSystem, all_node_ids
 from weaklink.harness.drivers.sim.cluster import ServiceState, SimClock, SimEndpoint, SimNode
 from weaklink.harness.drivers.sim.message_costs import build_node_service_times
@@ -90,6 +90,17 @@ class SimCluster:
             self.members.current,
             self.node_faults.active,
         )
+
+    def durable_machines(self) -> dict[NodeId, NodeStateMachine]:
+        """Return the state machines of the running nodes that are not waiting for a disk write.
+
+        The new state of a waiting node may still be lost in a crash, and no other node has seen it.
+        """
+        return {
+            name: node.state_machine
+            for name, node in self.nodes.items()
+            if node.state_machine is not None and node.pending_effects is None
+        }
 
     def node_states(self) -> dict[NodeId, NodeState]:
         """Return the state of each node that is up and reports one."""

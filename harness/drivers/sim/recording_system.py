@@ -1,0 +1,405 @@
+"""Wrap a system so that a simulated run records its steps, messages and states."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from copy import deepcopy
+from functools import partial
+from random import Random
+from typing import Any, cast
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.errors import InvariantViolationError
+from weaklink.harness.contracts.driver import DriverConfig, InterpreterPort
+from weaklink.harness.contracts.state_machine import (
+    ClientStateMachine,
+    Effect,
+    NodeStateMachine,
+    Send,
+)
+from weaklink.harness.contracts.system import (
+    DelegatingSystem,
+    InvariantChecker,
+    StateMachineSystem,
+)
+from weaklink.harness.drivers.sim.divergence import (
+    StateSample,
+    make_sample,
+)
+from weaklink.harness.drivers.sim.driver import SimRun
+from weaklink.harness.drivers.sim.introspection import (
+    FieldSnapshot,
+    FunctionProfiler,
+    diff_fields,
+    snapshot_fields,
+)
+from weaklink.harness.drivers.sim.message_tracking import MessageQueues, TrackingSimulator
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.history.op import Op
+from weaklink.harness.store.recorded_steps import (
+    INVOKE,
+    MESSAGE,
+    START,
+    TIMER,
+    RecordedMessage,
+    RecordedStep,
+    ValueFormatter,
+)
+from weaklink.harness.store.recording import MessageOutcome, StateRecord
+from weaklink.harness.store.recording_builder import RawRecording
+from weaklink.harness.store.recording_focus import (
+    TimeWindow,
+    is_in_windows,
+)
+
+
+class StopReplay(BaseException):
+    """Ends a replay. It is a BaseException so that state machines do not catch it."""
+
+
+class ReplayScope(Struct, frozen=True):
+    """What a replay records.
+
+    Attributes:
+        windows: The disjoint, ordered intervals in which every step is recorded.
+        compared: A part of `windows` in which a replica is dumped after each of its steps.
+        keys: The argument of `describe_state`.
+        end: When the first run ended.
+    """
+
+    windows: Sequence[TimeWindow]
+    compared: Sequence[TimeWindow]
+    keys: Sequence[Any]
+    end: Nanos
+
+
+class StepViolation(Struct, frozen=True):
+    """A violation by the step with index `step`, found when `step_count` steps were recorded."""
+
+    message: str
+    step: int
+    step_count: int
+
+
+class _StepInvariants:
+    """Finds the first step that violates an invariant, without changing when the run ends.
+
+    The run's own checker sees the same states as in the first run. A second checker also sees those
+    after each recorded step.
+    """
+
+    def __init__(self, system: StateMachineSystem, steps: Sequence[RecordedStep]) -> None:
+        self._run_checker = system.invariants()
+        self._step_checker = system.invariants()
+        self._steps = steps
+        self._suspect = 0
+        self.unchecked: dict[NodeId, int] = {}  # Each node's latest step, if not yet checked.
+        self.violation: StepViolation | None = None
+
+    def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
+        """Check the invariants at a point at which the first run checked them."""
+        self.check_steps(state_machines)
+        self._run_checker.check(_unwrap(state_machines))
+
+    def check_steps(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
+        """Set `violation` if an unchecked step violated an invariant.
+
+        Several nodes may have taken a step since the last check, because a node is left out of
+        `state_machines` while it waits for its disk. The check is repeated with one more of those
+        nodes each time. The node with the latest step comes first, because it did not wait.
+        """
+        machines = _unwrap(state_machines)
+        hidden = sorted(machines.keys() & self.unchecked, key=self.unchecked.__getitem__)
+        while self.violation is None:
+            if hidden:
+                self._suspect = self.unchecked.pop(hidden.pop())
+            visible = {name: machine for name, machine in machines.items() if name not in hidden}
+            try:
+                self._step_checker.check(visible)
+            except InvariantViolationError as error:
+                self.violation = StepViolation(error.info.message, self._suspect, len(self._steps))
+            if not hidden:
+                return
+
+
+class _StateRecorder:
+    """Records the running nodes' descriptions of their states, and samples of their dumps."""
+
+    def __init__(self, scope: ReplayScope, formatter: ValueFormatter) -> None:
+        self._scope = scope
+        self._formatter = formatter
+        self._window_starts = deque(start for start, _ in scope.windows)
+        self._running: dict[NodeId, NodeStateMachine] = {}
+        self._last_samples: dict[NodeId, StateSample] = {}
+        self.states: list[StateRecord] = []
+        self.samples: list[StateSample] = []
+        self.errors: dict[NodeId, str] = {}
+
+    def advance(self, time: Nanos) -> None:
+        """Describe all nodes for each window that has begun. Call this before a node changes."""
+        while self._window_starts and self._window_starts[0] <= time:
+            start = self._window_starts.popleft()
+            self.states += [
+                StateRecord(start, node, self._describe(node)) for node in self._running
+            ]
+
+    def record_step(self, step: RecordedStep, index: int, machine: NodeStateMachine) -> None:
+        """Record a node's state after a step."""
+        self._running[step.node] = machine
+        self.states.append(StateRecord(step.time, step.node, self._describe(step.node), index))
+        if is_in_windows(step.time, self._scope.compared) and (dump := machine.dump()):
+            sample = make_sample(step.time, step.node, dump)
+            previous = self._last_samples.get(step.node)
+            self._last_samples[step.node] = sample
+            if previous is None and step.kind != START:  # The state may be older than the step.
+                self.samples.append(sample)
+            elif previous is None or previous.state != sample.state:
+                self.samples.append(sample._replace(step=index))
+
+    def record_stop(self, time: Nanos, node: NodeId) -> None:
+        """Record that a node has lost its state."""
+        self.advance(time)
+        self._running.pop(node, None)
+        self.states.append(StateRecord(time, node, {}))
+
+    def _describe(self, node: NodeId) -> dict[str, str]:
+        machine = self._running[node]
+        if not hasattr(machine, "describe_state"):
+            return {}
+        try:
+            return self._formatter.format_state(machine.describe_state(self._scope.keys))
+        except Exception as error:  # The rest of the recording is still useful.
+            problem = f"{type(error).__name__}: {self._formatter.format(str(error))}"
+            self.errors.setdefault(node, f"{node}'s describe_state failed with {problem}.")
+            return {"error": type(error).__name__}
+
+
+class RecordingSystem(DelegatingSystem):
+    """A wrapper around a system that records a run of it.
+
+    It records every step in the scope's windows. Outside them, it records the steps that start a
+    node, or that report a role or the members.
+
+    Attributes:
+        run: The run, which the caller drives.
+    """
+
+    def __init__(
+        self,
+        config: DriverConfig,
+        interpreter: InterpreterPort,
+        scope: ReplayScope,
+        formatter: ValueFormatter,
+    ) -> None:
+        assert isinstance(config.system, StateMachineSystem)
+        super().__init__(config.system)
+        self._wrap_client = config.wrap_client
+        self._scope = scope
+        self._steps: list[RecordedStep] = []
+        self._messages: dict[int, RecordedMessage] = {}  # By identity.
+        self._queues = MessageQueues()
+        self._states = _StateRecorder(scope, formatter)
+        self._invariants: _StepInvariants | None = None  # None if the plan turns them off.
+        self._profiler = FunctionProfiler()
+        self._machines: dict[NodeId, Any] = {}  # Each node's latest incarnation.
+        # Each node's fields after its latest step, if that step was inspected.
+        self._snapshots: dict[NodeId, FieldSnapshot] = {}
+        self.run = SimRun(
+            replace(config, system=self, wrap_client=self._wrap_workload_client, directory=None),
+            interpreter,
+            partial(TrackingSimulator, self, self._queues),
+        )
+
+    @property
+    def violation(self) -> StepViolation | None:
+        """The first violation of an invariant, which may precede the one that ended the run."""
+        return self._invariants.violation if self._invariants else None
+
+    @property
+    def samples(self) -> list[StateSample]:
+        """Each new state of a replica in the scope's `compared` windows."""
+        return self._states.samples
+
+    def finish(self) -> RawRecording:
+        """Return what was recorded. Call this when the run has ended."""
+        self._states.advance(self.time())
+        return RawRecording(
+            tuple(self.run.cluster.nodes),
+            self._scope.windows,
+            self._steps,
+            sorted(self._messages.values(), key=lambda message: message.sent),
+            self._states.states,
+            tuple(self._states.errors.values()),
+        )
+
+    # The system
+
+    def node(self, node_id: NodeId, rng: Random) -> _TracedMachine:
+        """Create a node's state machine, wrapped so that its steps are recorded."""
+        return _TracedMachine(self, node_id, self.inner.node(node_id, rng))
+
+    def client(self, client_id: NodeId, home: NodeId, rng: Random) -> _TracedMachine:
+        """Create a client's state machine, wrapped so that its steps are recorded."""
+        return _TracedMachine(self, client_id, self.inner.client(client_id, home, rng))
+
+    def _wrap_workload_client(
+        self, client: ClientStateMachine, name: NodeId, rng: Random
+    ) -> _TracedMachine:
+        """Put the workload's wrapper inside the recording one, which must see the final effects."""
+        assert isinstance(client, _TracedMachine)
+        if self._wrap_client:
+            client.machine = self._wrap_client(client.machine, name, rng)
+        return client
+
+    def invariants(self) -> InvariantChecker:
+        """Create a checker of the system's invariants that also finds the violating step."""
+        self._invariants = _StepInvariants(self.inner, self._steps)
+        return self._invariants
+
+    # The MessageObserver interface
+
+    def time(self) -> Nanos:
+        """Return the time on the history's clock."""
+        return self.run.time()
+
+    def on_message(self, message: RecordedMessage) -> None:
+        """Keep a message that was sent by a recorded step, or in a window."""
+        if message.sending_step is not None or is_in_windows(message.sent, self._scope.windows):
+            self._messages[id(message)] = message
+
+    def on_node_stopped(self, node: NodeId) -> None:
+        """Record that a node has lost its state."""
+        self._states.record_stop(self.time(), node)
+
+    # Steps
+
+    def run_step(
+        self, machine: Any, step: RecordedStep, now: Nanos, call: Callable[[], Any]
+    ) -> Any:
+        """Let a state machine handle one input, and return its effects.
+
+        Args:
+            machine: The state machine of the node or client.
+            step: The record of this step, which this method fills in.
+            now: The time on the state machine's own clock.
+            call: Passes the input to the state machine.
+        """
+        if step.time > self._scope.end:
+            raise StopReplay
+        self._states.advance(step.time)
+        message = None
+        if step.kind == MESSAGE:
+            message = self._queues.incoming[step.node].popleft()
+            message.outcome = MessageOutcome.DELIVERED
+            message.received = step.time
+        if step.kind == START or is_in_windows(step.time, self._scope.windows):
+            if step.kind != START and self._invariants and self._invariants.unchecked:
+                self._invariants.check_steps(self.run.cluster.durable_machines())
+            index: int | None = self._add_step(step, message)  # First, since the call may raise.
+            effects = self._inspect_call(machine, step, now, call)
+        else:
+            self._snapshots.pop(step.node, None)
+            effects = _collect_effects(step, call)
+            index = self._add_step(step, message) if step.is_milestone else None
+        if index is not None:
+            step.effects = self._preserve(step.effects)
+            if step.node in self.run.cluster.nodes:
+                self._states.record_step(step, index, machine)
+        self._queue_sends(step, index)
+        return effects
+
+    def _add_step(self, step: RecordedStep, message: RecordedMessage | None) -> int:
+        """Record a step and the message that it handles, and return the step's index."""
+        index = len(self._steps)
+        self._steps.append(step)
+        step.input = self._preserve(step.input)
+        if message:
+            step.cause = message.sending_step
+            message.payload = step.input
+            message.receiving_step = index
+            self._messages[id(message)] = message
+        return index
+
+    def _preserve(self, value: Any) -> Any:
+        """Copy a value of a custom system, whose nodes get copies and may safely modify them."""
+        return value if self.is_bundled else deepcopy(value)
+
+    def _inspect_call(
+        self, machine: Any, step: RecordedStep, now: Nanos, call: Callable[[], Any]
+    ) -> Any:
+        """Run the latest step, and note the functions that it runs and the fields it changes."""
+        node = step.node
+        before = self._snapshots.get(node) or snapshot_fields(self._machines.get(node))
+        with self._profiler.profile(step):
+            effects = _collect_effects(step, call)
+        if node in self.run.cluster.nodes:  # A client's fields only repeat its operation.
+            self._machines[node] = machine
+            self._snapshots[node] = snapshot_fields(machine)
+            if before:
+                step.changes = diff_fields(before, self._snapshots[node], now)
+            if self._invariants:
+                self._invariants.unchecked[node] = len(self._steps) - 1
+        return effects
+
+    def _queue_sends(self, step: RecordedStep, index: int | None) -> None:
+        for position, effect in enumerate(step.effects):
+            if type(effect) is Send:
+                message = RecordedMessage(step.node, effect.to, effect.message, step.time)
+                message.sending_step = index
+                message.effect = position
+                self._queues.outgoing[step.node].append(message)
+
+
+def _collect_effects(step: RecordedStep, call: Callable[[], Any]) -> Any:
+    """Call a state machine, and store its effects in `step` as well as returning them."""
+    effects = call()
+    if not isinstance(effects, Iterable):  # The driver reports this.
+        return effects
+    step.effects = list(effects)
+    return step.effects
+
+
+def _unwrap(wrappers: Mapping[NodeId, NodeStateMachine]) -> dict[NodeId, NodeStateMachine]:
+    return {name: cast(_TracedMachine, wrapper).machine for name, wrapper in wrappers.items()}
+
+
+class _TracedMachine(NodeStateMachine):
+    """A wrapper that routes the calls to a node's or client's state machine through the tracer."""
+
+    def __init__(self, tracer: RecordingSystem, node_id: NodeId, machine: Any) -> None:
+        self._tracer = tracer
+        self.node_id = node_id
+        self.machine = machine
+
+    def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
+        """Start the wrapped node from its durable records, and trace the step."""
+        return self._call(START, records, now, lambda: self.machine.start(records, now))
+
+    def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
+        """Invoke an operation on the wrapped client, and trace the step."""
+        return self._call(INVOKE, op, now, lambda: self.machine.invoke(op, now))
+
+    def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
+        """Deliver a message to the wrapped state machine, and trace the step."""
+        machine = self.machine
+        return self._call(
+            MESSAGE, message, now, lambda: machine.receive(source, message, now), source
+        )
+
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+        """Fire a timer of the wrapped state machine, and trace the step."""
+        return self._call(TIMER, name, now, lambda: self.machine.on_timer(name, now))
+
+    def dump(self) -> NodeState | None:
+        """Return the wrapped node's state, or None if it reports none."""
+        return cast(NodeStateMachine, self.machine).dump()
+
+    def _call(
+        self, kind: str, payload: Any, now: Nanos, call: Callable[[], Any], source: NodeId = ""
+    ) -> Iterable[Effect]:
+        step = RecordedStep(self._tracer.time(), self.node_id, kind, payload, source)
+        return cast("Iterable[Effect]", self._tracer.run_step(self.machine, step, now, call))
