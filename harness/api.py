@@ -22,6 +22,7 @@ from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.build import load_built_plan, load_system
 from weaklink.harness.runner.plan_builder import BuiltPlan
 from weaklink.harness.runner.plan_info import simulates_user_code
+from weaklink.harness.runner.reports import refresh_index
 from weaklink.harness.runner.repro_command import format_repro_command
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
@@ -129,9 +130,12 @@ def load_and_run_plan(
         and simulates_user_code(loaded_plan, built.system)
     )
     execute = partial(_execute_plan, results_dir, command)
-    return run_in_subprocess(execute, loaded_plan) if needs_subprocess else run_in_user_namespace(
-        execute, built
-    ), loaded_plan
+    try:
+        if needs_subprocess:
+            return run_in_subprocess(execute, loaded_plan), loaded_plan
+        return run_in_user_namespace(execute, built), loaded_plan
+    finally:
+        refresh_index(results_dir)
 
 
 def _execute_plan(results_dir: Path, command: str, plan: Plan | BuiltPlan) -> RunResult:

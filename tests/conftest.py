@@ -50,6 +50,8 @@ NEEDS_COMPILED_KERNELS = pytest.mark.skipif(
 )
 if not are_kernels_compiled():
     os.environ["WEAKLINK_NATIVE"] = "no"  # Keeps the note about that out of the commands' output.
+# Few tests read the timeline, latency and rate plots, which take seconds. Those pass `--plot`.
+os.environ["WEAKLINK_PLOT"] = "no"
 for variable in ("GITHUB_RUN_ID", "GITHUB_RUN_ATTEMPT"):  # They change what commands save.
     os.environ.pop(variable, None)
 

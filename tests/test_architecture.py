@@ -55,6 +55,7 @@ IO_BOUNDARY = (
     "weaklink.harness.runner.process_pool",
     "weaklink.harness.runner.remote_task",
     "weaklink.harness.runner.run",
+    "weaklink.harness.runner.web_browser",
     "weaklink.harness.search.campaign",
     "weaklink.harness.search.mutate",
     "weaklink.harness.scenario.command",

@@ -70,6 +70,7 @@ class ExampleDirectory:
         self._weaklink = bin_dir / "weaklink"
         self._environment = {
             **os.environ,
+            "WEAKLINK_PLOT": "no",  # Measure the simulator, and not Matplotlib.
             "PATH": f"{bin_dir}{os.pathsep}{os.environ['PATH']}",
             "PYTHONDONTWRITEBYTECODE": "",
             "BUG": "",

@@ -202,7 +202,7 @@ def register_command(
 @click.option(
     "--plot",
     is_flag=True,
-    help="Plot every run. Default: only runs with an anomaly, and single live runs.",
+    help="Plot every run. Default: with --test-count, only runs with an anomaly.",
 )
 @click.option(
     "--smoke",
@@ -807,13 +807,29 @@ def check(
     return commands.check_files(histories, options, as_json=json, plot_dir=plot_dir)
 
 
-@register_command("weaklink report latest")
-@run_argument
-def report(run: str) -> int:
-    """Regenerate the HTML report and plots of a saved run."""
+@register_command(
+    "weaklink report --open", "weaklink report --open demo-craq", "weaklink report latest"
+)
+@argument(
+    "run",
+    metavar="[RUN]",
+    default="latest",
+    help="A run directory, or the name of a plan for its newest run. Default: the newest run.",
+)
+@click.option(
+    "--open",
+    "open_",
+    is_flag=True,
+    help="Open the report in a browser. It is rendered only if it is incomplete or outdated.",
+)
+@results_dir_option
+def report(run: str, open_: bool, results_dir: Path) -> int:
+    """Open or regenerate the HTML report of a saved run."""
     from weaklink.harness.cli.commands import report as commands
 
-    return commands.regenerate_report(run)
+    if open_:
+        return commands.open_report(run, results_dir)
+    return commands.regenerate_report(run, results_dir)
 
 
 @register_command("weaklink github --upload-images --issues")

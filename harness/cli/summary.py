@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import (
-    EXIT_FAILED,
     EXIT_OK,
     combine_exit_codes,
 )
@@ -51,7 +50,7 @@ from weaklink.harness.report.warnings import (
 from weaklink.harness.runner.plan_info import describe_system
 from weaklink.harness.runner.repro_command import format_report_command
 from weaklink.harness.store.error_findings import find_crash_cause
-from weaklink.harness.store.run_directory import FAILURE_REPORT_FILE, find_first_plot
+from weaklink.harness.store.run_directory import FAILURE_REPORT_FILE
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import (
     EVIDENCE_CHECK,
@@ -256,14 +255,12 @@ def _list_files(run_dir: Path | None) -> dict[str, str]:
     """Return the paths to show in a run's summary, keyed by labels such as "Report"."""
     if run_dir is None:
         return {}
-    report, failure_report = run_dir / "report.html", run_dir / FAILURE_REPORT_FILE
+    report = run_dir / "report.html"
+    failure_report = run_dir / FAILURE_REPORT_FILE
     render_hint = f"create it with `{format_report_command(run_dir)}`"
-    lacks_plots = report.is_file() and not (run_dir / "timeline.svg").is_file()
     return {
-        "Plot": str(find_first_plot(run_dir) or (render_hint if lacks_plots else "")),
-        "Failure": str(failure_report) if failure_report.is_file() else "",
         "Report": str(report) if report.is_file() else render_hint,
-        "Directory": str(run_dir),
+        "Failure": str(failure_report) if failure_report.is_file() else "",
     }
 
 
@@ -321,14 +318,6 @@ def print_run_summary(
         echo(text.partition("\n")[2] + separator)
     else:
         echo(text + separator, color=STATUS_COLORS[outcome.exit_code])
-
-
-def print_anomaly_graph(outcomes: Sequence[RunResult]) -> None:
-    """Print the path of one anomaly's plot, if there is any. A failed run's plot is preferred."""
-    for outcome in sorted(outcomes, key=lambda outcome: outcome.exit_code != EXIT_FAILED):
-        if outcome.directory and (plot := find_first_plot(outcome.directory)):
-            echo(f"Anomaly graph: {plot}")
-            return
 
 
 def print_totals(outcomes: Sequence[RunResult], paragraphs: Sequence[str]) -> None:

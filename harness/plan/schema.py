@@ -58,7 +58,7 @@ MAX_NAME_LENGTH = 80
 # Entries of results/ that the directory of a plan must not replace.
 RESERVED_NAMES = (
     *("current", "latest"),
-    *("index.html", "runs.html", "failures.json", "README.md"),
+    *("index.html", "failures.json", "README.md"),
 )
 SETTING_PATTERN = r"\d{1,12}(?:\.\d{1,9})?(?:ms|s)?"
 _NAME_PATTERN = r"\w[\w.+@-]*"

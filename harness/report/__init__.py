@@ -194,11 +194,11 @@ def _list_plotters(
 def write_results_index(
     results_dir: Path, executable: str = "weaklink", job: JobStatus | None = None
 ) -> Path:
-    """Write index.html and runs.html into `results_dir`, and return the path of index.html.
+    """Write index.html into `results_dir`, and return its path.
 
-    The commands that the pages show start with `executable`. If `job` is incomplete, the index
+    The commands that the page shows start with `executable`. If `job` is incomplete, the index
     says so.
     """
     from weaklink.harness.report.html import index_page
 
-    return index_page.write_index_pages(results_dir, executable, job)
+    return index_page.write_index_page(results_dir, executable, job)

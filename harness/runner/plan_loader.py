@@ -26,6 +26,7 @@ from weaklink.harness.plan.yaml_source import FieldOverride
 from weaklink.harness.runner.build import load_built_plan, load_plan, validate_for_sweep
 from weaklink.harness.runner.compose_plan import derive_compose_plan, is_compose_file
 from weaklink.harness.runner.plan_builder import BuiltPlan
+from weaklink.harness.store.file_ownership import is_results_directory
 
 T = TypeVar("T")
 
@@ -318,7 +319,8 @@ def find_run_directory(name: str, results_dir: Path = Path("results")) -> Path:
 
     `name` is a path, either from the working directory or from `results_dir` ("latest",
     "demo-craq/latest"). A plan's directory stands for its latest run. Symlinks are resolved,
-    because the next run moves them.
+    because the next run moves them. Where they are missing, as in a CI artifact, the latest run is
+    the one that started last.
 
     Raises:
         UserError: If there is no such run.
@@ -329,9 +331,25 @@ def find_run_directory(name: str, results_dir: Path = Path("results")) -> Path:
             return relative_to_cwd(path.parent)
         if (path / "plan.yaml").is_file():
             return relative_to_cwd(path)
+    for path in candidates:
+        if run_dir := _find_newest_run(path.parent if path.name == "latest" else path):
+            return relative_to_cwd(run_dir)
     if Path(name).exists():
         raise UserError(f"{name}: not a run directory: it has no plan.yaml")
     raise UserError(f"{name}: no such run in the current directory or in {results_dir}/")
+
+
+def _find_newest_run(directory: Path) -> Path | None:
+    """Return the newest run of a results directory, or of a plan's directory in one."""
+    from weaklink.harness.store.campaign_stats import load_run_summaries
+
+    for results_dir in (directory, directory.parent):
+        if is_results_directory(results_dir):
+            for run in reversed(load_run_summaries(results_dir)):
+                run_dir = results_dir / run.directory
+                if run_dir.is_relative_to(directory):
+                    return run_dir
+    return None
 
 
 def find_results_directory(run_dir: Path) -> Path:
@@ -345,7 +363,7 @@ def find_results_directory(run_dir: Path) -> Path:
 
 def is_in_results_directory(run_dir: Path) -> bool:
     """Return whether a run is at results/<plan>/<time>/, as opposed to a copy elsewhere."""
-    return (run_dir.resolve().parent.parent / "current").is_symlink()
+    return is_results_directory(run_dir.resolve().parent.parent)
 
 
 def relative_to_cwd(path: Path) -> Path:

@@ -12,7 +12,8 @@ from weaklink.harness.base.log import is_quiet, log_warning
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.report import junit
 from weaklink.harness.runner.repro_command import executable_name
-from weaklink.harness.store.campaign_stats import describe_skipped_runs
+from weaklink.harness.store.campaign_stats import describe_skipped_runs, list_run_directories
+from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
 from weaklink.harness.store.job_status import (
     JobStatus,
     describe_unfinished_command,
@@ -63,6 +64,14 @@ def write_reports(
         stamp_workflow_run(results_dir)
         write_index(results_dir)
         note_skipped_runs(results_dir)
+    else:
+        refresh_index(results_dir)  # An interrupted run is saved, but has no outcome.
+
+
+def refresh_index(results_dir: Path) -> None:
+    """Write results/index.html after work that may have saved a run, unless there is no run."""
+    if any(RUN_DIRECTORY_NAME.fullmatch(path.name) for path in list_run_directories(results_dir)):
+        write_index(results_dir)
 
 
 def note_skipped_runs(results_dir: Path) -> None:

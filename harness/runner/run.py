@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -264,12 +265,21 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
     if retention is Retention.ALL or (is_notable and not is_known):
         save_provisional_results(run_dir.path, outcome)  # Plotting is slow, and may be interrupted.
         trace_notes = _save_recording(run_dir.path, run, check_results, outcome)
-        plot = options.plot or outcome.has_anomaly or not plan.driver.deterministic
-        if plan.sweep_session and not options.plot:  # Its latencies and rates mean nothing.
-            plot = any(result.anomalies for result in check_results.values())
+        plot = _should_plot(plan, options, outcome)
         report_notes = _render_report(run_dir.path, run, check_results, outcome, plot=plot)
         outcome = _with_notes(outcome, *trace_notes, *report_notes)
     return _save_results(run_dir, outcome)
+
+
+def _should_plot(plan: Plan, options: RunOptions, outcome: RunResult) -> bool:
+    """Decide whether to draw the plots of the whole run, which takes longer than many runs do."""
+    if options.plot:
+        return True
+    if os.environ.get("WEAKLINK_PLOT") == "no":
+        return False
+    if plan.sweep_session:  # Its latencies and rates mean nothing.
+        return any(check.anomalies for check in outcome.results.values())
+    return options.is_single_run or outcome.has_anomaly or not plan.driver.deterministic
 
 
 def _build_test(runnable: Plan | BuiltPlan, hook: DriverConfigHook | None) -> build.RunnableTest:

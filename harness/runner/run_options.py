@@ -57,8 +57,8 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     Attributes:
         results_dir: The results directory. None saves nothing.
         retention: Which runs to save there.
-        plot: Whether the report of a simulated run has plots even if there is no anomaly. Plotting
-            takes longer than many simulated runs.
+        plot: Whether every report has the timeline, latency and rate plots.
+        is_single_run: Whether the user asked for this one run, and is likely to read its report.
         findings_only: Whether each check ends as soon as its findings, which determine the
             signature, are final. Other consistency levels and partial linearizations are omitted.
         known_failures: Signatures of failures that were already reported. Such a run gets no
@@ -80,6 +80,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     results_dir: Path | None = None
     retention: Retention = Retention.ALL
     plot: bool = False
+    is_single_run: bool = False
     findings_only: bool = False
     known_failures: Collection[str] = ()
     accepted_failures: Mapping[str, str] = {}

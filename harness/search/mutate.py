@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
 from functools import partial
+from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from msgspec import Struct
@@ -29,6 +30,7 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner import build, components, plan_loader
 from weaklink.harness.runner.execution import ExecutorConfig, as_run_result, run_catching_errors
 from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.reports import refresh_index
 from weaklink.harness.runner.repro_command import format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.subprocess_run import run_timeout
@@ -180,16 +182,21 @@ def mutation_search(
     """
     plans = plan_loader.load_runnable_plans(names, overrides)
     testers = [_MutationTester(plan, overrides, executor) for plan in plans]
-    return _test_plans(testers, runs_per_mutation)
+    return _test_plans(testers, runs_per_mutation, overrides.results_dir)
 
 
-def _test_plans(testers: Sequence[_MutationTester], runs_per_mutation: int) -> Search[int]:
+def _test_plans(
+    testers: Sequence[_MutationTester], runs_per_mutation: int, results_dir: Path
+) -> Search[int]:
     exit_codes = []
-    for tester in testers:
-        passing = yield from tester.run_baselines(runs_per_mutation)
-        for mutation in MUTATIONS:
-            exit_code = yield from tester.test_mutation(mutation, passing)
-            exit_codes.append(exit_code)
+    try:
+        for tester in testers:
+            passing = yield from tester.run_baselines(runs_per_mutation)
+            for mutation in MUTATIONS:
+                exit_code = yield from tester.test_mutation(mutation, passing)
+                exit_codes.append(exit_code)
+    finally:
+        refresh_index(results_dir)  # A run that ends in an error is saved.
     yield SearchFinished(combine_exit_codes(exit_codes))
 
 

@@ -30,6 +30,7 @@ from weaklink.harness.runner import build, plan_info, plan_loader
 from weaklink.harness.runner.check_suite import CheckSuite
 from weaklink.harness.runner.execution import as_run_result, run_catching_errors
 from weaklink.harness.runner.process_pool import imap_unordered
+from weaklink.harness.runner.reports import refresh_index
 from weaklink.harness.runner.repro_command import format_repro_command
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
@@ -135,7 +136,11 @@ def shrink_search(run_dir: Path, time_limit: Nanos, results_dir: Path) -> Search
         UserError: During the search, if no check of the run is invalid.
     """
     yield ShrinkStarted(str(run_dir), time_limit)
-    if shrunk := shrink_saved_run(run_dir, time_limit, results_dir, max_slowdown=MAX_SLOWDOWN):
+    try:
+        shrunk = shrink_saved_run(run_dir, time_limit, results_dir, max_slowdown=MAX_SLOWDOWN)
+    finally:
+        refresh_index(results_dir)
+    if shrunk:
         yield SearchFinished(ShrinkOutcome(shrunk.outcome.exit_code, shrunk))
     else:
         exit_code = int(load_results(run_dir).get("exit_code", EXIT_FAILED))

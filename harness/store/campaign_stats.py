@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -56,6 +56,12 @@ class _SavedEvidence(Struct, frozen=True):
     gaps: tuple[Gap, ...] = ()
 
 
+class _SavedCheck(Struct, frozen=True):
+    verdict: str = ""
+    message: str | None = None
+    summary: str = ""
+
+
 class SavedRunSummary(Struct):
     """The main fields of a saved run's results.json.
 
@@ -76,6 +82,7 @@ class SavedRunSummary(Struct):
     summary: str = ""
     remedy: str = ""
     accepted_reason: str = ""
+    results: dict[str, _SavedCheck] = {}
     evidence: _SavedEvidence = _SavedEvidence()
     assertion_coverage: dict[str, AssertionCoverage] = {}
     directory: str = ""
@@ -119,6 +126,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         search_gaps: The gaps of each search as a whole, by its name and shard.
         unaccepted: The signatures that `weaklink accept` can add to each file of accepted failures.
             Every plan that ran has an entry.
+        plan_exit_codes: The number of runs with each exit code, by the name of the plan.
     """
 
     started: AwareDatetime
@@ -133,6 +141,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
     gaps: dict[str, RunCount] = {}
     search_gaps: dict[str, list[Gap]] = {}
     unaccepted: dict[str, set[str]] = {}
+    plan_exit_codes: dict[str, dict[int, RunCount]] = {}
 
     def add_run(
         self, run: RunResult | SavedRunSummary, start_time: datetime, directory: str, signature: str
@@ -146,6 +155,7 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
         """
         self.started = min(self.started, start_time)  # The clocks of Dask workers may differ.
         self.exit_codes[run.exit_code] = self.exit_codes.get(run.exit_code, 0) + 1
+        self.count_plan_runs(run.plan, run.exit_code, 1)
         merge_coverage(self.assertion_coverage, run.assertion_coverage)
         for code in {str(gap.code) for gap in run.evidence.gaps}:
             self.gaps[code] = self.gaps.get(code, 0) + 1
@@ -168,6 +178,11 @@ class RunTally(Struct, omit_defaults=True, tag_field="format_version", tag=FORMA
                 run.accepted_reason,
             )
             self._add_failure_stats(signature, stats)
+
+    def count_plan_runs(self, plan: str, exit_code: int, runs: int) -> None:
+        """Add `runs` to the number of runs of a plan that ended with `exit_code`."""
+        counts = self.plan_exit_codes.setdefault(plan, {})
+        counts[exit_code] = counts.get(exit_code, 0) + runs
 
     def _add_failure_stats(self, signature: str, stats: FailureStats) -> None:
         """Add `stats` to the statistics of the failure that `signature` identifies."""
@@ -337,6 +352,8 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
             exits[code] += runs
         for name, runs in tally.passed.items():
             passed[name] += runs
+        for plan, exit_code, runs in _iter_plan_counts(tally):
+            session.count_plan_runs(plan, exit_code, runs)
         for name, runs in tally.gaps.items():
             session.gaps[name] = session.gaps.get(name, 0) + runs
         merge_coverage(session.assertion_coverage, tally.assertion_coverage)
@@ -353,6 +370,21 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
         for name, codes in tally.retried.items():
             session.retried.setdefault(name, []).extend(codes)
     return session
+
+
+def _iter_plan_counts(tally: RunTally) -> Iterator[tuple[str, int, int]]:
+    """Yield the name of a plan, an exit code, and a number of runs that ended with it."""
+    if tally.plan_exit_codes:
+        for plan, counts in tally.plan_exit_codes.items():
+            for exit_code, runs in counts.items():
+                yield plan, exit_code, runs
+        return
+    # Earlier versions counted only by configuration, without replays and tolerated unknowns.
+    for configuration, runs in tally.passed.items():
+        yield configuration.partition(" ")[0], EXIT_OK, runs
+    for stats in tally.failures.values():
+        for configuration, runs in stats.configurations.items():
+            yield configuration.partition(" ")[0], stats.exit_code, runs
 
 
 def _merge_failure_stats(preferred: FailureStats, other: FailureStats) -> FailureStats:

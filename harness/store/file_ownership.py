@@ -26,7 +26,6 @@ JUNIT_REPORT = re.compile(rb'<testsuites [^>]*name="weaklink"')
 
 _RESULTS_FILES = {
     "index.html": INDEX_PAGE,
-    "runs.html": INDEX_PAGE,
     "failures.json": FAILURE_DATABASE,
 }
 _RESULTS_ENTRIES = (*_RESULTS_FILES, RUN_LOG_FILE, "latest", "current", "sessions", "sweeps")
@@ -59,7 +58,7 @@ class ForeignFileError(UserError):
 
 
 def check_results_directory(results_dir: Path) -> None:
-    """Check that writing index pages and links in `results_dir` replaces no user's file.
+    """Check that writing the index page and links in `results_dir` replaces no user's file.
 
     Raises:
         ForeignFileError: If it would replace a file that Weaklink did not create.

@@ -80,7 +80,7 @@ class FailureRecord(Struct):
 
 
 class SessionSummary(Struct, frozen=True):
-    """The number of runs in a session, by result and by gap. `errored` runs have no verdict."""
+    """The number of runs in a session, by result, gap and plan. `errored` runs have no verdict."""
 
     start_time: datetime
     end_time: datetime
@@ -90,6 +90,7 @@ class SessionSummary(Struct, frozen=True):
     unknown: int
     errored: int
     gaps: Mapping[str, int] = {}
+    plan_exit_codes: Mapping[str, Mapping[int, int]] = {}
 
 
 class SessionStatus(Struct, frozen=True):
@@ -444,5 +445,13 @@ def _summarize_session(tally: RunTally) -> SessionSummary:
     passed, failed, unknown, errored = (tally.exit_codes.get(code, 0) for code in codes)
     runs = sum(tally.exit_codes.values())
     return SessionSummary(
-        tally.started, tally.ended, runs, passed, failed, unknown, errored, tally.gaps
+        tally.started,
+        tally.ended,
+        runs,
+        passed,
+        failed,
+        unknown,
+        errored,
+        tally.gaps,
+        tally.plan_exit_codes,
     )

@@ -124,8 +124,8 @@ def _format_failure_groups(
             fields["Shrunk"] = f"no time was left; run `{command}`"
         if failed_runs and not is_printed:
             fields |= {
+                "Report": str(group.report or group.run_dir or ""),
                 "Failure": str(group.failure_report or ""),
-                "Directory": str(group.run_dir or ""),
                 "Reproduce": group.reproduce,
             }
         subject = "the failure above" if is_printed and len(failures) == 1 else group.summary

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import Nanos
@@ -28,23 +29,64 @@ from weaklink.harness.runner.recheck import (
 )
 from weaklink.harness.runner.reports import write_index
 from weaklink.harness.runner.repro_command import format_replay_command
+from weaklink.harness.runner.web_browser import start_browser
+from weaklink.harness.store.run_directory import safe_read_bytes
 from weaklink.harness.store.run_evidence import RunEvidence
 
 
-def regenerate_report(name: str) -> int:
+def regenerate_report(name: str, results_dir: Path = Path("results")) -> int:
     """Render the report and plots of a saved run again, even if the run was interrupted.
 
-    Return 0 regardless of the verdicts.
+    Args:
+        name: A run directory, the name of a plan, or "latest".
+        results_dir: Where to look for the run.
 
-    `name` is a run directory, or a name such as "latest".
+    Returns:
+        0, regardless of the verdicts.
+
+    Raises:
+        UserError: If there is no such run, or its report cannot be written.
     """
-    run_dir = plan_loader.find_run_directory(name)
+    run_dir = plan_loader.find_run_directory(name, results_dir)
+    _render_run(run_dir)
+    _update_index(run_dir)
+    echo(str(run_dir / "report.html"))
+    return EXIT_OK
+
+
+def open_report(name: str, results_dir: Path) -> int:
+    """Open the report of a saved run in a browser, after rendering it if it is incomplete.
+
+    The arguments, the result and the errors are those of `regenerate_report`.
+    """
+    run_dir = plan_loader.find_run_directory(name, results_dir)
+    if not _has_complete_report(run_dir):
+        _render_run(run_dir)
+    _update_index(run_dir)
+    address = (run_dir.resolve() / "report.html").as_uri()
+    echo(address)
+    start_browser(address)
+    return EXIT_OK
+
+
+def _render_run(run_dir: Path) -> None:
     for note in rewrite_report(run_dir):
         echo(f"Note: {note}")
+
+
+def _update_index(run_dir: Path) -> None:
     if plan_loader.is_in_results_directory(run_dir):
-        write_index(run_dir.resolve().parent.parent)
-    echo(f"{run_dir / 'report.html'}")
-    return 0
+        write_index(plan_loader.find_results_directory(run_dir))
+
+
+def _has_complete_report(run_dir: Path) -> bool:
+    """Return whether a run has its plots, and a page in the current layout."""
+    try:
+        page = safe_read_bytes(run_dir / "report.html")
+    except UserError:
+        return False
+    has_plots = all((run_dir / f"{name}.svg").is_file() for name in ("timeline", "latency", "rate"))
+    return has_plots and b'id="run-data"' in page
 
 
 def check_saved_run(

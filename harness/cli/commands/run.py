@@ -31,7 +31,7 @@ from weaklink.harness.runner.execution import (
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.replay import compare_histories, prepare_replay
-from weaklink.harness.runner.reports import write_reports
+from weaklink.harness.runner.reports import refresh_index, write_reports
 from weaklink.harness.runner.subprocess_run import run_in_user_namespace
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import CheckOutcome, RunResult
@@ -86,8 +86,8 @@ def run_plans(
             *(outcome.assertion_coverage for outcome in outcomes)
         )
         summary.print_totals(outcomes, [*_format_failed_runs(outcomes), *coverage_lines])
-        if len(plans) > 1:
-            summary.print_anomaly_graph(outcomes)
+        if len(plans) > 1 and any(outcome.has_anomaly for outcome in outcomes):
+            echo(f"Anomaly graphs: {overrides.results_dir / 'index.html'}")
     return combine_exit_codes([outcome.exit_code for outcome in outcomes])
 
 
@@ -189,9 +189,13 @@ def replay_run(
     """
     replay = prepare_replay(name, results_dir, debug_node, debug_time)
     plan, overrides = replay.plan, replay.overrides
-    outcome, _ = run_in_user_namespace(
-        partial(_run_with_progress, overrides, replay.command, replay_failure=False), plan
-    )
+    try:
+        outcome, _ = run_in_user_namespace(
+            partial(_run_with_progress, overrides, replay.command, replay_failure=False), plan
+        )
+    except KeyboardInterrupt:
+        refresh_index(overrides.results_dir)
+        raise
     comparison_code, comparison = (
         compare_histories(replay.run_dir, outcome) if plan.driver.deterministic else (EXIT_OK, "")
     )

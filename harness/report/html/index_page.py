@@ -1,27 +1,38 @@
-"""The index pages of a results directory.
+"""Write index.html, the page of a results directory.
 
-index.html is the triage page: it shows the failure groups, and then compares recent sessions.
-runs.html lists every run that has a directory.
+It shows the failure groups, the latest runs with their anomaly graphs, each plan's verdicts in the
+recent sessions, and a table of all saved runs. Links are relative, and avoid the `latest` symbolic
+links, so that they work in a moved directory and in a CI artifact.
 """
 
 from __future__ import annotations
 
 import os
 from collections import Counter
+from collections.abc import Sequence
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
 from msgspec import Struct
 
-from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_ERROR, EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.exit_codes import (
+    EXIT_DESCRIPTIONS,
+    EXIT_ERROR,
+    EXIT_FAILED,
+    EXIT_OK,
+    EXIT_UNKNOWN,
+)
 from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.report.html.run_page import create_jinja_env, read_stylesheet
 from weaklink.harness.store.campaign_stats import SavedRunSummary
 from weaklink.harness.store.file_ownership import INDEX_PAGE, check_replaceable
 from weaklink.harness.store.job_status import JobStatus
-from weaklink.harness.store.run_directory import write_atomic
+from weaklink.harness.store.run_directory import find_first_plot, write_atomic
+from weaklink.harness.store.run_result import capitalize_sentence, first_clause
 from weaklink.harness.store.triage import (
     ACCEPTED,
     NEW,
@@ -32,14 +43,18 @@ from weaklink.harness.store.triage import (
     RESOLVED,
     TRIAGE_STATES,
     FailureGroup,
+    SessionSummary,
     TriageReport,
     format_day_and_time,
     load_triage,
 )
 
-MAX_SESSIONS = 14  # Columns in the table of sessions.
-INITIAL_ROW_COUNT = 200  # Rows of runs.html that the browser lays out on load.
+MAX_SESSIONS = 14  # Columns in the tables of sessions.
+MAX_LATEST_RUNS = 6
+INITIAL_ROW_COUNT = 20  # Rows of the table of runs that are shown at first.
 
+_URGENT_STATES = (NEW, REGRESSED, ONGOING)  # These groups come before the latest runs.
+_EXIT_CODES_WORST_FIRST = (EXIT_FAILED, EXIT_ERROR, EXIT_UNKNOWN, EXIT_OK)
 _CSS_CLASS_BY_EXIT_CODE = {EXIT_OK: "good", EXIT_FAILED: "bad", EXIT_ERROR: "bad"}
 _STATE_DESCRIPTIONS = {
     NEW: "First seen in the latest session.",
@@ -54,9 +69,9 @@ _STATE_DESCRIPTIONS = {
 
 
 class RunTableRow(Struct, frozen=True):
-    """A row of runs.html. `link` points to the run's report, or else to its directory."""
+    """A saved run. `link` points to the run's report, or else to its directory."""
 
-    started: str
+    started: datetime
     plan: str
     outcome: str
     css_class: str
@@ -66,23 +81,46 @@ class RunTableRow(Struct, frozen=True):
     duration: str
     op_count: str
     link: str
+    directory: str
+    has_report: bool
 
 
-def write_index_pages(results_dir: Path, executable: str, job: JobStatus | None = None) -> Path:
-    """Write index.html and runs.html, and return the path of index.html.
+class LatestRunCard(Struct, frozen=True):
+    """One of the latest runs, with the graph of its first anomaly, or else its timeline."""
 
-    The commands that the pages show start with `executable`.
+    run: RunTableRow
+    thumbnail: Path | None
+
+
+class VerdictCount(Struct, frozen=True):
+    """How many runs of a plan had one outcome in a session. `link` leads to one, if it is saved."""
+
+    runs: int
+    outcome: str
+    css_class: str
+    link: str
+
+
+def write_index_page(results_dir: Path, executable: str, job: JobStatus | None = None) -> Path:
+    """Write index.html.
+
+    Args:
+        results_dir: The results directory.
+        executable: The first word of the commands that the page shows.
+        job: The status of the current job. If it is incomplete, the page says so.
+
+    Returns:
+        The path of the page.
 
     Raises:
-        UserError: If either path is a link that leads out of `results_dir`, or a file that Weaklink
+        UserError: If that path is a link that leads out of `results_dir`, or a file that Weaklink
             did not create.
     """
     from markupsafe import Markup
 
-    index_path, runs_path = results_dir / "index.html", results_dir / "runs.html"
-    ensure_inside(results_dir, index_path, runs_path)
-    for path in (index_path, runs_path):
-        check_replaceable(path, INDEX_PAGE)
+    index_path = results_dir / "index.html"
+    ensure_inside(results_dir, index_path)
+    check_replaceable(index_path, INDEX_PAGE)
     triage = load_triage(results_dir, executable)
     env, stylesheet = create_jinja_env(), Markup(read_stylesheet())
     env.filters |= {
@@ -93,6 +131,8 @@ def write_index_pages(results_dir: Path, executable: str, job: JobStatus | None 
     groups_by_state = {
         state: [group for group in triage.groups if group.state == state] for state in TRIAGE_STATES
     }
+    sessions = triage.sessions[-MAX_SESSIONS:][::-1]
+    rows = [_build_run_row(results_dir, run) for run in reversed(triage.runs)]
     results_dir.mkdir(parents=True, exist_ok=True)
     html = env.get_template("index.html.j2").render(
         style=stylesheet,
@@ -101,21 +141,19 @@ def write_index_pages(results_dir: Path, executable: str, job: JobStatus | None 
         groups={state: groups for state, groups in groups_by_state.items() if groups},
         meaning=_STATE_DESCRIPTIONS,
         all_groups=triage.groups,
-        sessions=triage.sessions[-MAX_SESSIONS:][::-1],
+        urgent_states=_URGENT_STATES,
+        sessions=sessions,
+        plan_verdicts=_tabulate_plan_verdicts(sessions, rows),
         omitted_sessions=max(0, len(triage.sessions) - MAX_SESSIONS),
         uncovered_assertions=triage.uncovered_assertions,
         search_gaps=triage.search_gaps,
-        saved_count=len(triage.runs),
+        latest_runs=_select_latest_runs(results_dir, rows),
+        rows=rows,
+        initial_rows=INITIAL_ROW_COUNT,
+        executable=executable,
         safe_url=_get_safe_url,
     )
     write_atomic(index_path, html)
-    rows = [_build_run_row(results_dir, run) for run in reversed(triage.runs)]
-    env = create_jinja_env()
-    env.filters["several"], env.finalize = pluralize, None  # The rows are already sanitized.
-    html = env.get_template("runs.html.j2").render(
-        style=stylesheet, rows=rows, initial_rows=INITIAL_ROW_COUNT
-    )
-    write_atomic(runs_path, html)
     return index_path
 
 
@@ -139,21 +177,93 @@ def format_triage_title(triage: TriageReport, job: JobStatus | None = None) -> s
 
 
 def _build_run_row(results_dir: Path, run: SavedRunSummary) -> RunTableRow:
-    """Build a saved run's row for the table in runs.html."""
     is_finished = run.exit_code in EXIT_DESCRIPTIONS
     has_report = os.path.exists(f"{results_dir}/{run.directory}/report.html")
+    page = "report.html" if has_report else ""
     return RunTableRow(
-        started=f"{run.start_time:%Y-%m-%d %H:%M:%S}",
+        started=run.start_time,
         plan=sanitize_line(run.plan),
         outcome=EXIT_DESCRIPTIONS.get(run.exit_code, "unfinished"),
         css_class=_CSS_CLASS_BY_EXIT_CODE.get(run.exit_code, "unsure"),
-        summary=sanitize_line(run.summary or run.read_error),
+        summary=sanitize_line(run.summary or run.read_error or _describe_expected_anomaly(run)),
         seed=sanitize_line(str(run.seed)),
         driver=sanitize_line(run.driver),
         duration=f"{run.duration_s:.1f} s" if is_finished else "",
         op_count=f"{run.ops:,}" if is_finished else "",
-        link=quote(os.fsencode(f"{run.directory}/{'report.html' * has_report}")),
+        link=quote(os.fsencode(f"{run.directory}/{page}")),
+        directory=run.directory,
+        has_report=has_report,
     )
+
+
+def _describe_expected_anomaly(run: SavedRunSummary) -> str:
+    """Describe the first anomaly of a run that passed, or return "" if there is none."""
+    if run.exit_code != EXIT_OK:
+        return ""
+    for name, check in run.results.items():
+        if check.verdict == Verdict.INVALID:
+            headline = first_clause(check.summary or check.message or f"{name} is invalid")
+            return f"Expected anomaly. {capitalize_sentence(headline)}"
+    return ""
+
+
+def _select_latest_runs(results_dir: Path, rows: Sequence[RunTableRow]) -> list[LatestRunCard]:
+    """Return cards for the newest runs that have a report. `rows` starts with the newest."""
+    reported = [row for row in rows if row.has_report]
+    return [
+        LatestRunCard(row, _find_thumbnail(results_dir / row.directory))
+        for row in reported[:MAX_LATEST_RUNS]
+    ]
+
+
+def _find_thumbnail(run_dir: Path) -> Path | None:
+    if plot := find_first_plot(run_dir):
+        return plot.with_suffix(".png")
+    timeline = run_dir / "timeline.svg"
+    return timeline if timeline.is_file() else None
+
+
+def _tabulate_plan_verdicts(
+    sessions: Sequence[SessionSummary], rows: Sequence[RunTableRow]
+) -> dict[str, list[list[VerdictCount]]]:
+    """Count each plan's outcomes in each session. Both arguments start with the newest.
+
+    The plans with the worst outcomes in the latest session come first.
+    """
+    reported: dict[str, list[RunTableRow]] = {}
+    for row in rows:
+        if row.has_report:
+            reported.setdefault(row.plan, []).append(row)
+
+    def rank_plan(plan: str) -> int:
+        counts = sessions[0].plan_exit_codes.get(plan, {})
+        for rank, exit_code in enumerate(_EXIT_CODES_WORST_FIRST):
+            if counts.get(exit_code):
+                return rank
+        return len(_EXIT_CODES_WORST_FIRST)
+
+    plans = sorted({plan for session in sessions for plan in session.plan_exit_codes})
+    return {
+        plan: [_count_verdicts(plan, session, reported.get(plan, [])) for session in sessions]
+        for plan in sorted(plans, key=rank_plan)
+    }
+
+
+def _count_verdicts(
+    plan: str, session: SessionSummary, plan_rows: Sequence[RunTableRow]
+) -> list[VerdictCount]:
+    """Count a plan's outcomes in a session, and link each to its newest run in `plan_rows`."""
+    links: dict[str, str] = {}
+    for row in plan_rows:
+        if session.start_time <= row.started <= session.end_time:
+            links.setdefault(row.outcome, row.link)
+    counts = []
+    for exit_code in _EXIT_CODES_WORST_FIRST:
+        if runs := session.plan_exit_codes.get(plan, {}).get(exit_code):
+            outcome = EXIT_DESCRIPTIONS[exit_code]
+            css_class = _CSS_CLASS_BY_EXIT_CODE.get(exit_code, "unsure")
+            counts.append(VerdictCount(runs, outcome, css_class, links.get(outcome, "")))
+    return counts
 
 
 def _format_href(results_dir: Path, path: Path) -> str:

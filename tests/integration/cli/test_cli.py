@@ -326,12 +326,12 @@ SAVED_FILES = {"history.edn", "history.jsonl", "n1", "plan.yaml", "results.json"
 PLOT_FILES = {"latency.svg", "rate.svg", "timeline.svg"}
 
 
-def test_passing_simulated_run_says_how_to_plot_it(
+def test_run_without_plots_says_how_to_plot_it(
     sample_runs: CompletedCommand, passing_run: Path
 ) -> None:
     assert {path.name for path in passing_run.iterdir()} == SAVED_FILES | {"report.html"}
     command, page = f"weaklink report {passing_run}", passing_run / "report.html"
-    assert f"Plot:      create it with `{command}`" in sample_runs.stdout
+    assert f"Report:    {page}" in sample_runs.stdout
     assert command in page.read_text()
     assert "<img" not in page.read_text() and "<figure" not in page.read_text()
 
@@ -341,7 +341,7 @@ def test_passing_simulated_run_says_how_to_plot_it(
     assert command not in page.read_text()
 
 
-def test_passing_simulated_run_does_not_import_matplotlib(
+def test_run_without_plots_does_not_import_matplotlib(
     monkeypatch: pytest.MonkeyPatch, capsys: Output
 ) -> None:
     for name in {"matplotlib", *(name for name in sys.modules if name.startswith("matplotlib."))}:
@@ -359,6 +359,7 @@ def test_passing_simulated_run_does_not_import_matplotlib(
 def test_every_passing_run_is_plotted(
     arguments: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.delenv("WEAKLINK_PLOT")
     reports: list[dict[str, Any]] = []
     monkeypatch.setattr(
         "weaklink.harness.report.write_report", lambda *_, **kwargs: reports.append(kwargs) or []
@@ -367,7 +368,10 @@ def test_every_passing_run_is_plotted(
     assert [report["plot_command"] for report in reports] == ["", ""]
 
 
-def test_repeated_runs_are_saved_but_not_rendered(capsys: Output) -> None:
+def test_repeated_runs_are_saved_but_not_rendered(
+    capsys: Output, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("WEAKLINK_PLOT")
     assert main(["run", "toy", "--test-count", "2"]) == 0
     out = capsys.readouterr().out
     assert out.count("PASS  toy  (") == out.count(" s)  results/toy/2") == 2
@@ -382,9 +386,12 @@ def test_failing_run_prints_cause_and_reproduce_command(sample_runs: CompletedCo
     assert "\n\nPASS  toy  (" in out and "\n  linearizable  valid\n" in out
     assert "Reproduce: weaklink run plans/split.yaml --driver sim --seed 1 " in out
     assert "--set system.timeout=500ms" in out
-    plot_path = next(line.split()[1] for line in out.splitlines() if "  Plot:  " in line)
-    assert (cwd / plot_path).is_file()
-    assert out.splitlines()[-2:] == ["2 runs: 1 passed, 1 failed", f"Anomaly graph: {plot_path}"]
+    page = next(line.split()[1] for line in out.splitlines() if "  Report:  " in line)
+    assert (cwd / page).is_file()
+    assert out.splitlines()[-2:] == [
+        "2 runs: 1 passed, 1 failed",
+        "Anomaly graphs: results/index.html",
+    ]
 
 
 def test_expected_anomaly_exits_0(capsys: Output, skip_rendering: list[Path]) -> None:
@@ -424,9 +431,7 @@ def test_run_error_exits_255_and_next_plan_still_runs(
     assert "Traceback" in log.read_text()
     assert 'raise RuntimeError("no such luck")' in log.read_text()
     assert json.loads(log.with_name("results.json").read_text())["exit_code"] == 255
-    for page in ("index.html", "runs.html"):
-        page_html = Path("results", page).read_text()
-        assert "no such luck" in page_html
+    assert "no such luck" in Path("results/index.html").read_text()
     assert Path("results/latest").resolve() != log.parent.resolve()
 
     errors: list[ErrorInfo] = []
@@ -1033,7 +1038,7 @@ def test_json_output_reports_a_usage_error(arguments: list[str], capsys: Output)
     assert json.loads(capsys.readouterr().out)["error"]["code"] == "invalid-argument"
 
 
-@pytest.mark.parametrize("name", ["index.html", "runs.html", "failures.json", "latest", "current"])
+@pytest.mark.parametrize("name", ["index.html", "failures.json", "latest", "current"])
 def test_dangling_link_in_the_results_directory_is_refused(name: str, capsys: Output) -> None:
     Path("out").mkdir()
     Path("out", name).symlink_to("missing")

@@ -129,5 +129,5 @@ def test_downloaded_triage_page_has_working_links_and_the_anomaly_plot(
 
     linked = follow_links(artifact / "index.html")
     assert [it for it in linked if not (it.exists() and it.is_relative_to(artifact))] == []
-    assert {"failure.html", "report.html"} <= {path.name for path in linked}
+    assert {"failure.md", "report.html"} <= {path.name for path in linked}
     assert re.search(r'<img [^>]*src="[^"]*\.png"', (artifact / "index.html").read_text())

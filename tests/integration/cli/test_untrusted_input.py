@@ -218,7 +218,7 @@ def test_hostile_run_file_is_reported_and_skipped_by_later_runs(
     assert f"{name}:" in stderr and message in stderr and stderr.count("\n") == 1
     assert main(["run", "own"]) == 0
     assert "could not be written" not in caplog.text
-    runs_page = html.unescape(Path("results/runs.html").read_text())
+    runs_page = html.unescape(Path("results/index.html").read_text())
     assert (message in runs_page) == (name == "results.json")
 
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
-from weaklink.harness.cli.summary import format_checks, format_run_summary, print_anomaly_graph
+from weaklink.harness.cli.summary import format_checks, format_run_summary
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.runner import execution
 from weaklink.harness.runner.execution import error_result
@@ -140,23 +140,3 @@ def test_failed_start_names_its_cause_and_the_log_of_the_program(
     assert run.summary.endswith(f"n1 exited: {cause}")
     assert format_run_summary(run, plan).split("\n")[1].startswith(f"  n1 exited: {cause}")
     assert [str(note).split()[-1] for note in run.notes] == ["n1.log"]
-
-
-@pytest.mark.parametrize(
-    ("plotted", "shown"), [([], []), (["passed"], ["passed"]), (["passed", "failed"], ["failed"])]
-)
-def test_anomaly_graph_of_a_failed_run_is_preferred(
-    plotted: list[str], shown: list[str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    (plan,) = load_plans(["demo-craq"], PlanOverrides())
-    error = ErrorInfo(ErrorCode.WORKER_TIMEOUT, "the run did not finish")
-    unsaved = error_result(plan, datetime.now(UTC), None, COMMAND, error)
-    for name in plotted:
-        (tmp_path / name / "anomalies").mkdir(parents=True)
-        (tmp_path / name / "anomalies/1.png").touch()
-    passed = replace(unsaved, exit_code=0, directory=tmp_path / "passed")
-    failed = replace(unsaved, exit_code=1, directory=tmp_path / "failed")
-    print_anomaly_graph([unsaved, passed, failed])
-    assert capsys.readouterr().out.splitlines() == [
-        f"Anomaly graph: {tmp_path / name}/anomalies/1.svg" for name in shown
-    ]

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import json
+from datetime import UTC, datetime
 from html.parser import HTMLParser
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
 import pytest
+from PIL import Image
 
 from tests.support.browser import Browser
 from weaklink.harness import report
-from weaklink.harness.store.run_directory import FORMAT_VERSION
+from weaklink.harness.store.campaign_stats import RunTally, SavedRunSummary
+from weaklink.harness.store.run_directory import FORMAT_VERSION, write_json
 
 
 def write_run(root: Path, plan: str, started: str, **overrides: Any) -> Path:
@@ -47,6 +50,19 @@ class TableRowParser(HTMLParser):
             self.rows[-1] += data + " "
 
 
+def read_table(results_dir: Path, table_id: str) -> TableRowParser:
+    page = report.write_results_index(results_dir).read_text()
+    start = page.index(f'<table id="{table_id}"')
+    return TableRowParser(page[start : page.index("</table>", start)])
+
+
+def add_report(run_dir: Path) -> None:
+    """Give a run a stand-in for its page, and the thumbnail of an anomaly."""
+    (run_dir / "report.html").write_text("<h1>The run</h1>")
+    (run_dir / "anomalies").mkdir()
+    Image.new("RGB", (150, 120), "white").save(run_dir / "anomalies/k #5.png")
+
+
 def test_runs_are_listed_newest_first_with_their_details(tmp_path: Path) -> None:
     write_run(tmp_path, "old", "2026-01-01T10:00:00+00:00")
     new = write_run(
@@ -57,7 +73,7 @@ def test_runs_are_listed_newest_first_with_their_details(tmp_path: Path) -> None
         summary="key 5 is not linearizable",
     )
     (new / "report.html").write_text("")
-    table = TableRowParser(report.write_results_index(tmp_path).with_name("runs.html").read_text())
+    table = read_table(tmp_path, "runs")
     header, first, second = table.rows
     assert "plan" in header
     for fragment in ("2026-02-01 10:00:00", "new one", "failed", "5 is not", "1.5 s"):
@@ -72,7 +88,7 @@ def test_corrupt_and_partial_run_directories_are_listed_as_unfinished(tmp_path: 
         ("cut", '{"plan": "x", "exi'),
         ("list", "[1, 2]"),
         ("odd", '{VERSION, "exit_code": "x", "results": [], "ops": null, "duration_s": {}}'),
-        ("deep", '{VERSION, "exit_code": 0, "results": {"a": null, "b": 7}, "plan": {"x": 1}}'),
+        ("deep", '{VERSION, "exit_code": 0, "plan": {"x": 1}, "results": {"a": null, "b": 7}}'),
         ("binary", "\x00\x01"),
     ):
         directory = tmp_path / "p" / name
@@ -86,12 +102,23 @@ def test_corrupt_and_partial_run_directories_are_listed_as_unfinished(tmp_path: 
     (tmp_path / "p" / "stranger").mkdir()
     (tmp_path / "p" / "latest").symlink_to("cut")
     (tmp_path / "file.txt").write_text("")
-    _, *rows = TableRowParser(
-        report.write_results_index(tmp_path).with_name("runs.html").read_text()
-    ).rows
+    _, *rows = read_table(tmp_path, "runs").rows
     assert len(rows) == 6 and all("unfinished" in row for row in rows)
     assert any("deep/results.json: Expected `str`, got `object`" in row for row in rows)
     assert sum("results.json" not in row for row in rows) == 1  # The run that is still in progress.
+
+
+def test_thumbnail_is_the_anomaly_or_else_the_timeline(tmp_path: Path) -> None:
+    for plan in ("anomaly", "none"):
+        run_dir = write_run(tmp_path, plan, "20270101")
+        (run_dir / "report.html").touch()
+        (run_dir / "timeline.svg").touch()
+    add_report(tmp_path / "anomaly/20270101")
+    links = TableRowParser(report.write_results_index(tmp_path).read_text()).links
+    assert [link for link in links if link.endswith((".svg", ".png"))] == [
+        "none/20270101/timeline.svg",
+        "anomaly/20270101/anomalies/k%20%235.png",
+    ]
 
 
 def test_index_is_written_when_there_are_no_runs(tmp_path: Path) -> None:
@@ -111,10 +138,35 @@ def test_page_lists_assertions_that_no_run_in_the_session_covered(tmp_path: Path
     assert "<li>&lt;x&gt; " in page and "(never true)" in page and "never reached" not in page
 
 
+@pytest.mark.parametrize("is_old_tally", [False, True])
+def test_verdicts_of_each_plan_include_runs_that_were_not_kept(
+    is_old_tally: bool, tmp_path: Path
+) -> None:
+    (tmp_path / "sessions").mkdir()
+    nights = [{"a": [0, 0], "b": [0, 1], "c": [255]}, {"a": [0, 0, 0], "b": [0, 1, 1, 2]}]
+    for day, night in enumerate(nights, 1):
+        started = datetime(2027, 1, day, tzinfo=UTC)
+        tally = RunTally(started, started)
+        for plan, exit_codes in night.items():
+            for code in exit_codes:
+                run = SavedRunSummary(plan=plan, exit_code=code)
+                tally.add_run(run, started, "", f"failure {code}" if code else "")
+        if is_old_tally:
+            tally.plan_exit_codes = {}
+        write_json(tmp_path / f"sessions/{day}.json", tally)
+    add_report(write_run(tmp_path, "b", "20270102T010000.000+0000", exit_code=1))
+
+    table = read_table(tmp_path, "plans")
+    assert [" ".join(row.split()) for row in table.rows[1:]] == [
+        "b 3 failed 1 unknown 1 passed 1 failed 1 passed",
+        "a 3 passed 2 passed",
+        "c not run 1 error",
+    ]
+    assert table.links == ["b/20270102T010000.000%2B0000/report.html"]
+
+
 def write_triage_page(root: Path) -> Path:
     """Write a triage page with sixteen sessions and one failure group in each state."""
-    from PIL import Image
-
     recent_sessions = {"new": "......x", "regressed": "xx....x", "ongoing": "xxxxxxx"}
     recent_sessions |= {"not seen": ".....x.", "not run": "xxxxxx ", "resolved": "xxx...."}
     for state, days in recent_sessions.items():
@@ -127,10 +179,8 @@ def write_triage_page(root: Path) -> Path:
                 command = f"weaklink run plans/{'long-' * 12}name.yaml --driver sim --seed {day}"
                 overrides = {"signature": f"kv: {state}", "summary": headline, "reproduce": command}
                 directory = write_run(root, state, started, exit_code=1, **overrides)
-                (directory / "anomalies").mkdir()
-                Image.new("RGB", (1500, 900), "white").save(directory / "anomalies/k 5.png")
-                for name in ("report.html", "failure.md", "failure.html"):
-                    (directory / name).touch()
+                add_report(directory)
+                (directory / "failure.md").touch()
     links = {
         "kv: new": {"link": "https://example.org/7"},
         "kv: regressed": {"link": "javascript:x()"},
@@ -142,7 +192,7 @@ def write_triage_page(root: Path) -> Path:
 def test_page_starts_with_failure_groups_and_has_no_broken_links(tmp_path: Path) -> None:
     page = write_triage_page(tmp_path).read_text()
     assert "<h1>1 new, 1 regressed, 1 ongoing, 1 not seen, 1 not run, 1 resolved</h1>" in page
-    assert page.index("&lt;jobs&gt; lost") < page.index("<table")
+    assert page.index("&lt;jobs&gt; lost") < page.index('id="latest-runs"') < page.index("<table")
     assert "<jobs>" not in page and "2 earlier sessions are omitted" in page
     for link in {*TableRowParser(page).links} - {"https://example.org/7"}:
         assert f'id="{link[1:]}"' in page or (tmp_path / unquote(link)).exists(), link
@@ -151,29 +201,59 @@ def test_page_starts_with_failure_groups_and_has_no_broken_links(tmp_path: Path)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["index.html", "runs.html"])
-def test_pages_support_mobile_keyboard_and_dark_mode(
-    name: str, browser: Browser, tmp_path: Path
+def test_page_supports_mobile_keyboard_and_dark_mode(browser: Browser, tmp_path: Path) -> None:
+    assert browser.find_problems(write_triage_page(tmp_path)) == []
+
+
+@pytest.mark.slow
+def test_expected_anomalies_are_on_the_first_screen_of_a_moved_directory(
+    browser: Browser, tmp_path: Path
 ) -> None:
-    assert browser.find_problems(write_triage_page(tmp_path).with_name(name)) == []
+    hostile = '"></script><img src=//example.org onerror=x()>'
+    check = {"verdict": "invalid", "expected": "invalid", "summary": hostile}
+    plans = ["javascript:x()", "<b>a #?%41"]
+    for second, plan in enumerate(plans):
+        started = f"20270101T02000{second}.000+0000"
+        add_report(write_run(tmp_path / "results", plan, started, results={"linearizable": check}))
+    report.write_results_index(tmp_path / "results")
+    moved = (tmp_path / "results").rename(tmp_path / "moved")
+
+    with browser.open(moved / "index.html", width=1366) as page:
+        for number, plan in enumerate(reversed(plans)):
+            card = page.locator(".card").nth(number)
+            assert plan in card.inner_text() and hostile in card.inner_text()
+            thumbnail = card.locator("img")
+            thumbnail.evaluate("image => image.decode()")
+            box = thumbnail.bounding_box()
+            assert box["width"] > 500 and box["y"] + box["height"] <= 768
+            for link in (thumbnail, page.locator("#plans tr", has_text=plan).locator("a")):
+                link.click()
+                page.get_by_role("heading", name="The run").wait_for()
+                assert unquote(page.url).startswith(f"file://{moved.resolve()}/{plan}/")
+                page.go_back()
+    assert browser.errors == []
 
 
 @pytest.mark.slow
 def test_run_list_can_be_opened_filtered_and_sorted_by_keyboard(
     browser: Browser, tmp_path: Path
 ) -> None:
-    for seed in range(450):
-        write_run(tmp_path, f"p{seed % 3}", f"20270101T020000.{seed:03}+0000", seed=seed)
+    hostile = "</script><img src=x onerror=x()>"
+    for seed in range(90):
+        write_run(
+            tmp_path, f"p{seed % 3}", f"20270101T020000.{seed:03}+0000", seed=seed, summary=hostile
+        )
     with browser.open(report.write_results_index(tmp_path)) as page:
-        page.get_by_role("link", name="Runs", exact=True).press("Enter")
-        page.wait_for_url("**/runs.html")
+        page.get_by_role("link", name="All runs", exact=True).press("Enter")
+        page.wait_for_url("**/index.html#saved-runs")
         seeds = page.locator("#runs td.seed:visible")
-        assert (seeds.count(), seeds.first.inner_text()) == (200, "449")
+        assert (seeds.count(), seeds.first.inner_text()) == (20, "89")
         for _ in range(2):
             page.get_by_role("button", name="seed").press("Enter")
         assert seeds.all_inner_texts()[:3] == ["0", "1", "2"]
         page.get_by_role("button", name="Show more").press("Enter")
-        assert seeds.count() == 450
+        assert seeds.count() == 90
+        assert set(page.locator("#runs td.what").all_inner_texts()) == {hostile}
         page.get_by_role("searchbox").fill("P1 sim")
-        assert seeds.all_inner_texts() == [str(seed) for seed in range(1, 450, 3)]
+        assert seeds.all_inner_texts() == [str(seed) for seed in range(1, 90, 3)]
     assert browser.errors == []

@@ -39,9 +39,7 @@ def start_run(results: Path) -> Path:
     return run_dir.path
 
 
-@pytest.mark.parametrize(
-    "name", ["index.html", "runs.html", "failures.json", "latest", "current", "p/latest"]
-)
+@pytest.mark.parametrize("name", ["index.html", "failures.json", "latest", "current", "p/latest"])
 def test_run_is_rejected_if_it_would_replace_a_user_file(tmp_path: Path, name: str) -> None:
     (tmp_path / "p").mkdir()
     (tmp_path / name).write_text('{"mine": {"title": "Weaklink: notes"}}')
@@ -52,7 +50,7 @@ def test_run_is_rejected_if_it_would_replace_a_user_file(tmp_path: Path, name: s
 
 
 def test_writers_without_a_run_directory_also_check_ownership(tmp_path: Path) -> None:
-    names = ("runs.html", "failures.json", "report.xml")
+    names = ("index.html", "failures.json", "report.xml")
     for name in names:
         (tmp_path / name).write_text("mine")
     with pytest.raises(ForeignFileError):
