@@ -23,7 +23,13 @@ from weaklink.harness.analysis.fault_intervals import (
     format_faults_around_ack,
 )
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.contracts.checker import Anomaly, CheckResult, DependencyEdge, Verdict
+from weaklink.harness.contracts.checker import (
+    Anomaly,
+    CheckResult,
+    DependencyEdge,
+    ProofStatement,
+    Verdict,
+)
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
@@ -69,6 +75,8 @@ class Violation(Struct, frozen=True):
         similar_ops: See `Anomaly.similar_ops`.
         kind: See `Anomaly.kind`.
         fields: Additional fields for the finding.
+        op_names: See `Anomaly.op_names`.
+        proof: See `Anomaly.proof`.
     """
 
     rule: ConsistencyRule
@@ -84,6 +92,8 @@ class Violation(Struct, frozen=True):
     similar_ops: Sequence[int] = ()
     kind: str = ""
     fields: Mapping[str, Any] = {}
+    op_names: Sequence[tuple[int, str]] = ()
+    proof: Sequence[ProofStatement] = ()
 
     @property
     def finding(self) -> Finding:
@@ -260,6 +270,8 @@ def build_anomaly(
         similar_ops=tuple(violation.similar_ops),
         headline=violation.rule.headline,
         finding=violation.finding,
+        op_names=tuple(violation.op_names),
+        proof=tuple(violation.proof),
     )
 
 

@@ -2,8 +2,8 @@
 
 `micro_ops` parses the transactions, `reads_from` finds the writer behind each read, and
 `isolation_levels` defines the levels. `solver` searches for an order that explains every read,
-using `dependency_graph` and `graph_kernels`. If there is none, `cycle_proof` derives a cycle, and
-`explanation` describes it.
+using `dependency_graph` and `graph_kernels`. If there is none, `cycle_proof` derives a cycle,
+`proof_statements` finds the reads and writes behind its steps, and `explanation` names the anomaly.
 """
 
 from weaklink.checker.transactions.checker import DEFAULT_LEVEL, TransactionChecker

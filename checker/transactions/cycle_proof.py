@@ -8,7 +8,7 @@ solver guesses one. A proof that the guess leads to a cycle then justifies the o
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 import numpy as np
 from msgspec import Struct
@@ -112,7 +112,7 @@ class CycleProof(Struct, frozen=True):
         ids = {txn for s in steps for txn in (s.source, s.target, s.reader, s.writer)}
         return ids - {INITIAL_WRITER}
 
-    def simplified_cycle(self) -> Sequence[ProofStep]:
+    def simplified_cycle(self, is_evident: Callable[[ProofStep], bool]) -> Sequence[ProofStep]:
         """Return this proof's dependency cycle in the form that is shown to the user.
 
         Each inferred write-write edge is rewritten as a read-write edge (an anti-dependency). The
@@ -121,19 +121,28 @@ class CycleProof(Struct, frozen=True):
         The rewrite is valid for the following reason. Suppose that an inferred edge puts W2 before
         W1. The rest of the cycle then puts W1 before W2. So the reader of W1's value precedes W2,
         which overwrote that value. But the edge was inferred because that reader follows W2.
+
+        If several edges can be rewritten, one whose read-write edge `is_evident` from the read
+        alone is preferred. Another may contradict the very list that was read.
         """
         cycle = self.cycle
         while inferred := [step for step in cycle if step.rule == "order"]:
-            step = max(inferred, key=self.steps.index)
-            rest = tuple(other for other in cycle if other is not step)
-            fields = step.key, step.reader, step.target
-            cycle = (
-                ProofStep(
-                    step.reader, step.source, *STEP_KIND_AND_RULE[ANTI_DEPENDENCY], *fields, rest
-                ),
-                *step.premises,
-            )
+            latest_first = sorted(inferred, key=self.steps.index, reverse=True)
+            rewrites = [_rewrite_as_anti_dependency(cycle, step) for step in latest_first]
+            cycle = next((steps for steps in rewrites if is_evident(steps[0])), rewrites[0])
         return cycle
+
+
+def _rewrite_as_anti_dependency(
+    cycle: Sequence[ProofStep], step: ProofStep
+) -> tuple[ProofStep, ...]:
+    """Return the cycle that starts with a read-write edge from the reader behind `step`."""
+    rest = tuple(other for other in cycle if other is not step)
+    kind, rule = STEP_KIND_AND_RULE[ANTI_DEPENDENCY]
+    first = ProofStep(
+        step.reader, step.source, kind, rule, step.key, step.reader, step.target, rest
+    )
+    return (first, *step.premises)
 
 
 def prove_cycle(graph: DependencyGraph, refutations: Sequence[CycleProof] = ()) -> CycleProof:

@@ -65,6 +65,52 @@ class DependencyEdge(Struct, frozen=True):
     label: str = ""
 
 
+class MicroOpCitation(Struct, frozen=True):
+    """The part of a transaction that a proof refers to.
+
+    Attributes:
+        op: The invocation index of the transaction.
+        position: The index of one of its micro-operations, or None for the whole transaction.
+        elements: For a read of a list, the indices of the elements that the proof needs.
+    """
+
+    op: int
+    position: int | None = None
+    elements: tuple[int, ...] = ()
+
+
+CONFLICT = "conflict"  # The kind of a statement that two micro-operations contradict each other.
+
+
+class ProofStatement(Struct, frozen=True):
+    """One step in the proof of a transaction anomaly.
+
+    Attributes:
+        text: One sentence without a period, which uses the names in `Anomaly.op_names`.
+        kind: The edge from `source` to `target`: "wr", "ww", "rw", "rt", "process" or CONFLICT.
+            It is "" if there is no edge, because the statement is about a single read, or holds
+            only under an assumption that the proof refutes.
+        source: The start of the edge. That of "rt" and "process" is a whole transaction.
+        target: The end of the edge.
+        evidence: Other micro-operations that the sentence refers to.
+        premises: The indices in `Anomaly.proof` of the statements from which this one follows.
+        is_premise: Whether the statement only supports others, and is not part of the cycle.
+    """
+
+    text: str
+    kind: str
+    source: MicroOpCitation
+    target: MicroOpCitation
+    evidence: tuple[MicroOpCitation, ...] = ()
+    premises: tuple[int, ...] = ()
+    is_premise: bool = False
+
+    @property
+    def citations(self) -> tuple[MicroOpCitation, ...]:
+        """Everything that the statement refers to."""
+        return (self.source, self.target, *self.evidence)
+
+
 class FoldedChain(Struct, frozen=True):
     """A chain of dependent operations that is plotted as a single arrow.
 
@@ -169,6 +215,9 @@ class Anomaly(Struct, frozen=True):
         similar_ops: Other operations of the counterexample to which `violation_label` applies.
         headline: The title of the plot: a short statement of what happened to the user's data.
         finding: The machine-readable form of the violation.
+        op_names: Pairs of a transaction and its name in `description` and `proof`, such as "T1".
+        proof: For a transaction anomaly, the steps of its cycle in order, and then their premises.
+            An anomalous read has a single statement.
     """
 
     description: str
@@ -193,6 +242,8 @@ class Anomaly(Struct, frozen=True):
     similar_ops: tuple[int, ...] = ()
     headline: str = ""
     finding: Finding | None = None
+    op_names: tuple[tuple[int, str], ...] = ()
+    proof: tuple[ProofStatement, ...] = ()
 
     @property
     def graph(self) -> nx.DiGraph[int]:

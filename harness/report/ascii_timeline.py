@@ -22,6 +22,12 @@ from weaklink.harness.history.op import INFO, OK
 from weaklink.harness.history.values import to_json_data, value_key
 from weaklink.harness.report.plots.dependency_graph import EDGE_STYLES, VALUE_LABELED_KINDS
 from weaklink.harness.report.plots.swimlanes import get_return_time, index_calls
+from weaklink.harness.report.proof_text import (
+    format_conclusion,
+    format_op_label,
+    format_statement,
+    format_statement_tag,
+)
 
 # Only this many anomalies get a timeline. The verdict line has the total.
 MAX_ANOMALIES_SHOWN = 3
@@ -40,7 +46,7 @@ _ASCII_REPLACEMENTS = (("✓", "ok"), ("→", "->"), ("✗", "refused"), ("…",
 class AsciiTimelineRow(Struct, frozen=True):
     """The columns of one operation's row in the text timeline."""
 
-    number: int
+    number: str  # Empty if the description has a name.
     client: str
     description: str
     bar: str
@@ -66,7 +72,7 @@ def format_timeline(
     description_width = max(len(row.description) for row in rows)
     bar_width = max(len(row.bar) for row in rows)
     table = [
-        f"{row.number:>2}  {row.client:<{client_width}}  {row.description:<{description_width}}  "
+        f"{row.number}  {row.client:<{client_width}}  {row.description:<{description_width}}  "
         f"{row.bar:<{bar_width}}  {row.remark}"
         for row in rows
     ]
@@ -139,10 +145,11 @@ def _build_rows(
         key_prefix = (
             f"key {format_unquoted(key)}: " if has_multiple_keys and key is not UNSET else ""
         )
-        operation = _to_ascii(key_prefix + format_call_label(calls[i]))
+        operation = _to_ascii(key_prefix + format_op_label(anomaly, calls[i]))
         remark = _format_remark(anomaly, i, calls[i], timed)
+        number_text = "" if anomaly.op_names else f"{number:>2}"
         rows.append(
-            AsciiTimelineRow(number, _to_ascii(format_route(calls[i])), operation, bar, remark)
+            AsciiTimelineRow(number_text, _to_ascii(format_route(calls[i])), operation, bar, remark)
         )
     return rows
 
@@ -163,8 +170,11 @@ def _format_remark(anomaly: Anomaly, index: int, call: Call, timed: bool) -> str
 def describe_edges(anomaly: Anomaly, row_numbers: Mapping[int, int]) -> list[str]:
     """Return a line for each dependency edge whose two operations are shown.
 
-    `row_numbers` maps history indices to the numbers by which the lines refer to operations.
+    `row_numbers` maps history indices to the numbers by which the lines refer to operations. The
+    proof of a transaction anomaly uses names instead, and is always complete.
     """
+    if anomaly.proof:
+        return _describe_proof(anomaly)
     folds = {(fold.source, fold.target): fold for fold in anomaly.folded_chains}
     lines: dict[str, None] = {}
     real_time_count = sum(edge.kind == "rt" for edge in anomaly.edges)
@@ -186,6 +196,16 @@ def describe_edges(anomaly: Anomaly, row_numbers: Mapping[int, int]) -> list[str
             None
         )
     return list(lines)
+
+
+def _describe_proof(anomaly: Anomaly) -> list[str]:
+    lines = [
+        f"({format_statement_tag(index, statement)}) {format_statement(statement)}"
+        for index, statement in enumerate(anomaly.proof)
+    ]
+    if conclusion := format_conclusion(anomaly):
+        lines.insert(0, _to_ascii(conclusion))
+    return lines
 
 
 def _describe_cas_chain(fold: FoldedChain) -> str:
@@ -217,6 +237,7 @@ def anomaly_to_dict(anomaly: Anomaly, calls: Mapping[int, Call]) -> dict[str, ob
             {"source": f.source, "target": f.target, "ops": list(f.ops)}
             for f in anomaly.folded_chains
         ],
+        "op_names": [{"op": op, "name": name} for op, name in anomaly.op_names],
         "start_states": list(anomaly.start_states),
         "window": list(anomaly.window),
     }

@@ -58,6 +58,7 @@ from weaklink.harness.report.plots.swimlanes import (
     index_calls,
     select_counterexample_ops,
 )
+from weaklink.harness.report.proof_text import format_op_label
 from weaklink.harness.report.warnings import (
     INVARIANTS_CHECK,
     describe_seeded_bugs,
@@ -403,7 +404,9 @@ def _describe_operations(
                 process=call.invoke.process,
                 node=call.served_by,
                 key="" if call.invoke.key is UNSET else format_unquoted(call.invoke.key),
-                description=_describe_call_in_full(call),
+                description=format_op_label(anomaly, call)
+                if anomaly.op_names
+                else _describe_call_in_full(call),
                 outcome=call.outcome,
                 interval=format_call_interval(call),
                 position=positions.get(i)

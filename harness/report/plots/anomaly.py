@@ -51,6 +51,7 @@ from weaklink.harness.report.plots.swimlanes import (
     select_counterexample_ops,
     select_plot_calls,
 )
+from weaklink.harness.report.plots.transaction_graph import TransactionGraphPanel
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -102,7 +103,7 @@ class _AnomalyPlot:
     ) -> None:
         self.anomaly, self.calls, self.timed = anomaly, calls, timed
         self.counterexample = frozenset(select_counterexample_ops(anomaly, calls))
-        has_graph = bool(anomaly.edges)
+        has_graph = bool(anomaly.edges) and not anomaly.proof  # A proof goes above the lanes.
         self.left = _MARGIN + _LABEL_WIDTH
         self.right = 600.0 if has_graph else WIDTH - _MARGIN
         observation_times = [op.time for op in observations if op.index in anomaly.observations]
@@ -112,7 +113,12 @@ class _AnomalyPlot:
             self.window, self.counterexample, shown_calls, self.left + 8, self.right - 14
         )
         self.lanes = lay_out_lanes(
-            shown_calls, self.counterexample, self._time_to_x, self.left, self.right
+            shown_calls,
+            self.counterexample,
+            self._time_to_x,
+            self.left,
+            self.right,
+            anomaly.op_names,
         )
         self.marks = build_marks(
             [op for op in observations if start <= op.time <= end], shown_calls
@@ -131,6 +137,11 @@ class _AnomalyPlot:
             for note in anomaly.notes[:_MAX_NOTES]
         ]
         self.top = 46 + 16.0 * len(sentence) + 13.0 * len(notes) + 12
+        proof_top = self.top
+        proof_panel = None
+        if anomaly.proof:
+            proof_panel = TransactionGraphPanel(anomaly, calls, WIDTH - 2 * _MARGIN)
+            self.top += proof_panel.height + _MARGIN
         self.lanes_top = self.top + panels.STRIP_HEIGHT * max(len(self.fault_rows), 1) + 6
         marked_processes = frozenset(mark.process for mark in self.marks)
         self.lane_heights = _compute_lane_heights(
@@ -148,6 +159,8 @@ class _AnomalyPlot:
         self._draw_lanes()
         self._draw_time_axis()
         self._draw_footer(len(shown_calls))
+        if proof_panel is not None:
+            proof_panel.draw(self.figure, _MARGIN, proof_top)
         if has_graph:
             box = (self.right + 34, self.top - 4, WIDTH - _MARGIN, self.height - 16)
             dependency_graph.draw_dependency_graph(self.axes, anomaly, calls, box)

@@ -184,13 +184,16 @@ def lay_out_lanes(
     time_to_x: Callable[[Nanos], float],
     left: float,
     right: float,
+    op_names: Iterable[tuple[int, str]] = (),
 ) -> list[Swimlane]:
     """Lay out a timeline row for each client process, with a bar for each of its operations.
 
     The counterexample's operations are always labeled, and others only if their labels fit.
 
-    `counterexample` holds history indices. `left` and `right` are the x limits of the rows.
+    `counterexample` holds history indices. `left` and `right` are the x limits of the rows. An
+    operation in `op_names` is labeled with its name.
     """
+    names = dict(op_names)
     by_process: dict[int, list[Call]] = {}
     for call in shown_calls:
         if isinstance(call.invoke.process, int):
@@ -199,7 +202,7 @@ def lay_out_lanes(
     for process in sorted(by_process):
         calls = by_process[process]
         is_highlighted = any(call.invoke.index in counterexample for call in calls)
-        bars = _lay_out_bars(calls, counterexample, time_to_x, left, right)
+        bars = _lay_out_bars(calls, counterexample, time_to_x, left, right, names)
         rows = max((bar.text_row for bar in bars if bar.text), default=-1) + 1
         result.append(Swimlane(process, format_route(*calls), tuple(bars), rows, is_highlighted))
     return result
@@ -211,6 +214,7 @@ def _lay_out_bars(
     time_to_x: Callable[[Nanos], float],
     left: float,
     right: float,
+    names: Mapping[int, str],
 ) -> list[OperationBar]:
     """Position a bar and a label for each call of one process, so that labels do not overlap."""
     spans = [_compute_x_range(call, time_to_x, right) for call in calls]
@@ -221,7 +225,7 @@ def _lay_out_bars(
     )
     for i in order:
         is_bold = calls[i].invoke.index in counterexample
-        text = format_call_label(calls[i])
+        text = names.get(calls[i].invoke.index) or format_call_label(calls[i])
         label_width = measure_text(text, BAR_FONT_SIZE, "bold" if is_bold else "normal") + 9
         x0, x1 = spans[i]
         if label_width <= x1 - x0 - 4 and not _overlaps_other_bar(spans, i):

@@ -64,6 +64,20 @@ CASES: dict[str, tuple[str, str, History]] = {
         "strong monotonic atomic view",
         txn_history(list_txn(0, 0, 9, "ax1 ay1"), list_txn(1, 0, 9, "rx ry1")),
     ),
+    "read skew of lists that share an earlier writer": (
+        "G-single",
+        "strong monotonic atomic view",
+        txn_history(
+            list_txn(2, 0, 1, "ax1 ay1"),
+            list_txn(0, 3, 7, "ax2 ay2"),
+            list_txn(1, 2, 9, "rx1 ry12"),
+        ),
+    ),
+    "read skew in a repeated read": (
+        "G-single",
+        "strong read committed",
+        txn_history(list_txn(0, 0, 9, "ax1 ay1"), list_txn(1, 0, 9, "rx ry1 rx")),
+    ),
     "lost update that a later read shows": (
         "lost-update",
         "strong prefix",
@@ -205,8 +219,8 @@ def test_cycle_is_reported_with_one_sentence_and_its_edges() -> None:
     (anomaly,) = result.anomalies
     assert anomaly.counterexample == (0, 1)
     assert [(e.source, e.target, e.kind, e.label) for e in anomaly.edges] == [
-        (0, 1, "wr", '"y": 1'),
-        (1, 0, "rw", '"x" was still []'),
+        (0, 1, "wr", 'T2 read "y" as [1], with T1\'s 1'),
+        (1, 0, "rw", 'T2 read "x" as [], without T1\'s 1'),
     ]
 
 
@@ -238,7 +252,7 @@ def test_handles_many_readers_and_many_unobserved_writers() -> None:
     assert set(result.data["names"]) == {"G-single-realtime"}
 
 
-def test_long_cycle_is_truncated_in_message_and_plot() -> None:
+def test_long_cycle_is_truncated_in_message_but_complete_in_proof() -> None:
     count = 30
     rows = []
     for i in range(count):
@@ -251,7 +265,7 @@ def test_long_cycle_is_truncated_in_message_and_plot() -> None:
         result.message or ""
     )
     (anomaly,) = result.anomalies
-    assert len(anomaly.counterexample) == 7
+    assert len(anomaly.counterexample) == len(anomaly.edges) == len(anomaly.proof) == count
 
 
 def test_a_correct_history_is_strict_serializable() -> None:
@@ -341,9 +355,11 @@ def test_write_conflict_on_unread_key_violates_snapshot_isolation() -> None:
     history = txn_history(list_txn(0, 0, 9, "rx ay1 az1"), list_txn(1, 0, 9, "ry ax1 az2"))
     result = check_history(history, level="snapshot isolation")
     assert result.verdict == Verdict.INVALID
-    assert 'T1 wrote "z" before T2 did, because T1 read "x" as [], without T2\'s 1' in (
-        result.message or ""
-    )
+    proof = result.anomalies[0].proof
+    assert {proof[index].text for index in proof[0].premises} == {
+        'suppose that T2 wrote "z" before T1 did',
+        'T1 read "x" as [], without T2\'s 1',
+    }
     assert result.data["strongest"] == "strong prefix"
 
 
@@ -442,6 +458,6 @@ def test_dirty_read_does_not_hide_a_dirty_write(outcome: str) -> None:
     )
     result = check_history(history, level="read-uncommitted")
     assert result.data["names"] == {"G0": 1}
-    labels = {edge.label for edge in result.anomalies[0].edges}
-    assert labels == {'both wrote "x"', 'both wrote "y"'}
+    proof = result.anomalies[0].proof
+    assert [(step.source.position, step.target.position) for step in proof] == [(0, 0), (1, 1)]
     assert check_history(history).data["strongest"] == "none"

@@ -30,7 +30,6 @@ from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.explain.required_responses import ResponseMinimizer
 from weaklink.checker.workloads.counter import CounterBoundsChecker
 from weaklink.checker.workloads.queues import UnorderedQueueChecker
-from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import Anomaly, Verdict
 from weaklink.harness.history.formatting import format_call_label, format_route
 from weaklink.harness.history.history import History
@@ -301,17 +300,11 @@ def test_cited_transactions_suffice_to_prove_violation(seeds: Seeds) -> None:
             rng.choice(transactional_database.STORE_TYPES), seed, rng.randrange(5, 20)
         )
         for anomaly in TransactionChecker().check(history, UnlimitedBudget()).anomalies[:1]:
-            ops, text = history.ops, " ".join([anomaly.description, *anomaly.notes])
-            if "the cycle continues back to T1" in text:
-                continue  # The description of a long cycle is abbreviated.
-            ends = [
-                history.partner[i]
-                for i in history.invocation_indices
-                if f"is process {ops[i].process} at {format_duration(ops[i].time)}" in text
-            ]
+            ops = history.ops
+            ends = [history.partner[index] for index, _ in anomaly.op_names]
             left = keep_responses(history, {i: ops[i] for i in ends if i >= 0})
             assert TransactionChecker().check(left, UnlimitedBudget()).verdict == Verdict.INVALID, (
-                text
+                anomaly.description
             )
 
 

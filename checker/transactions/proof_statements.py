@@ -1,0 +1,425 @@
+"""State each step of a proof as a sentence, with the micro-operations that show it.
+
+The solver reasons about whole transactions. This module finds the reads and writes behind its
+steps. An integer that is called `read` or `write` is a micro-operation of the `TransactionTable`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Sequence
+from typing import Any
+
+import numpy as np
+from msgspec.structs import replace
+
+from weaklink.checker.transactions.cycle_proof import ProofStep
+from weaklink.checker.transactions.micro_ops import TransactionTable
+from weaklink.checker.transactions.reads_from import INITIAL_WRITER, ReadAnomaly
+from weaklink.harness.base.durations import format_duration
+from weaklink.harness.contracts.checker import CONFLICT, MicroOpCitation, ProofStatement
+from weaklink.harness.history.formatting import format_value
+from weaklink.harness.history.history import Call
+from weaklink.harness.history.micro_op_text import abbreviate_value
+from weaklink.harness.history.values import value_key
+
+MAX_PREMISES = 100  # A proof by search can have exponentially many.
+
+
+class ProofWriter:
+    """Writes the statements of one anomaly, and names transactions T1, T2... by first mention.
+
+    Attributes:
+        names: The name of each mentioned transaction, by invocation index.
+        calls: The same transactions, as the history recorded them.
+        omits_premises: Whether MAX_PREMISES was reached.
+    """
+
+    def __init__(self, txns: TransactionTable) -> None:
+        self._txns = txns
+        self.names: dict[int, str] = {}
+        self.calls: dict[int, Call] = {}
+        self.omits_premises = False
+
+    def state_cycle(self, cycle: Sequence[ProofStep]) -> list[ProofStatement]:
+        """Return a statement for each step of `cycle`, followed by those of their premises."""
+        for step in cycle:
+            self._name(step.source)
+        steps = list(cycle)
+        indices = {_identify_step(step): index for index, step in enumerate(steps)}
+        statements = []
+        for index, step in enumerate(steps):  # The loop appends the premises that it finds.
+            premises = self._list_premises(step)
+            if premises and len(steps) >= len(cycle) + MAX_PREMISES:
+                self.omits_premises = True
+                premises = ()
+            for premise in premises:
+                if _identify_step(premise) not in indices:
+                    indices[_identify_step(premise)] = len(steps)
+                    steps.append(premise)
+            statement = replace(
+                self._state_step(step),
+                premises=tuple(sorted({indices[_identify_step(other)] for other in premises})),
+                is_premise=index >= len(cycle),
+            )
+            if self._rests_on_guess(step):
+                prefix = "suppose that" if step.rule == "guess" else "in the supposed order,"
+                statement = replace(statement, text=f"{prefix} {statement.text}", kind="")
+            statements.append(statement)
+        return statements
+
+    def _list_premises(self, step: ProofStep) -> Sequence[ProofStep]:
+        if step.refutation is not None:
+            return step.refutation.simplified_cycle(self.is_evident)
+        return () if self.is_evident(step) else step.premises
+
+    def is_evident(self, step: ProofStep) -> bool:
+        """Return whether a step is a read that lacks an append, which needs no premises."""
+        return step.kind == "rw" and self._find_missed_append(step) is not None
+
+    def _rests_on_guess(self, step: ProofStep) -> bool:
+        """Return whether a step holds only under an assumption that the proof later refutes."""
+        pending = [step]
+        visited = set()
+        for other in pending:
+            if id(other) in visited:
+                continue
+            visited.add(id(other))
+            if other.rule == "guess":
+                return True
+            if other.refutation is None:
+                pending += self._list_premises(other)
+            elif other.refutation.open_guesses() - {(other.target, other.source)}:
+                return True
+        return False
+
+    def _state_step(self, step: ProofStep) -> ProofStatement:
+        source = self._name(step.source)
+        target = self._name(step.target)
+        if step.kind in ("session", "time"):
+            return self._state_client_order(step, source, target)
+        if step.kind == "wr":
+            return self._state_read_dependency(step, source)
+        if step.kind == "rw":
+            return self._state_anti_dependency(step, target)
+        if step.rule:
+            return self._state_inferred_write_order(step, source, target)
+        return self._state_append_order(step, source, target)
+
+    def _state_client_order(self, step: ProofStep, source: str, target: str) -> ProofStatement:
+        txns = self._txns
+        earlier = MicroOpCitation(self._get_op_index(step.source))
+        later = MicroOpCitation(self._get_op_index(step.target))
+        if step.kind == "session":
+            text = f"{source} ran before {target} in the same process"
+            return ProofStatement(text, "process", earlier, later)
+        gap = txns.get_call(step.target).invoke.time - txns.get_call(step.source).end_time
+        when = f"{format_duration(gap)} " if txns.history.is_timed else ""
+        text = f"{source} had returned {when}before {target} was called"
+        return ProofStatement(text, "rt", earlier, later)
+
+    def _state_read_dependency(self, step: ProofStep, source: str) -> ProofStatement:
+        read = self._find_reads(step.target, step.key, step.source)[0]
+        write = self._find_write(step.source, step.key, self._get_version(read))
+        elements = self._locate_foreign_elements(read)[-1:]
+        origin = f"which {source} wrote"
+        if self._txns.is_list_append:
+            origin = f"with {source}'s {self._format(write)}"
+        text = f"{self._describe_read(read, elements)}, {origin}"
+        return ProofStatement(text, "wr", self._cite(write), self._cite(read, elements))
+
+    def _state_anti_dependency(self, step: ProofStep, target: str) -> ProofStatement:
+        read = self._find_reads(step.source, step.key, step.writer)[-1]
+        text = self._describe_read(read)
+        if (missed := self._find_missed_append(step)) is not None:
+            text += f", without {target}'s {self._format(missed)}"
+            return ProofStatement(text, "rw", self._cite(read), self._cite(missed))
+        evidence = []
+        if step.writer != INITIAL_WRITER:
+            text += f", which {self._name(step.writer)} wrote,"
+            version = self._get_version(read)
+            evidence.append(self._cite(self._find_write(step.writer, step.key, version)))
+        write = self.list_writes(step.target, step.key)[-1]
+        verb = "appended" if self._txns.is_list_append else "overwrote it with"
+        text += f" before {target} {verb} {self._format(write)}"
+        return ProofStatement(text, "rw", self._cite(read), self._cite(write), tuple(evidence))
+
+    def _state_inferred_write_order(
+        self, step: ProofStep, source: str, target: str
+    ) -> ProofStatement:
+        key = step.key if step.key >= 0 else self._find_shared_key(step)
+        key_name = self._format_key(key)
+        earlier = self.list_writes(step.source, key)[-1]
+        later = self.list_writes(step.target, key)[-1]
+        text = f"{source} wrote {key_name} before {target} did"
+        evidence = []
+        if step.rule == "replaced":
+            read = self._find_reads(step.target, key, step.source)[0]
+            earlier = self._find_write(step.source, key, self._get_version(read))
+            evidence.append(self._cite(read, self._locate_foreign_elements(read)[-1:]))
+            text = (
+                f"{target} wrote {self._format(later)} to {key_name} after reading "
+                f"{source}'s {self._format(earlier)}"
+            )
+        elif step.rule == "order":
+            read = self._find_reads(step.reader, key, step.target)[-1]
+            later = self._find_write(step.target, key, self._get_version(read))
+            evidence.append(self._cite(read, self._locate_foreign_elements(read)[-1:]))
+            text += (
+                f", because {self._name(step.reader)} came after {source} and read "
+                f"{target}'s {self._format(later)}"
+            )
+        elif step.rule == "apart":
+            text = (
+                f"{source} and {target} both wrote {key_name}, and {source} began before "
+                f"{target} committed"
+            )
+        elif step.rule == "refuted":
+            text += ", because the opposite order also leads to a cycle"
+        return ProofStatement(text, "ww", self._cite(earlier), self._cite(later), tuple(evidence))
+
+    def _state_append_order(self, step: ProofStep, source: str, target: str) -> ProofStatement:
+        read, elements = self.find_ordering_read(step)
+        values = self._txns.raw_value(read)
+        reader = self._name_owner(read)
+        earlier = self._find_write(step.source, step.key, values[elements[0]])
+        if len(elements) == 2:
+            later = self._find_write(step.target, step.key, values[elements[1]])
+            reason = f"{reader} read {self._format(read, elements)}"
+        else:
+            later = self.list_writes(step.target, step.key)[-1]
+            reason = (
+                f"{reader} read {self._format(read, elements)}, with no {self._format(later)} "
+                f"before {self._format(earlier)}"
+            )
+        text = (
+            f"{source} appended {self._format(earlier)} to {self._format_key(step.key)} before "
+            f"{target} appended {self._format(later)}, because {reason}"
+        )
+        evidence = (self._cite(read, elements),)
+        return ProofStatement(text, "ww", self._cite(earlier), self._cite(later), evidence)
+
+    # Anomalies without a cycle.
+
+    def state_read_anomaly(self, anomaly: ReadAnomaly) -> ProofStatement:
+        """Return the statement of a read that is wrong in any order of the transactions."""
+        self._name_owner(anomaly.read)
+        if anomaly.name in ("incompatible-order", "unrepeatable"):
+            return self._state_disagreement(anomaly)
+        if anomaly.name == "internal":
+            return self._state_missed_own_write(anomaly)
+        return self._state_illegal_value(anomaly)
+
+    def _state_disagreement(self, anomaly: ReadAnomaly) -> ProofStatement:
+        read = anomaly.read
+        other = anomaly.other
+        locate = self._locate_ordered_elements
+        if anomaly.name == "unrepeatable":
+            locate = self._locate_foreign_elements
+        ours = locate(read)
+        theirs = locate(other)
+        common = 0
+        for our_index, their_index in zip(ours, theirs, strict=False):
+            our_value = self._txns.raw_value(read)[our_index]
+            if value_key(our_value) != value_key(self._txns.raw_value(other)[their_index]):
+                break
+            common += 1
+        ours = ours[common : common + 1]
+        theirs = theirs[common : common + 1]
+        text = self._describe_read(read, ours)
+        if anomaly.name == "unrepeatable":
+            text += f", but another of its reads returned {self._format(other, theirs)}"
+        else:
+            text += (
+                f", and {self._name_owner(other)} read it as {self._format(other, theirs)}: "
+                "neither list is a prefix of the other"
+            )
+        return ProofStatement(text, CONFLICT, self._cite(other, theirs), self._cite(read, ours))
+
+    def _state_missed_own_write(self, anomaly: ReadAnomaly) -> ProofStatement:
+        read = anomaly.read
+        writes = [anomaly.other]
+        elements = []
+        problem = f"though it had itself written {self._format(anomaly.other)} earlier"
+        if self._txns.is_list_append:
+            writes = [write for write in self._list_sibling_writes(read) if write < read]
+            elements = self._locate_values(read, map(self._txns.raw_value, writes))
+            problem = f"which does not end with its own {', '.join(map(self._format, writes))}"
+        text = f"{self._describe_read(read, elements)}, {problem}"
+        *earlier, latest = map(self._cite, writes)
+        return ProofStatement(text, CONFLICT, latest, self._cite(read, elements), tuple(earlier))
+
+    def _state_illegal_value(self, anomaly: ReadAnomaly) -> ProofStatement:
+        txns = self._txns
+        read = anomaly.read
+        value = self._get_version(read)
+        if anomaly.element_index >= 0:
+            value = txns.raw_value(read)[txns.checked_indices(read)[anomaly.element_index]]
+        value_text = abbreviate_value(value).text
+        elements = self._locate_values(read, [value])[:2]
+        if anomaly.name == "partial-append":
+            elements += self._locate_values(read, [txns.raw_value(anomaly.other)])[:1]
+        text = self._describe_read(read, elements)
+        target = self._cite(read, elements)
+        if anomaly.name == "duplicate-elements":
+            text += f", which contains {value_text} more than once, but it was appended once"
+            return ProofStatement(text, "", target, target)
+        if txns.is_list_append:
+            text += f", with {value_text}"
+        if anomaly.name == "phantom":
+            return ProofStatement(f"{text}, which was never written", "", target, target)
+        key = int(txns.key[read])
+        if anomaly.name == "future-read":
+            source = self._cite(self._find_write(int(txns.txn[read]), key, value))
+            text += ", before writing that value itself"
+            return ProofStatement(text, CONFLICT, source, target)
+        write = self._find_write(int(txns.txn[anomaly.other]), key, value)
+        text += f", which {self._name_owner(write)} wrote, but "
+        if anomaly.name == "G1a":
+            text += "that transaction aborted"
+            return ProofStatement(text, "wr", self._cite(write), target)
+        if anomaly.name == "G1b":
+            missed = next(other for other in self._list_sibling_writes(write) if other > write)
+            text += f"did not see that transaction's later write of {self._format(missed)}"
+        else:
+            missed = anomaly.other
+            text += f"without its earlier append of {self._format(missed)} before it"
+        return ProofStatement(text, "wr", self._cite(write), target, (self._cite(missed),))
+
+    # Looking up reads and writes.
+
+    def find_ordering_read(self, step: ProofStep) -> tuple[int, list[int]]:
+        """Find the first list read that shows `step.source` appending before `step.target`.
+
+        Returns:
+            The read, and the positions of the two transactions' elements in its list. If no read
+            has both, it is the last one that has the source's, and there is only one position.
+        """
+        txns = self._txns
+        earlier = self._collect_values(self.list_writes(step.source, step.key))
+        later_writes = self.list_writes(step.target, step.key)
+        later = self._collect_values(later_writes)
+        last = self._collect_values(later_writes[-1:])
+        reads = np.flatnonzero((txns.key == step.key) & txns.is_read)
+        found: tuple[int, list[int]] = (-1, [])
+        for read in reads[np.argsort(txns.ret[txns.txn[reads]], kind="stable")].tolist():
+            values = txns.raw_value(read)
+            keys = {i: value_key(values[i]) for i in self._locate_ordered_elements(read)}
+            first = next((i for i in keys if keys[i] in earlier), None)
+            if first is None:
+                continue
+            second = next((i for i in keys if i > first and keys[i] in later), None)
+            if second is not None:
+                return read, [first, second]
+            if not found[1] or last.isdisjoint(keys.values()):
+                found = (read, [first])
+        return found
+
+    def list_writes(self, txn: int, key: int) -> list[int]:
+        """Return the writes of `txn` to `key`, in order."""
+        txns = self._txns
+        return [i for i in txns.micro_ops(txn) if txns.is_write[i] and txns.key[i] == key]
+
+    def _list_sibling_writes(self, micro_op: int) -> list[int]:
+        return self.list_writes(int(self._txns.txn[micro_op]), int(self._txns.key[micro_op]))
+
+    def _collect_values(self, writes: Iterable[int]) -> set[Hashable]:
+        return {value_key(self._txns.raw_value(write)) for write in writes}
+
+    def _find_write(self, txn: int, key: int, value: Any) -> int:
+        writes = {value_key(self._txns.raw_value(i)): i for i in self.list_writes(txn, key)}
+        return writes[value_key(value)]
+
+    def _find_reads(self, reader: int, key: int, writer: int) -> list[int]:
+        """Find the reads in which the transaction `reader` saw `writer`'s version of `key`.
+
+        Monotonic atomic view only forbids missing a write after seeing one. A statement therefore
+        cites the first read for what was seen, and the last read for what was missed.
+        """
+        txns = self._txns
+        if writer == INITIAL_WRITER:
+            versions = {value_key(txns.initial_values[key] if txns.initial_values else None)}
+        else:
+            versions = self._collect_values(self.list_writes(writer, key))
+        reads = [i for i in txns.micro_ops(reader) if txns.key[i] == key and txns.is_read[i]]
+        return [read for read in reads if value_key(self._get_version(read)) in versions]
+
+    def _find_missed_append(self, step: ProofStep) -> int | None:
+        """Find the first append of `step.target` that the list read by `step.source` lacks."""
+        if not self._txns.is_list_append:
+            return None
+        read = self._find_reads(step.source, step.key, step.writer)[-1]
+        for write in self.list_writes(step.target, step.key):
+            if not self._locate_values(read, [self._txns.raw_value(write)]):
+                return write
+        return None
+
+    def _find_shared_key(self, step: ProofStep) -> int:
+        txns = self._txns
+        keys = (int(txns.key[i]) for i in txns.micro_ops(step.source) if txns.is_write[i])
+        return min(key for key in keys if self.list_writes(step.target, key))
+
+    def _get_version(self, read: int) -> Any:
+        """Return a register read's value, or a list read's last foreign element, or None."""
+        value = self._txns.raw_value(read)
+        if not self._txns.is_list_append:
+            return value
+        foreign = self._locate_foreign_elements(read)
+        return value[foreign[-1]] if foreign else None
+
+    def _locate_values(self, read: int, values: Iterable[Any]) -> list[int]:
+        """Return the positions of `values` in a list that was read. A register has none."""
+        wanted = set(map(value_key, values))
+        elements = self._txns.raw_value(read)
+        return [i for i in self._txns.checked_indices(read) if value_key(elements[i]) in wanted]
+
+    def _locate_foreign_elements(self, read: int) -> list[int]:
+        """Return the positions of a list's checked elements, except the reader's own appends."""
+        writes = [write for write in self._list_sibling_writes(read) if write < read]
+        own = self._locate_values(read, map(self._txns.raw_value, writes))
+        return [i for i in self._txns.checked_indices(read) if i not in own]
+
+    def _locate_ordered_elements(self, read: int) -> list[int]:
+        """Return the positions of the elements of a list that show the order of its appends.
+
+        These include the reader's own appends only if another transaction's element follows one.
+        """
+        foreign = self._locate_foreign_elements(read)
+        checked = list(self._txns.checked_indices(read))
+        return foreign if foreign == checked[: len(foreign)] else checked
+
+    # Names and citations.
+
+    def _get_op_index(self, txn: int) -> int:
+        return self._txns.history.op_index(int(self._txns.invoke_index[txn]))
+
+    def _name(self, txn: int) -> str:
+        """Return a transaction's name. The parts into which the checker split one share it."""
+        index = self._get_op_index(txn)
+        if index not in self.names:
+            self.names[index] = f"T{len(self.names) + 1}"
+            self.calls[index] = self._txns.get_call(txn)
+        return self.names[index]
+
+    def _name_owner(self, micro_op: int) -> str:
+        return self._name(int(self._txns.txn[micro_op]))
+
+    def _cite(self, micro_op: int, elements: Sequence[int] = ()) -> MicroOpCitation:
+        index = self._get_op_index(int(self._txns.txn[micro_op]))
+        return MicroOpCitation(index, int(self._txns.position[micro_op]), tuple(elements))
+
+    def _describe_read(self, read: int, elements: Sequence[int] = ()) -> str:
+        key_name = self._format_key(int(self._txns.key[read]))
+        return f"{self._name_owner(read)} read {key_name} as {self._format(read, elements)}"
+
+    def _format(self, micro_op: int, elements: Sequence[int] = ()) -> str:
+        return abbreviate_value(self._txns.raw_value(micro_op), elements).text
+
+    def _format_key(self, key: int) -> str:
+        """Format a key. One that is not a string is called a key, to tell it from a value."""
+        name = self._txns.key_names[key]
+        return format_value(name) if isinstance(name, str) else f"key {format_value(name)}"
+
+
+def _identify_step(step: ProofStep) -> Hashable:
+    """Return a key for finding repeated steps. Hashing premises could take exponential time."""
+    return id(step) if step.premises or step.refutation else step

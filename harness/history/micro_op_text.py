@@ -1,0 +1,63 @@
+"""Format the reads and writes of a transaction, without hiding the list elements that matter."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Any
+
+from msgspec import Struct
+
+from weaklink.harness.history.formatting import format_unquoted, format_value
+from weaklink.harness.history.history import Call
+
+MAX_WHOLE_LIST = 6  # Longer lists are abbreviated.
+TAIL_LENGTH = 3  # An abbreviated list keeps this many of its last elements.
+
+
+class MarkedText(Struct, frozen=True):
+    """A line of text. `marks` has the start and the end of each part to emphasize."""
+
+    text: str
+    marks: tuple[tuple[int, int], ...] = ()
+
+
+def abbreviate_value(value: Any, cited: Collection[int] = (), prefix: str = "") -> MarkedText:
+    """Format a value after `prefix`. A list keeps its end, and its `cited` positions are marked.
+
+    >>> abbreviate_value(list(range(20)), [2, 3])
+    MarkedText(text='[..., 2, 3, ..., 17, 18, 19]', marks=((6, 7), (9, 10)))
+    """
+    if type(value) not in (list, tuple):
+        return MarkedText(prefix + _format_element(value))
+    tail_start = 0 if len(value) <= MAX_WHOLE_LIST else len(value) - TAIL_LENGTH
+    text = prefix + "["
+    marks = []
+    previous = -1
+    for index in sorted({*cited, *range(tail_start, len(value))}):
+        if index > previous + 1:
+            text += "..., "
+        element = _format_element(value[index])
+        if index in cited:
+            marks.append((len(text), len(text) + len(element)))
+        text += element + ", "
+        previous = index
+    return MarkedText(text.removesuffix(", ") + "]", tuple(marks))
+
+
+def list_micro_ops(call: Call) -> Sequence[Sequence[Any]]:
+    """Return the `[f, key, value]` of each micro-operation, with results if it committed."""
+    micro_ops: Sequence[Sequence[Any]] = call.result if call.is_ok else call.invoke.value
+    return micro_ops
+
+
+def format_micro_op(call: Call, position: int, cited: Collection[int] = ()) -> MarkedText:
+    """Format a micro-operation, as in "r x [1, 2]". A read without a result is "r x ?"."""
+    f, key, value = list_micro_ops(call)[position]
+    prefix = f"{f} {format_unquoted(key, 40)} "
+    if f == "r" and not call.is_ok:
+        return MarkedText(prefix + "?")
+    return abbreviate_value(value, cited, prefix)
+
+
+def _format_element(value: Any) -> str:
+    return "null" if value is None else format_value(value)

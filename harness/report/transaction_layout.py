@@ -1,0 +1,355 @@
+"""Lay out the proof of a transaction anomaly, for both the plot and the page.
+
+Each transaction is a row of cells, one for each micro-operation, which wraps into several *lines*.
+Edges never cross a cell. They run in the *channels* between lines, where each has its own
+horizontal track, and pass other lines in a *gutter* at the side. Channel n is above line n.
+
+The unit is the CSS pixel, and y grows downwards. All text is monospaced, so that its width is known
+without a font.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from unicodedata import east_asian_width
+
+from msgspec import Struct
+
+from weaklink.harness.contracts.checker import CONFLICT, Anomaly, ProofStatement
+from weaklink.harness.history.formatting import format_route, sanitize_line, truncate_end
+from weaklink.harness.history.history import Call
+from weaklink.harness.history.micro_op_text import MarkedText, format_micro_op, list_micro_ops
+from weaklink.harness.history.op import FAIL, INFO
+from weaklink.harness.report.proof_text import find_cited_micro_ops, format_statement_tag
+
+FONT_SIZE = 12
+_CHAR_WIDTH = 7.25
+_WRAP_WIDTH = 800
+_PADDING = 5  # Between a box and its text.
+_GAP = 3  # Around a cell.
+_CELL_HEIGHT = 20
+_TRACK_HEIGHT = 15
+_CHANNEL_MARGIN = 10  # Above and below the tracks. An arrowhead fits in it.
+_GUTTER_SPACING = 10
+_PORT_SPACING = 30  # The preferred distance between the vertical segments in a channel.
+_ARROW_LENGTH = 8
+_MAX_ROUTE_CHARS = 28
+_OUTCOME_SUFFIXES = {FAIL: ", aborted", INFO: ", outcome unknown"}
+
+Point = tuple[float, float]
+
+
+class LayoutBox(Struct):
+    """A rectangle, with a line of text in its center."""
+
+    x: float
+    y: float
+    width: float
+    height: float
+    text: str = ""
+
+    @property
+    def right(self) -> float:
+        return self.x + self.width
+
+    @property
+    def bottom(self) -> float:
+        return self.y + self.height
+
+    @property
+    def center(self) -> float:
+        return self.x + self.width / 2
+
+    @property
+    def baseline(self) -> float:
+        return self.y + self.height / 2 + FONT_SIZE / 3
+
+    @property
+    def text_width(self) -> float:
+        return _measure(self.text)
+
+
+class MicroOpCell(Struct, frozen=True):
+    """A micro-operation. `marks` lie behind the list elements that the proof cites."""
+
+    box: LayoutBox
+    is_cited: bool
+    marks: list[LayoutBox]
+
+
+class TransactionRow(Struct, frozen=True):
+    """A transaction. `op` is its invocation index, and `caption` has its process and outcome."""
+
+    op: int
+    frame: LayoutBox
+    name: LayoutBox
+    caption: LayoutBox
+    cells: list[MicroOpCell]
+
+
+class ProofArrow(Struct, frozen=True):
+    """The edge of a statement. `head` is a triangle, or empty if the edge has no direction."""
+
+    statement: ProofStatement
+    points: list[Point]
+    head: list[Point]
+    label: LayoutBox
+
+
+class TransactionLayout(Struct, frozen=True):
+    """A graph that extends from `left` to `left + width`, and from 0 to `height`."""
+
+    left: float
+    width: float
+    height: float
+    rows: list[TransactionRow]
+    arrows: list[ProofArrow]
+
+
+class _Anchor(Struct, frozen=True):
+    """A cell or a row's frame. Edges attach to `box`, between its left side and `right`."""
+
+    box: LayoutBox
+    right: float
+    first_line: int
+    last_line: int
+
+
+class _Port(Struct, frozen=True):
+    """The point at which an edge leaves an anchor for the channel above or below it."""
+
+    anchor: _Anchor
+    channel: int
+    x: float
+
+    @property
+    def is_below(self) -> bool:
+        return self.channel > self.anchor.last_line
+
+    @property
+    def point(self) -> Point:
+        return self.x, self.anchor.box.bottom if self.is_below else self.anchor.box.y
+
+
+class _Route(Struct):
+    """The course of the edge of statement `index`. `track_y` has its height in each channel."""
+
+    index: int
+    statement: ProofStatement
+    source: _Port
+    target: _Port
+    gutter_x: float | None = None
+    track_y: dict[int, float] = {}
+
+    @property
+    def channels(self) -> range:
+        first, last = sorted((self.source.channel, self.target.channel))
+        return range(first, last + 1)
+
+
+def lay_out_transactions(anomaly: Anomaly, calls: Mapping[int, Call]) -> TransactionLayout:
+    """Lay out the transactions and edges of a proof.
+
+    Args:
+        anomaly: An anomaly that has a `proof`.
+        calls: At least the operations of its counterexample, by invocation index.
+
+    Returns:
+        A row for each of `anomaly.op_names`, and an arrow for each statement that has a `kind`.
+    """
+    return _LayoutBuilder(anomaly, calls).build()
+
+
+class _LayoutBuilder:
+    """Chooses all x coordinates first, because the routes decide how high each channel is."""
+
+    def __init__(self, anomaly: Anomaly, calls: Mapping[int, Call]) -> None:
+        self._anomaly = anomaly
+        self._calls = calls
+        self._lines: list[list[LayoutBox]] = []
+        self._anchors: dict[tuple[int, int | None], _Anchor] = {}
+        self._verticals: dict[int, list[float]] = defaultdict(list)  # Their x, by channel.
+
+    def build(self) -> TransactionLayout:
+        names = dict(self._anomaly.op_names)
+        captions = {op: _format_caption(self._calls[op]) for op in names}
+        indent = max(_measure(names[op] + captions[op]) for op in names) + 4 * _PADDING
+        rows = [self._add_row(op, names[op], captions[op], indent) for op in names]
+        right = max(box.right for line in self._lines for box in line) + _GAP
+        routes = [
+            self._choose_ports(index, statement)
+            for index, statement in enumerate(self._anomaly.proof)
+            if statement.kind
+        ]
+        self._assign_gutters(routes, right)
+        height = self._stack_lines(rows, routes)
+        for row in rows:
+            last_line = self._lines[self._anchors[row.op, None].last_line]
+            row.frame.y = row.name.y - _GAP
+            row.frame.width = right
+            row.frame.height = last_line[0].bottom + _GAP - row.frame.y
+        arrows = [self._make_arrow(route) for route in routes]
+        xs = [0, right]
+        for arrow in arrows:
+            xs += [arrow.label.x, arrow.label.right, *(x for x, _ in arrow.points)]
+        return TransactionLayout(min(xs) - _GAP, max(xs) - min(xs) + 2 * _GAP, height, rows, arrows)
+
+    def _add_row(self, op: int, name: str, caption: str, indent: float) -> TransactionRow:
+        call = self._calls[op]
+        cited = find_cited_micro_ops(self._anomaly, op)
+        name_box = _make_text_box(name, 0)
+        caption_box = _make_text_box(caption, name_box.right)
+        first_line = len(self._lines)
+        self._lines.append([name_box, caption_box])
+        cells = []
+        x = indent
+        for position in range(len(list_micro_ops(call))):
+            content = format_micro_op(call, position, cited.get(position, ()))
+            box = _make_text_box(content.text, x)
+            if box.right > _WRAP_WIDTH and x > indent:
+                self._lines.append([])
+                box.x = indent
+            marks = _make_marks(content, box.x + _PADDING)
+            cells.append(MicroOpCell(box, position in cited, marks))
+            line = len(self._lines) - 1
+            self._lines[line] += [box, *marks]
+            self._anchors[op, position] = _Anchor(box, box.right, line, line)
+            x = box.right + _GAP
+        frame = LayoutBox(0, 0, 0, 0)
+        self._anchors[op, None] = _Anchor(frame, indent, first_line, len(self._lines) - 1)
+        return TransactionRow(op, frame, name_box, caption_box, cells)
+
+    def _choose_ports(self, index: int, statement: ProofStatement) -> _Route:
+        """Attach an edge to the sides of its anchors that face each other, or else below both."""
+        source = self._anchors[statement.source.op, statement.source.position]
+        target = self._anchors[statement.target.op, statement.target.position]
+        start_channel = source.last_line + 1
+        end_channel = target.last_line + 1
+        if source.last_line < target.first_line:
+            end_channel = target.first_line
+        elif target.last_line < source.first_line:
+            start_channel = source.first_line
+        shared_left = max(source.box.x, target.box.x)
+        shared_right = min(source.right, target.right)
+        if start_channel == end_channel and shared_right - shared_left >= _PORT_SPACING:
+            start_x = self._reserve_vertical(start_channel, shared_left, shared_right)
+            end_x = start_x
+        else:
+            start_x = self._reserve_vertical(start_channel, source.box.x, source.right)
+            end_x = self._reserve_vertical(end_channel, target.box.x, target.right)
+        start = _Port(source, start_channel, start_x)
+        return _Route(index, statement, start, _Port(target, end_channel, end_x))
+
+    def _reserve_vertical(self, channel: int, left: float, right: float) -> float:
+        taken = self._verticals[channel]
+        x = _find_free_x(left + _PADDING, right - _PADDING, taken, _PORT_SPACING)
+        taken.append(x)
+        return x
+
+    def _assign_gutters(self, routes: Sequence[_Route], right: float) -> None:
+        """Lead edges between whole transactions along the left, and others along the right."""
+        for route in sorted(routes, key=lambda route: len(route.channels)):
+            if len(route.channels) == 1:
+                continue
+            x = right
+            step = _GUTTER_SPACING
+            if route.statement.source.position is None:
+                x = 0
+                step = -_GUTTER_SPACING
+            x += step
+            while any(x in self._verticals[channel] for channel in route.channels):
+                x += step
+            route.gutter_x = x
+            for channel in route.channels:
+                self._verticals[channel].append(x)
+
+    def _stack_lines(self, rows: Sequence[TransactionRow], routes: Sequence[_Route]) -> float:
+        """Set the y coordinate of each line and track, and return the total height."""
+        first_lines = {self._anchors[row.op, None].first_line for row in rows}
+        routes_by_channel = defaultdict(list)
+        for route in routes:
+            for channel in {route.source.channel, route.target.channel}:
+                routes_by_channel[channel].append(route)
+        y = 0.0
+        for channel in range(len(self._lines) + 1):
+            if tracks := routes_by_channel[channel]:
+                y += _CHANNEL_MARGIN
+                for route in _order_tracks(tracks, channel):
+                    route.track_y[channel] = y + _TRACK_HEIGHT / 2
+                    y += _TRACK_HEIGHT
+                y += _CHANNEL_MARGIN
+            elif channel in first_lines and channel > 0:
+                y += 4 * _GAP
+            elif channel in (0, len(self._lines)):
+                y += 2 * _GAP
+            else:
+                y += _GAP
+            if channel < len(self._lines):
+                for box in self._lines[channel]:
+                    box.y += y
+                y += _CELL_HEIGHT
+        return y
+
+    def _make_arrow(self, route: _Route) -> ProofArrow:
+        source = route.source
+        target = route.target
+        start_y = route.track_y[source.channel]
+        end_y = route.track_y[target.channel]
+        points = [source.point, (source.x, start_y)]
+        if route.gutter_x is not None:
+            points += [(route.gutter_x, start_y), (route.gutter_x, end_y)]
+        points += [(target.x, end_y), target.point]
+        head = []
+        if route.statement.kind != CONFLICT:
+            x, y = target.point
+            base = y + _ARROW_LENGTH if target.is_below else y - _ARROW_LENGTH
+            head = [(x, y), (x - _ARROW_LENGTH / 2, base), (x + _ARROW_LENGTH / 2, base)]
+        text = format_statement_tag(route.index, route.statement)
+        width = _measure(text) + _PADDING
+        left, right = sorted((source.x, points[2][0]))
+        center = _find_free_x(left, right, self._verticals[source.channel], width / 2 + _PADDING)
+        label_height = _TRACK_HEIGHT - 2
+        label = LayoutBox(center - width / 2, start_y - label_height / 2, width, label_height, text)
+        return ProofArrow(route.statement, points, head, label)
+
+
+def _order_tracks(routes: Sequence[_Route], channel: int) -> list[_Route]:
+    """Put the edges that attach only to the upper line first, so that fewer edges cross."""
+
+    def rank(route: _Route) -> int:
+        ports = [port for port in (route.source, route.target) if port.channel == channel]
+        return sum(-1 if port.is_below else 1 for port in ports)
+
+    return sorted(routes, key=rank)
+
+
+def _find_free_x(left: float, right: float, taken: Sequence[float], clearance: float) -> float:
+    """Return the most central x that keeps `clearance` from all of `taken`, or else the freest."""
+    center = (left + right) / 2
+
+    def score(x: float) -> tuple[float, float]:
+        return min([clearance, *(abs(x - other) for other in taken)]), -abs(x - center)
+
+    return max((left + offset for offset in range(0, int(right - left) + 1, 2)), key=score)
+
+
+def _make_text_box(text: str, x: float) -> LayoutBox:
+    return LayoutBox(x, 0, _measure(text) + 2 * _PADDING, _CELL_HEIGHT, text)
+
+
+def _make_marks(content: MarkedText, text_x: float) -> list[LayoutBox]:
+    marks = []
+    for start, end in content.marks:
+        x = text_x + _measure(content.text[:start])
+        marks.append(LayoutBox(x - 1, 2, _measure(content.text[start:end]) + 2, _CELL_HEIGHT - 4))
+    return marks
+
+
+def _format_caption(call: Call) -> str:
+    route = truncate_end(sanitize_line(format_route(call)), _MAX_ROUTE_CHARS)
+    return route + _OUTCOME_SUFFIXES.get(call.outcome, "")
+
+
+def _measure(text: str) -> float:
+    return _CHAR_WIDTH * sum(2 if east_asian_width(char) in "WF" else 1 for char in text)

@@ -1,0 +1,79 @@
+"""Tests that each statement of a proof cites the micro-operations that show it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from random import Random
+
+import pytest
+from msgspec.structs import replace
+
+from tests.support.fakes import transactional_database
+from tests.support.oracles import isolation_levels
+from tests.support.oracles.proof_citations import CitationVerifier
+from tests.support.seeds import Seeds
+from tests.unit.checker.transactions.test_anomalies import CASES, check_history
+from tests.unit.checker.transactions.test_list_append_differential import random_list_append_history
+from tests.unit.checker.transactions.test_registers import check_sessions
+from weaklink.checker.transactions import proof_statements
+from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL
+from weaklink.harness.contracts.checker import Anomaly
+from weaklink.harness.history.history import History
+
+LEVELS = ("strict serializable", "serializable", "strong session si", "si,linearizable-keys")
+
+
+def generate_anomalies(seed: int) -> Iterator[tuple[History, Anomaly]]:
+    """Check histories of lists and of registers with random options."""
+    rng = Random(seed)
+    store = rng.choice(transactional_database.STORE_TYPES)
+    registers = (
+        isolation_levels.generate_txns(seed),
+        isolation_levels.generate_interleaved_txns(seed, write_locks=False),
+        isolation_levels.generate_unconstrained_txns(seed),
+    )
+    for history in (
+        random_list_append_history(seed),
+        transactional_database.generate_history(store, seed, 20),
+        *map(isolation_levels.to_history, registers),
+    ):
+        allowed = rng.sample(list(WEAKEST_VIOLATED_LEVEL), rng.choice((0, 0, 5)))
+        for anomaly in check_history(history, level=rng.choice(LEVELS), allow=allowed).anomalies:
+            yield history, anomaly
+
+
+def test_citations_of_generated_histories_agree_with_the_oracle(seeds: Seeds) -> None:
+    kinds = set()
+    for seed in seeds([*range(30), 673]):  # The last has a refutation within a refutation.
+        for history, anomaly in generate_anomalies(seed):
+            CitationVerifier(history, anomaly).verify()
+            kinds.update(statement.kind for statement in anomaly.proof)
+    assert kinds >= {"wr", "ww", "rw", "rt", "process", "conflict"}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_citations_of_each_anomaly_agree_with_the_oracle(case: str) -> None:
+    history = CASES[case][2]
+    anomalies = check_history(history).anomalies
+    assert anomalies
+    for anomaly in anomalies:
+        CitationVerifier(history, anomaly).verify()
+
+
+@pytest.mark.parametrize("case", ["dirty write", "read skew", "write skew", "intermediate read"])
+def test_oracle_rejects_an_edge_from_another_micro_op(case: str) -> None:
+    history = CASES[case][2]
+    anomaly = check_history(history).anomalies[0]
+    first, *rest = anomaly.proof
+    moved = replace(first, source=replace(first.source, position=1 - first.source.position))
+    with pytest.raises(AssertionError):
+        CitationVerifier(history, replace(anomaly, proof=(moved, *rest))).verify()
+
+
+def test_omitted_premises_are_noted(monkeypatch: pytest.MonkeyPatch) -> None:
+    sessions = ("wx1 | wx2", "rz_ | rz_ | rx1")
+    complete = check_sessions(*sessions).anomalies[0]
+    monkeypatch.setattr(proof_statements, "MAX_PREMISES", 0)
+    limited = check_sessions(*sessions).anomalies[0]
+    assert (len(complete.proof), len(complete.notes)) == (3, 0)
+    assert (len(limited.proof), len(limited.notes)) == (2, 1)
