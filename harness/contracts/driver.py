@@ -182,6 +182,8 @@ class DriverConfig(Struct, frozen=True):
         monitors_bypasses: Whether a recording of steps also looks for unintercepted traffic.
         session: Sends the requests and injects the faults in place of the interpreter. It gets
             this configuration, the `LiveEnvironment`, and a function that records an event.
+        capture_directory: Where a live run of state machines captures its steps and messages,
+            without redacting them. None captures nothing.
     """
 
     spec: SystemSpec
@@ -212,6 +214,7 @@ class DriverConfig(Struct, frozen=True):
     command_directory: str = ""
     monitors_bypasses: bool = True
     session: Callable[[DriverConfig, Any, Callable[[Op], None]], Awaitable[None]] | None = None
+    capture_directory: Path | None = None
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:
         """Return this configuration with `hook` applied, or unchanged if it is None."""

@@ -251,6 +251,15 @@ class ClientStateMachine(Protocol):
         ...
 
 
+def format_log_event(event: str, data: Mapping[str, Any]) -> str:
+    """Format a `ReportState` or another event for a node's log.
+
+    >>> format_log_event("role", {"role": "leader", "epoch": 2})
+    'role role=leader epoch=2'
+    """
+    return event + "".join(f" {key}={value}" for key, value in data.items())
+
+
 def find_diverged_nodes(node_states: Mapping[NodeId, NodeState]) -> list[NodeId]:
     """Return all nodes of each replica group whose members have different states."""
     groups = group_replicas(node_states)

@@ -55,6 +55,7 @@ from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.scenarios import SurveyRecord, find_scenario_records
 from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.contracts.steps import find_step_events
+from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.contracts.traffic import find_undecoded_traffic
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
@@ -202,6 +203,11 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         InfrastructureError: If the cluster cannot be started.
         KeyboardInterrupt: After the history so far has been saved.
     """
+    with ExitStack() as cleanup:
+        return _run_and_save(runnable, options, cleanup)
+
+
+def _run_and_save(runnable: Plan | BuiltPlan, options: RunOptions, cleanup: ExitStack) -> RunResult:
     start = time.monotonic()
     started = options.started or datetime.now().astimezone()
     results_dir, retention = options.results_dir, options.retention
@@ -216,6 +222,8 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
     run_dir = None
     if results_dir and (test.capabilities.runs_processes or not retention.depends_on_result):
         run_dir = open_directory(results_dir)
+        if retention is not Retention.NONE:
+            test = _enable_capture(test, cleanup)
 
     run = _run_and_record(plan, test, run_dir, options.on_status)
     suite, other_results = _start_checks(run)
@@ -286,6 +294,21 @@ def _build_test(runnable: Plan | BuiltPlan, hook: DriverConfigHook | None) -> bu
     """Build the driver, generator and checkers for a run, with `hook` applied to the driver."""
     test = build.assemble_test(runnable)
     return replace(test, driver_config=test.driver_config.with_hook(hook))
+
+
+def _enable_capture(test: build.RunnableTest, cleanup: ExitStack) -> build.RunnableTest:
+    """Make a live run of state machines capture its messages, until `cleanup` deletes them.
+
+    The capture is not redacted, so it stays out of the run directory.
+    """
+    config = test.driver_config
+    if not (test.capabilities.runs_processes and isinstance(config.system, StateMachineSystem)):
+        return test
+    try:
+        directory = cleanup.enter_context(ScratchDirectory("weaklink-capture-"))
+    except OSError:  # The verdict does not depend on the capture.
+        return test
+    return replace(test, driver_config=replace(config, capture_directory=directory))
 
 
 def _save_history(run_dir: RunDirectory, test: build.RunnableTest, history: History) -> None:
@@ -702,6 +725,13 @@ def _save_recording(
     run_dir: Path, run: _FinishedRun, results: Mapping[str, CheckResult], outcome: RunResult
 ) -> list[RunNote]:
     """Save the steps around a run's violations, and return notes about any problem with that."""
+    config = run.test.driver_config
+    if config.capture_directory:
+        from weaklink.harness.runner.live_recording import record_live_run
+
+        return record_live_run(
+            run_dir, run.history, results, outcome.results, config=config, secrets=run.secrets
+        )
     if run.test.capabilities.runs_processes or (outcome.replay and outcome.replay.differs):
         return []
     from weaklink.harness.runner.sim_recording import record_simulated_run

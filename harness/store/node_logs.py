@@ -1,7 +1,8 @@
 """Read the nodes' logs in a run directory, with each line's time on the run's clock.
 
 Programs use their own timestamps, or none. `LogGrowthTracker` therefore samples the size of each
-log during the run, and a line gets the time of the first sample that includes it.
+log during the run, and a line gets the time of the first sample that includes it. The logs of state
+machines are written by Weaklink, which starts each line with its exact time.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ LOG_TIMES_FILE = "log-times.json"  # In the same directory.
 
 _SizeSamples = list[tuple[int, Nanos]]  # (size of the log, time)
 _TIMESTAMP_PREFIX = re.compile(r" +(\d{1,7}\.\d{6}) ")  # Written by the bundled systems.
+_MAX_CLOCK_LEAD = SECOND  # Shorter than any stall of the controller.
 _ANSI_COLOR = re.compile(r"\x1b\[[0-9;]*m")
 
 
@@ -68,7 +70,9 @@ def read_node_log(run_dir: Path, node: NodeId) -> list[LogLine]:
     text = _ANSI_COLOR.sub("", safe_read_bytes(log_path).decode(errors="replace"))
     texts = [line.removesuffix("\r") for line in text.removesuffix("\n").split("\n") if text]
     samples = safe_read_json(times_path, _SizeSamples) if times_path.exists() else []
-    timed = _timestamp_from_samples(texts, samples) if samples else _timestamp_from_prefixes(texts)
+    timed = _timestamp_from_prefixes(texts)
+    if samples:
+        timed = _apply_live_prefixes(node, _timestamp_from_samples(texts, samples))
     return [LogLine(node, time, number, text) for number, (time, text) in enumerate(timed, 1)]
 
 
@@ -83,6 +87,29 @@ def _timestamp_from_samples(
     counts = [count for count, _ in samples]
     for index, text in enumerate(texts):
         yield samples[min(bisect_right(counts, index), len(samples) - 1)][1], text
+
+
+def _apply_live_prefixes(
+    node: NodeId, sampled: Iterable[tuple[Nanos, str]]
+) -> Iterator[tuple[Nanos, str]]:
+    """Use and remove the time and the node's name with which a live state machine starts a line.
+
+    A line keeps its sampled time if its own is much later: the history's clock stops while the
+    controller is stalled, and the node's does not.
+    """
+    prefix = re.compile(f"{_TIMESTAMP_PREFIX.pattern}{re.escape(node)} ")
+    lines = list(sampled)
+    for index in reversed(range(len(lines))):
+        time, text = lines[index]
+        if match := prefix.match(text):
+            own_time = round(float(match[1]) * SECOND)
+            if own_time <= time + _MAX_CLOCK_LEAD:
+                time = own_time
+            text = text[match.end() :]
+        if index + 1 < len(lines):  # Keep a line without a prefix before the next line.
+            time = min(time, lines[index + 1][0])
+        lines[index] = (time, text)
+    return iter(lines)
 
 
 def _timestamp_from_prefixes(texts: Sequence[str]) -> Iterator[tuple[Nanos, str]]:

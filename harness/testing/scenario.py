@@ -204,7 +204,7 @@ class _ScenarioInterpreter:
                 time=now,
             )
             self._record(op)
-            return InvokeCommand(thread, op)
+            return InvokeCommand(thread, self.ops[-1])
         if isinstance(step, InjectActions) and step.after:
             return WakeCommand(now + step.after)
         actions = step.actions if isinstance(step, InjectActions) else ()

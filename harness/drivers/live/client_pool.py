@@ -40,6 +40,15 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer,
 )
 from weaklink.harness.drivers.live.adapter_calls import check_return_type
+from weaklink.harness.drivers.live.capture.writer import (
+    COMPLETE,
+    DISCARD,
+    INVOKE,
+    RECEIVE,
+    SEND,
+    TIMER,
+    CaptureWriter,
+)
 from weaklink.harness.drivers.live.clocks_and_timers import MonotonicClock, NamedTimers
 from weaklink.harness.drivers.live.network.connections import (
     FrameCodec,
@@ -96,6 +105,9 @@ class LiveClientPool:
         self._idle_admins: list[LiveClient] = []
         # For every admin client so far, the completion of its latest operation.
         self._admin_completions: dict[NodeId, asyncio.Future[Op]] = {}
+        self._capture: CaptureWriter | None = None
+        # The history index of each process's pending invocation, if there is a capture.
+        self._pending_indices: dict[object, int] = {}
 
     async def connect_external(self, provider: ClientProvider, addresses: NodeAddresses) -> None:
         """Connect the clients to an external system, with one `ExternalClientGateway` per node.
@@ -133,9 +145,16 @@ class LiveClientPool:
         await asyncio.gather(*(gateway.wait_closed() for gateway in gateways))
 
     async def connect_state_machines(
-        self, addresses: Mapping[NodeId, SocketAddress], secret: bytes
+        self,
+        addresses: Mapping[NodeId, SocketAddress],
+        secret: bytes,
+        capture: CaptureWriter | None,
     ) -> None:
-        """Connect to each node or its proxy, authenticating with the run's `secret`."""
+        """Connect to each node or its proxy, authenticating with the run's `secret`.
+
+        The pool writes the clients' steps and messages to `capture`, and closes it.
+        """
+        self._capture = capture
         connections = {
             node: ReconnectingStream(secret, address, self._codec, partial(self._on_message, node))
             for node, address in addresses.items()
@@ -167,7 +186,11 @@ class LiveClientPool:
         )
         if pipeline > 1:
             self._client_id_by_group[group] = client_id
-        self._apply_effects(client, client.state_machine.invoke(op, self._clock.now()))
+        step = 0
+        if self._capture:
+            self._pending_indices[op.process] = op.index
+            step = self._capture.append(INVOKE, 0, client_id, "", 0, op.index)
+        self._apply_effects(client, client.state_machine.invoke(op, self._clock.now()), step)
 
     async def invoke_admin_op(self, op: Op, home_node: NodeId) -> Op:
         """Run an administrative operation on a dedicated client, and return its completion.
@@ -181,7 +204,7 @@ class LiveClientPool:
             client_id = f"admin{len(self._admin_completions) + 1}"
             client = self._create_client(client_id, home_node, self._config.system.client)
         self._admin_completions[client.name] = self._loop.create_future()
-        self._apply_effects(client, client.state_machine.invoke(op, self._clock.now()))
+        self._apply_effects(client, client.state_machine.invoke(op, self._clock.now()), step=0)
         return await self._admin_completions[client.name]
 
     def close(self) -> None:
@@ -190,6 +213,8 @@ class LiveClientPool:
             client.timers.close()
         for connection in self._connections.values():
             connection.close()
+        if self._capture:
+            self._capture.close()
 
     def _create_workload_client(self, client_id: NodeId, index: int) -> LiveClient:
         """Create a client for the workload. `index` selects its home node, round-robin."""
@@ -204,30 +229,44 @@ class LiveClientPool:
         client = self._clients[client_id] = LiveClient(client_id, state_machine, timers)
         return client
 
-    def _on_message(self, node: NodeId, client_id: NodeId, message: Message) -> None:
+    def _on_message(
+        self, node: NodeId, client_id: NodeId, message: Message, sent: Nanos = 0
+    ) -> None:
         """Deliver a message from `node` to a client, unless that client has been discarded."""
         client = self._clients.get(client_id)
+        step = 0
+        if self._capture:
+            kind = DISCARD if client is None else RECEIVE
+            step = self._capture.append(kind, sent, client_id, node, 0, message)
         if client is not None:  # Otherwise the client has been retired.
             self._apply_effects(
-                client, client.state_machine.receive(node, message, self._clock.now())
+                client, client.state_machine.receive(node, message, self._clock.now()), step
             )
 
     def _on_timer(self, client_id: NodeId, timer: str, now: Nanos) -> None:
         """Tell a client's state machine that its timer has fired, and execute the effects."""
         client = self._clients[client_id]
-        self._apply_effects(client, client.state_machine.on_timer(timer, now))
+        step = 0
+        if self._capture:
+            step = self._capture.append(TIMER, 0, client_id, "", 0, timer)
+        self._apply_effects(client, client.state_machine.on_timer(timer, now), step)
 
-    def _apply_effects(self, client: LiveClient, effects: Iterable[Effect]) -> None:
+    def _apply_effects(self, client: LiveClient, effects: Iterable[Effect], step: Nanos) -> None:
         """Execute the effects that a client's state machine returned.
 
         Messages are sent and timers are updated first. Completions and observations are reported
-        afterwards.
+        afterwards. `step` is the capture time of the step that returned the effects, or 0.
         """
         outputs: list[CompleteOp | RecordObservation] = []  # In the order of the effects.
         for effect in effects:
             if isinstance(effect, Send):
                 connection = self._connections.get(effect.to)
-                if connection is not None:
+                if self._capture and isinstance(connection, ReconnectingStream):
+                    sent = self._capture.append(
+                        SEND, step, client.name, effect.to, 0, effect.message
+                    )
+                    connection.send(client.name, effect.message, sent)
+                elif connection is not None:
                     connection.send(client.name, effect.message)
             elif isinstance(effect, SetTimer):
                 client.timers.set(effect.name, effect.delay)
@@ -246,6 +285,9 @@ class LiveClientPool:
             elif isinstance(effect, RecordObservation):
                 self._on_observation(effect.op)
             else:
+                if self._capture:
+                    index = self._pending_indices.pop(effect.op.process, None)
+                    self._capture.append(COMPLETE, step, client.name, "", 0, index)
                 if effect.op.type == INFO and self._config.pipeline == 1:
                     self._retire_client(client)
                 self._on_completion(effect.op)

@@ -47,6 +47,7 @@ class ControllerClock(MonotonicClock):
     def __init__(self) -> None:
         super().__init__()
         self.stalled_time: Nanos = 0  # The total of the gaps that were not counted.
+        self.stalls: list[tuple[Nanos, Nanos]] = []  # Their bounds, on the monotonic clock.
         self._last_reading: Nanos | None = None
         self._suspended_at_start: Nanos = 0
 
@@ -65,6 +66,7 @@ class ControllerClock(MonotonicClock):
             elapsed, self._last_reading = now - self._last_reading, now
             if elapsed > STALL_THRESHOLD:
                 self.stalled_time += elapsed
+                self.stalls.append((now - elapsed, now))
                 self.origin += elapsed
         return now - self.origin
 

@@ -123,7 +123,9 @@ class LiveEnvironment:
         else:
             assert isinstance(self.cluster, StateMachineCluster)
             await self.clients.connect_state_machines(
-                self.cluster.routing.client_addresses(), self.cluster.secret
+                self.cluster.routing.client_addresses(),
+                self.cluster.secret,
+                self.cluster.open_client_capture(),
             )
 
     async def query_baselines(self) -> None:
@@ -145,6 +147,8 @@ class LiveEnvironment:
 
     async def close(self) -> None:
         """Close the clients and stop all processes. Cancellation does not interrupt this."""
+        if isinstance(self.cluster, StateMachineCluster):
+            self.cluster.save_capture_manifest(self.clock)
         self.clients.close()
         if self.property_poller:
             self.property_poller.close()

@@ -28,6 +28,7 @@ class ConfigureNode(Struct, frozen=True, tag=True):
         ports: The ports to listen on, for peers and for clients. 0 selects a free port.
         secret: Authenticates the run's connections.
         triggers: The fault triggers that the node must report.
+        capture_path: The node's capture file, or None to capture nothing.
     """
 
     node_id: NodeId
@@ -40,6 +41,7 @@ class ConfigureNode(Struct, frozen=True, tag=True):
     ports: tuple[int, int]
     secret: bytes
     triggers: tuple[str, ...] = ()
+    capture_path: str | None = None
 
 
 class ActivateNode(Struct, frozen=True, tag=True):
@@ -48,10 +50,12 @@ class ActivateNode(Struct, frozen=True, tag=True):
     Attributes:
         origin: The monotonic clock at the start of the run, in nanoseconds.
         base_offset: How far the node's clock runs ahead of the run's time, in nanoseconds.
+        warmup: How long after `origin` the history's clock starts, in nanoseconds.
     """
 
     origin: int
     base_offset: int = 0
+    warmup: int = 0
 
 
 class NodeStateRequest(Struct, frozen=True, tag=True):

@@ -15,7 +15,9 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from weaklink.harness.base.durations import Nanos
+from msgspec import Struct
+
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.state_machine import (
@@ -29,9 +31,11 @@ from weaklink.harness.contracts.state_machine import (
     ReportState,
     Send,
     SetTimer,
+    format_log_event,
 )
 from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.drivers.live import child_runtime, clocks_and_timers, control_channel
+from weaklink.harness.drivers.live.capture.writer import RECEIVE, SEND, START, TIMER, CaptureWriter
 from weaklink.harness.drivers.live.clocks_and_timers import NamedTimers, SkewedNodeClock
 from weaklink.harness.drivers.live.disks import wal
 from weaklink.harness.drivers.live.disks.wal import WalFaultInjector, WalWriter
@@ -51,6 +55,16 @@ from weaklink.harness.runner import components
 INITIAL_CONNECT_TIMEOUT_S = 1.0
 
 
+class _DeferredSend(Struct, frozen=True, gc=False):
+    """A message that waits for a WAL write. `step` is the capture time of the step that sent it."""
+
+    send: Send
+    step: Nanos
+
+
+_Output = _DeferredSend | ReportState | control_channel.NodeStateResponse
+
+
 class NodeRuntime:
     """Runs one incarnation of a node's state machine.
 
@@ -64,9 +78,7 @@ class NodeRuntime:
         self._clock = SkewedNodeClock()
         self._timers = NamedTimers(loop, self._clock, self._on_timer)
         # An int is a barrier: the WAL sequence number that later entries wait for.
-        self._deferred: deque[Send | ReportState | control_channel.NodeStateResponse | int] = (
-            deque()
-        )
+        self._deferred: deque[_Output | int] = deque()
         self._tasks: set[asyncio.Task[None]] = set()
         self._state_machine: NodeStateMachine | None = None
         self._wal: Any = None
@@ -102,9 +114,9 @@ class NodeRuntime:
         system = components.build_system(request.spec, is_trusted=True)
         node_id = self._node_id = request.node_id
         assert isinstance(system, StateMachineSystem)
-        self._state_machine = system.node(
-            node_id, random_stream(request.seed, f"{node_id}/{request.incarnation}")
-        )
+        self._stream_name = f"{node_id}/{request.incarnation}"
+        self._state_machine = system.node(node_id, random_stream(request.seed, self._stream_name))
+        self._capture = CaptureWriter(Path(request.capture_path) if request.capture_path else None)
         triggers = TriggerSet(
             request.triggers,
             lambda _, *fields: self.channel.send(control_channel.TriggerReport(*fields)),
@@ -133,6 +145,7 @@ class NodeRuntime:
         assert self._state_machine is not None
         await self._transport.connect()
         self._clock.origin, self._clock.base_offset = request.origin, request.base_offset
+        self._warmup = request.warmup
         try:
             records = self._wal.load()
         except InfrastructureError as error:
@@ -147,25 +160,31 @@ class NodeRuntime:
         self._log(f"starting with {len(records)} records from the write-ahead log")
         if self._wal.torn_bytes:
             self._log(f"dropped a torn record of {self._wal.torn_bytes} bytes")
-        self._apply_effects(self._state_machine.start(records, self._clock.now()))
+        now = self._clock.now()
+        step = self._capture.append(START, 0, self._node_id, "", now, (self._stream_name, records))
+        self._apply_effects(self._state_machine.start(records, now), step)
         self.channel.send(control_channel.NodeReady())
 
-    def _on_message(self, source: NodeId, message: Message) -> None:
+    def _on_message(self, source: NodeId, message: Message, sent: Nanos) -> None:
         """Deliver a message to the node's state machine, and execute the resulting effects."""
         if self._state_machine is not None and self._clock.origin:
             if self._triggers:
                 self._triggers.on_typed_event(self._node_id, RECEIVES, type(message).__name__)
-            self._apply_effects(self._state_machine.receive(source, message, self._clock.now()))
+            now = self._clock.now()
+            step = self._capture.append(RECEIVE, sent, self._node_id, source, now, message)
+            self._apply_effects(self._state_machine.receive(source, message, now), step)
 
     def _on_timer(self, name: str, now: Nanos) -> None:
         """Tell the node's state machine that a timer has fired, and execute the effects."""
         assert self._state_machine is not None
-        self._apply_effects(self._state_machine.on_timer(name, now))
+        step = self._capture.append(TIMER, 0, self._node_id, "", now, name)
+        self._apply_effects(self._state_machine.on_timer(name, now), step)
 
-    def _apply_effects(self, effects: Iterable[Effect]) -> None:
+    def _apply_effects(self, effects: Iterable[Effect], step: Nanos) -> None:
         """Execute the state machine's effects: send messages, set timers, and write to the WAL.
 
-        Messages and reports that follow a write are held back until that write is durable.
+        Messages and reports that follow a write are held back until that write is durable. `step`
+        is the capture time of the step that returned the effects.
         """
         deferred = self._deferred
         for effect in effects:
@@ -175,9 +194,9 @@ class NodeRuntime:
                 self._triggers.on_effect(self._node_id, effect)
             if kind is Send:
                 if deferred:
-                    deferred.append(effect)  # type: ignore[arg-type]
+                    deferred.append(_DeferredSend(effect, step))  # type: ignore[arg-type]
                 else:
-                    self._transport.send(effect.to, effect.message)  # type: ignore[union-attr]
+                    self._send(effect, step)  # type: ignore[arg-type]
             elif kind is SetTimer:
                 self._timers.set(effect.name, effect.delay)  # type: ignore[union-attr]
             elif kind is CancelTimer:
@@ -196,20 +215,22 @@ class NodeRuntime:
                 )
                 self._emit_or_defer(effect)
 
-    def _emit_or_defer(
-        self, effect: Send | ReportState | control_channel.NodeStateResponse
-    ) -> None:
+    def _send(self, effect: Send, step: Nanos) -> None:
+        sent = self._capture.append(SEND, step, self._node_id, effect.to, 0, effect.message)
+        self._transport.send(effect.to, effect.message, sent)
+
+    def _emit_or_defer(self, effect: _Output) -> None:
         """Send a message or report now, or hold it back until earlier WAL writes are durable."""
         if self._deferred:
             self._deferred.append(effect)
-        elif isinstance(effect, Send):
+        elif isinstance(effect, _DeferredSend):
             if self._triggers:
-                self._triggers.on_effect(self._node_id, effect)
-            self._transport.send(effect.to, effect.message)
+                self._triggers.on_effect(self._node_id, effect.send)
+            self._send(effect.send, effect.step)
         elif isinstance(effect, control_channel.NodeStateResponse):
             self.channel.send(effect)
         else:
-            self._log(f"{effect.kind} {effect.data}")
+            self._log(format_log_event(effect.kind, effect.data))
             if effect.kind == "role":
                 role = effect.data["role"], effect.data["epoch"], effect.data.get("group", 0)
                 self.channel.send(control_channel.RoleReport(*role))
@@ -240,8 +261,9 @@ class NodeRuntime:
         self._deferred = remaining
 
     def _log(self, text: str) -> None:
-        """Write a line to the node's log (stderr), prefixed with the time and the node's name."""
-        sys.stderr.write(f"{self._clock.true_time() / 1e9:12.6f} {self._node_id} {text}\n")
+        """Write a line to the node's log (stderr), after the history's time and the node's name."""
+        time = max(0, self._clock.true_time() - self._warmup)
+        sys.stderr.write(f"{time / SECOND:14.6f} {self._node_id} {text}\n")
         sys.stderr.flush()
 
 
@@ -304,15 +326,15 @@ class NodeTransport:
                     *(connection.wait_first_attempt() for connection in self._peer_streams.values())
                 )
 
-    def send(self, target: NodeId, message: Message) -> None:
+    def send(self, target: NodeId, message: Message, sent: Nanos) -> None:
         """Send a message to a peer, to this node itself, or to a client."""
         connection = self._peer_streams.get(target)
         if connection is not None:
-            connection.send(self._node_id, message)
+            connection.send(self._node_id, message, sent)
         elif target == self._node_id:
-            self._loop.call_soon(self._on_message, target, message)
+            self._loop.call_soon(self._on_message, target, message, sent)
         elif self._client_connection is not None:
-            self._client_connection.send(target, message)
+            self._client_connection.send(target, message, sent)
 
     def _create_connection(self) -> FramedConnection:
         return FramedConnection(self._codec, self._on_message)

@@ -2,30 +2,44 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
+
+import msgspec
 
 from weaklink.harness.base.durations import HOUR, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
     DISK_FULL,
     ActionResult,
     ClockAction,
+    DropLinks,
     Role,
+    ShapeLinks,
     has_clock_faults,
 )
 from weaklink.harness.drivers.live import clock_disk_faults, control_channel, host_files
 from weaklink.harness.drivers.live.backend_selection import select_fabric
+from weaklink.harness.drivers.live.capture.manifest import (
+    MANIFEST_FILE,
+    CaptureManifest,
+    DeliveryFault,
+)
+from weaklink.harness.drivers.live.capture.writer import CaptureWriter, get_capture_path
+from weaklink.harness.drivers.live.clocks_and_timers import ControllerClock
 from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, LiveCluster
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks import wal
 from weaklink.harness.drivers.live.hosts.host import ControlPipe, ProcessHandle
 from weaklink.harness.drivers.live.network.fabric import StateMachineRouting
-from weaklink.harness.drivers.live.options import LiveOptions
+from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
 from weaklink.harness.drivers.live.supervisor import READY_TIMEOUT_S
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.injection.actions import NodeFaults
@@ -41,6 +55,9 @@ class StateMachineCluster(LiveCluster):
         self.routing: StateMachineRouting  # Both depend on the fabric, which `open` selects.
         self._launcher: StateMachineLauncher
         self._rejected_connections = 0  # Connections to nodes from outside this run.
+        self._manifest = CaptureManifest(is_remote=self.hosts.kind == "ssh")
+        self._link_faults: dict[str, DeliveryFault] = {}  # The active ones, by tag.
+        self._downtimes: dict[NodeId, DeliveryFault] = {}  # Of the nodes that are down.
 
     async def open(self) -> None:
         """Prepare the hosts and the network, and start a process for each node."""
@@ -51,17 +68,83 @@ class StateMachineCluster(LiveCluster):
         assert isinstance(self.fabric, StateMachineRouting)
         self.routing = self.fabric
         self._launcher = StateMachineLauncher(
-            self._config, self.routing, self.secret, self.node_faults, self._on_message
+            self._config,
+            self.routing,
+            self.secret,
+            self.node_faults,
+            self._on_message,
+            self._add_capture_writer,
         )
         await self._start_all(self._launcher)
 
     async def start(self, node: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
         """Restart a node from its write-ahead log. This always waits until the node is ready."""
         await self._supervisor.restart(self._nodes[node], self._launcher, self.origin)
+        if downtime := self._downtimes.pop(node, None):
+            downtime.end = time.monotonic_ns()
         return ActionResult(True)
 
+    async def kill(self, node: NodeId) -> ActionResult:
+        """Send SIGKILL to a node."""
+        self._begin_downtime(node)
+        return await super().kill(node)
+
     async def _disconnect(self, node: NodeId) -> None:
+        self._begin_downtime(node)
         await self.routing.detach(node)
+
+    def _begin_downtime(self, node: NodeId) -> None:
+        if node not in self._downtimes:
+            links = frozenset((source, node) for source in (CLIENTS, *self._nodes))
+            now = time.monotonic_ns()
+            self._downtimes[node] = DeliveryFault(f"{node} was down", links, now)
+            self._manifest.stops.setdefault(node, []).append(now)
+            self._manifest.faults.append(self._downtimes[node])
+
+    async def apply_link_fault(self, action: DropLinks | ShapeLinks) -> ActionResult:
+        """Start disturbing the action's links, and add the fault to the capture's manifest."""
+        start = time.monotonic_ns()
+        result = await super().apply_link_fault(action)
+        links = frozenset(action.links)
+        if isinstance(action, DropLinks):
+            fault = DeliveryFault("partition", links, start)
+        else:
+            # The proxy loses whole messages. TCP resends the packets that the kernel loses.
+            is_lossy = action.loss and self.fabric.kind == NetworkBackend.PROXY
+            reason = "packet loss" if is_lossy else ""
+            max_delay = action.delay + action.jitter
+            fault = DeliveryFault(reason, links, start, is_total=False, max_delay=max_delay)
+        self._link_faults[action.tag] = fault
+        self._manifest.faults.append(fault)
+        return result
+
+    async def heal_link_fault(self, tag: str) -> ActionResult:
+        """Heal the link fault with this tag. The result counts the messages that it affected."""
+        result = await super().heal_link_fault(tag)
+        if fault := self._link_faults.pop(tag, None):
+            fault.end = time.monotonic_ns()
+        return result
+
+    def open_client_capture(self) -> CaptureWriter | None:
+        """Open the clients' capture file, or return None if the run captures nothing."""
+        path = self._add_capture_writer(CLIENTS)
+        return CaptureWriter(path) if path else None
+
+    def _add_capture_writer(self, owner: str) -> Path | None:
+        """Count a new process of a node or of CLIENTS, and return its capture file, if any."""
+        if self._config.capture_directory is None or self._manifest.is_remote:
+            return None
+        self._manifest.writers[owner] = self._manifest.writers.get(owner, 0) + 1
+        return get_capture_path(self._config.capture_directory, owner)
+
+    def save_capture_manifest(self, clock: ControllerClock) -> None:
+        """Write the manifest of the capture at the end of the run. `clock` is the history's."""
+        if directory := self._config.capture_directory:
+            self._manifest.origin = clock.origin - clock.stalled_time
+            self._manifest.stalls = clock.stalls
+            self._manifest.end = time.monotonic_ns()
+            with suppress(OSError):  # The recording will say that the capture is missing.
+                (directory / MANIFEST_FILE).write_bytes(msgspec.json.encode(self._manifest))
 
     async def wipe(self, node: NodeId) -> ActionResult:
         """Delete the write-ahead log of a node that is down. The result counts its records."""
@@ -128,7 +211,11 @@ class StateMachineCluster(LiveCluster):
 
 
 class StateMachineLauncher:
-    """The `HandshakeLauncher` of state machines. `on_message` receives all control messages."""
+    """The `HandshakeLauncher` of state machines.
+
+    `on_message` receives all control messages. `add_capture_writer` is called for each new process,
+    and returns its capture file or None.
+    """
 
     def __init__(
         self,
@@ -137,12 +224,15 @@ class StateMachineLauncher:
         secret: bytes,
         active_faults: NodeFaults,
         on_message: Callable[[ClusterMember, control_channel.FromNode], None],
+        add_capture_writer: Callable[[NodeId], Path | None],
     ) -> None:
         self._setup = config
         self._routing = routing
         self._secret = secret
         self._active_faults = active_faults
         self._on_message = on_message
+        self._add_capture_writer = add_capture_writer
+        self._warmup = config.driver_options(LiveOptions).warmup
         self._clock_lead = HOUR if has_clock_faults(config.nemesis) else 0
 
     async def reset(self, member: ClusterMember) -> None:
@@ -158,6 +248,7 @@ class StateMachineLauncher:
 
     async def configure(self, member: ClusterMember) -> None:
         """Send a new node its configuration, and connect it to the network once it listens."""
+        capture_path = self._add_capture_writer(member.name)
         request = control_channel.ConfigureNode(
             member.name,
             self._setup.spec,
@@ -169,6 +260,7 @@ class StateMachineLauncher:
             self._routing.listen_ports(member.name),
             self._secret,
             tuple(self._setup.triggers),
+            str(capture_path) if capture_path else None,
         )
         listening = await _request(member, request, READY_TIMEOUT_S)
         await self._routing.attach(member.name, (listening.peer_port, listening.client_port))
@@ -178,7 +270,9 @@ class StateMachineLauncher:
 
         `origin` is the controller's monotonic clock at the start of the run.
         """
-        request = control_channel.ActivateNode(origin + member.host.clock_offset, self._clock_lead)
+        request = control_channel.ActivateNode(
+            origin + member.host.clock_offset, self._clock_lead, self._warmup
+        )
         await _request(member, request, READY_TIMEOUT_S)
 
     async def ran_out_of_space(self, member: ClusterMember, exit_code: int) -> bool:

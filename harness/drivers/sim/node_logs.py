@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.contracts.state_machine import format_log_event
 from weaklink.harness.history.node_state import NodeId
 
 
@@ -26,8 +27,7 @@ class SimNodeLogs:
         """Add a log line with the time in seconds, the event, and `data` as `key=value` pairs."""
         if self._directory is None:
             return
-        details = "".join(f" {key}={value}" for key, value in data.items())
-        line = f"{self._clock() / SECOND:14.6f} {event}{details}\n"
+        line = f"{self._clock() / SECOND:14.6f} {format_log_event(event, data)}\n"
         self._lines.setdefault(node, []).append(line)
 
     def save(self) -> None:

@@ -62,7 +62,7 @@ class RecordingListener:
 
 def make_connection(received: list[tuple[str, Any]]) -> FramedConnection:
     return FramedConnection(
-        FrameCodec(EchoSystem.message), lambda name, message: received.append((name, message))
+        FrameCodec(EchoSystem.message), lambda name, message, _: received.append((name, message))
     )
 
 

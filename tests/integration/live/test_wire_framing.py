@@ -21,14 +21,15 @@ MESSAGES = st.one_of(
     st.builds(EchoPong, st.builds(EchoPing, st.just("c1"), st.integers(0, 9), st.integers(0, 9))),
 )
 NAMED_MESSAGES = st.lists(
-    st.tuples(st.sampled_from(["n1", "c12", "манагер"]), MESSAGES), max_size=8
+    st.tuples(st.sampled_from(["n1", "c12", "манагер"]), MESSAGES, st.integers(0, 2**62)),
+    max_size=8,
 )
 
 
 @given(NAMED_MESSAGES, st.lists(st.integers(0, 400), max_size=5))
 def test_messages_survive_any_chunking_of_the_stream(named_messages: list, cuts: list[int]) -> None:
     codec = FrameCodec(EchoRequest | EchoNumber | EchoPong)
-    stream = b"".join(codec.encode(name, message) for name, message in named_messages)
+    stream = b"".join(codec.encode(*fields) for fields in named_messages)
     offsets = sorted(min(cut, len(stream)) for cut in [0, *cuts, len(stream)])
     decoded, rest = [], b""
     for start, end in pairwise(offsets):
@@ -40,7 +41,7 @@ def test_messages_survive_any_chunking_of_the_stream(named_messages: list, cuts:
 @given(NAMED_MESSAGES, st.integers(0, 400))
 def test_complete_prefix_ends_at_last_frame_boundary(named_messages: list, cut: int) -> None:
     codec = FrameCodec(EchoRequest | EchoNumber | EchoPong)
-    frames = [codec.encode(name, message) for name, message in named_messages]
+    frames = [codec.encode(*fields) for fields in named_messages]
     stream = b"".join(frames)[:cut]
     end, count = scan_frames(stream)
     assert split_frames(stream[:end]) == frames[:count]

@@ -78,7 +78,9 @@ class NodeTestClient:
         self.channel.send(control_channel.ActivateNode(time.monotonic_ns()))
         assert await self.control_messages.get() == control_channel.NodeReady()
         codec = FrameCodec(EchoSystem.message)
-        connection = FramedConnection(codec, lambda _, reply: self.reply_ids.append(reply.id))
+        connection = FramedConnection(
+            codec, lambda _, reply, _sent: self.reply_ids.append(reply.id)
+        )
         self.connection = await connect_authenticated(
             SECRET, lambda: connection, (LOOPBACK, listening.client_port)
         )

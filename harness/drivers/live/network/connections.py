@@ -18,6 +18,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.state_machine import Message
@@ -44,7 +45,7 @@ NONCE_BYTES, MAC_BYTES = 16, 32
 HELLO_LABEL, ANSWER_LABEL, PROOF_LABEL = (b"hello", b"answer", b"proof")
 
 SocketAddress = tuple[str, int]  # An IPv4 address and a port.
-MessageCallback = Callable[[NodeId, Message], None]
+MessageCallback = Callable[[NodeId, Message, Nanos], None]
 P = TypeVar("P", bound=asyncio.Protocol)
 
 
@@ -54,8 +55,8 @@ class FramedConnection(asyncio.Protocol):
     Messages that are sent while it is closed or its write buffer is full are dropped, and counted
     in `dropped`.
 
-    Each received message is passed to `on_message(name, message)`, where `name` is the node or
-    client named in its frame. `on_close` is called when the connection closes.
+    Each received message is passed to `on_message(name, message, sent)`; see `FrameCodec`.
+    `on_close` is called when the connection closes.
     """
 
     def __init__(
@@ -74,7 +75,7 @@ class FramedConnection(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self.dropped = 0
 
-    def send(self, name: NodeId, message: Message) -> None:
+    def send(self, name: NodeId, message: Message, sent: Nanos = 0) -> None:
         """Queue a message to be sent at the end of this event loop iteration.
 
         `name` is the sender in a message to a node, and the recipient in a message to a client.
@@ -84,7 +85,7 @@ class FramedConnection(asyncio.Protocol):
             return
         if not self._outbox:
             self._loop.call_soon(self._flush)
-        self._outbox.append(self._codec.encode(name, message))
+        self._outbox.append(self._codec.encode(name, message, sent))
 
     def close(self) -> None:
         """Close the connection, discarding unsent messages."""
@@ -114,8 +115,8 @@ class FramedConnection(asyncio.Protocol):
             self._transport.abort()
             return
         on_message = self._on_message
-        for name, message in messages:
-            on_message(name, message)
+        for name, message, sent in messages:
+            on_message(name, message, sent)
 
     def pause_writing(self) -> None:
         """Start dropping outgoing messages, because the write buffer is full."""
@@ -175,27 +176,28 @@ class FrameCodec:
     """Encodes and decodes the frames of one system's messages.
 
     A frame consists of the length of the rest (4 bytes, big-endian), the length of a name (1 byte),
-    the name, and the message in msgpack. In a frame to a node, the name is the sender's. In a frame
-    to a client, it is the recipient's, since all clients share one connection.
+    the name, and `(message, sent)` in msgpack. In a frame to a node, the name is the sender's. In a
+    frame to a client, it is the recipient's, since all clients share one connection. `sent` is the
+    time that identifies the message in the run's capture.
     """
 
     def __init__(self, message_type: Any) -> None:
         self._encode = msgspec.msgpack.Encoder().encode
-        self._decode = msgspec.msgpack.Decoder(message_type).decode
+        self._decode = msgspec.msgpack.Decoder(tuple[message_type, int]).decode
         self._headers: dict[str, bytes] = {}
         self._names: dict[bytes, str] = {}
 
-    def encode(self, name: NodeId, message: Message) -> bytes:
+    def encode(self, name: NodeId, message: Message, sent: Nanos = 0) -> bytes:
         """Serialize a message and its sender's or recipient's name as a length-prefixed frame."""
         header = self._headers.get(name)
         if header is None:
             encoded = name.encode()
             header = self._headers[name] = bytes([len(encoded)]) + encoded
-        body = self._encode(message)
+        body = self._encode((message, sent))
         return b"".join(((len(header) + len(body)).to_bytes(4, "big"), header, body))
 
-    def decode(self, data: bytes) -> tuple[list[tuple[NodeId, Message]], bytes]:
-        """Return `(name, message)` for each complete frame in `data`, and the remaining bytes.
+    def decode(self, data: bytes) -> tuple[list[tuple[NodeId, Message, Nanos]], bytes]:
+        """Return `(name, message, sent)` for each complete frame in `data`, and the other bytes.
 
         Raises:
             InfrastructureError: If a frame is malformed.
@@ -210,7 +212,8 @@ class FrameCodec:
                     break
                 body_start = start + 5 + data[start + 4]
                 name = self._decode_name(data[start + 5 : body_start])
-                messages.append((name, self._decode(data[body_start:end])))
+                message, sent = self._decode(data[body_start:end])
+                messages.append((name, message, sent))
                 start = end
         except (msgspec.MsgspecError, ValueError, IndexError, RecursionError) as error:
             raise InfrastructureError(
@@ -259,13 +262,13 @@ class ReconnectingStream:
         while self._connection is None:
             await asyncio.wait([self._task])
 
-    def send(self, name: NodeId, message: Message) -> None:
+    def send(self, name: NodeId, message: Message, sent: Nanos = 0) -> None:
         """Send a message at the end of this event loop iteration, or drop it if disconnected.
 
         `name` identifies the sending node or client to the receiver.
         """
         if self._connection is not None:
-            self._connection.send(name, message)
+            self._connection.send(name, message, sent)
 
     def close(self) -> None:
         """Close the connection and stop reconnecting, discarding unsent messages."""

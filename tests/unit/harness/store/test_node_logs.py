@@ -37,6 +37,25 @@ def test_simulated_logs_carry_their_own_timestamps(tmp_path: Path) -> None:
     ]
 
 
+def test_live_state_machine_lines_have_one_exact_timestamp(tmp_path: Path) -> None:
+    tracker = LogGrowthTracker(tmp_path, ["n1"])
+    for time, text in [
+        (0, "    0.020000 n1 starting\n"),
+        (2_000_000_000, "no prefix\n    1.900000 n1 leader\n    1.000000 from a program\n"),
+        (3_000_000_000, "    8.000000 n1 after a stall\n"),
+    ]:
+        append_log(tmp_path, "n1", text)
+        tracker.poll(time)
+    tracker.save()
+    assert [(line.time, line.text) for line in read_all_logs(tmp_path)] == [
+        (20_000_000, "starting"),
+        (1_900_000_000, "no prefix"),
+        (1_900_000_000, "leader"),
+        (2_000_000_000, "    1.000000 from a program"),
+        (3_000_000_000, "after a stall"),
+    ]
+
+
 def test_symlinked_log_is_not_read(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("key\n")
     (tmp_path / "run" / "n1").mkdir(parents=True)
