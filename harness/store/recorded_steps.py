@@ -128,7 +128,10 @@ class ValueFormatter:
         name = type(message).__name__
         if not isinstance(message, Struct):
             return name, self.format(message, MAX_BRIEF_WIDTH)
-        fields = _list_fields(message)
+        # Long fields come last, so that shortening the text does not remove the others.
+        fields = dict(
+            sorted(_list_fields(message).items(), key=lambda item: _holds_struct(item[1]))
+        )
         contents_field = _find_contents_field(type(message))
         if isinstance(fields.get(contents_field), Struct):
             contents = fields.pop(contents_field)

@@ -17,6 +17,7 @@ from weaklink.harness.store.run_result import CheckOutcome, primary_failures
 
 MAX_ANOMALIES = 12
 MAX_KEYS = 6
+MAX_LOOKAHEAD = 200 * MS  # How much is recorded after the first anomaly.
 MAX_MARGIN = 10 * MS  # How much is recorded on either side of an operation.
 
 TimeWindow = tuple[Nanos, Nanos]  # Includes both ends.
@@ -59,7 +60,7 @@ class RecordingFocus(Struct, frozen=True):
 
     def _list_windows(self, lookback: Nanos) -> list[TimeWindow]:
         # A failure without operations, such as an outage, only begins at its time.
-        lookahead = lookback // 20 if self.calls else lookback
+        lookahead = min(lookback // 20, MAX_LOOKAHEAD) if self.calls else lookback
         windows = [(self.time - lookback, self.time + lookahead)]
         if self.origin is not None:
             windows.append((self.origin - lookback // 2, self.origin + lookback // 20))
@@ -95,10 +96,12 @@ def choose_focus(
     intervals = []
     for anomaly in anomalies:
         keys.append(anomaly.key)
+        for op in _find_observations(anomaly, history):
+            keys.extend(_list_keys(op))
+            intervals.append((op.time, op.time))
         for call in _find_calls(anomaly, history):
             keys.extend(_list_keys(call.invoke))
             intervals.append((call.invoke.time, call.last_op.time))
-        intervals += [(op.time, op.time) for op in _find_observations(anomaly, history)]
     distinct_keys = tuple(dict.fromkeys(key for key in keys if isinstance(key, int | str)))
 
     first = invalid[0]
@@ -165,10 +168,12 @@ def _find_observations(anomaly: Anomaly, history: History) -> tuple[Op, ...]:
     return tuple(history.ops[index] for index in indices if 0 <= index < len(history))
 
 
-def _list_keys(invocation: Op) -> Iterator[Any]:
-    """Yield an operation's key, and those of its `[f, key, value]` micro-operations."""
-    yield invocation.key
-    if isinstance(invocation.value, list | tuple):
-        for part in invocation.value:
-            if isinstance(part, list | tuple) and len(part) == 3:
-                yield part[1]
+def _list_keys(op: Op) -> Iterator[Any]:
+    """Yield an event's key, the paths in its value, and the keys of `[f, key, value]` parts."""
+    yield op.key
+    parts = op.value if isinstance(op.value, list | tuple) else [op.value]
+    for part in parts:
+        if isinstance(part, str) and part.startswith("/"):
+            yield part
+        elif isinstance(part, list | tuple) and len(part) >= 3:
+            yield part[1]

@@ -21,6 +21,8 @@ from weaklink.harness.store.recorded_steps import (
 
 MAX_FIELD_DEPTH = 4  # How deeply nested fields are compared.
 MAX_COMPARED_ITEMS = 12  # Larger collections are compared by length only.
+_IMMUTABLE_TYPES = (int, str, float, bytes, tuple, frozenset)
+_COUNTED_TYPES = (list, deque, array, set)
 
 FieldSnapshot = dict[str, Any]  # Values by field path, such as ".raft.log.base".
 
@@ -83,20 +85,22 @@ def snapshot_fields(machine: Any) -> FieldSnapshot:
     while queue:
         path, obj, depth = queue.popleft()
         for name, value in _list_attributes(obj):
+            if callable(value):
+                continue
             field_path = f"{path}[{name}]" if type(obj) is dict else f"{path}.{name}"
-            if value is None or isinstance(value, int | str | float | bytes | tuple | frozenset):
+            if value is None or isinstance(value, _IMMUTABLE_TYPES):
                 fields[field_path] = value
             elif isinstance(value, Struct) and value.__struct_config__.frozen:
                 fields[field_path] = value
             elif isinstance(value, set) and len(value) <= MAX_COMPARED_ITEMS:
                 fields[field_path] = frozenset(value)
-            elif isinstance(value, list | deque | array | set):
+            elif isinstance(value, _COUNTED_TYPES):
                 fields[field_path] = CollectionSize(len(value))
             elif isinstance(value, dict) and (
                 len(value) > MAX_COMPARED_ITEMS or depth >= MAX_FIELD_DEPTH
             ):
                 fields[field_path] = CollectionSize(len(value))
-            elif depth < MAX_FIELD_DEPTH and not callable(value) and id(value) not in visited:
+            elif depth < MAX_FIELD_DEPTH and id(value) not in visited:
                 visited.add(id(value))
                 queue.append((field_path, value, depth + 1))
     return fields

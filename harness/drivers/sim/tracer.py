@@ -128,6 +128,7 @@ def replay_with_trace(
     if violation and steps[violation.step].time <= focus.time:
         earlier = steps[: violation.step_count]
         chosen = select_invariant_steps(earlier, violation.step, violation.message)
+        focus = replace(focus, origin=steps[violation.step].time)
     elif focus.calls:
         chosen = select_operation_steps(steps, focus.calls, focus.observations[-2:])
     all_samples = sorted([*system.samples, *samples], key=lambda sample: sample.time)

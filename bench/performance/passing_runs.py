@@ -1,0 +1,88 @@
+"""Compare the CPU time of passing simulated runs, as `chaos` executes them, with another checkout.
+
+Usage: python -m bench.performance.passing_runs OTHER_CHECKOUT [SEEDS]
+
+Each checkout needs its own .venv. The two take turns with the same plan and seed, so that both
+experience the same load on the machine.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+from statistics import median
+from tempfile import TemporaryDirectory
+
+CHECKOUT = Path(__file__).resolve().parents[2]
+PLANS = ("raft-txn", "demo-craq", "demo-zookeeper")  # The last has an expected anomaly.
+DEFAULT_SEEDS = 20
+WORKER = """
+import sys, time
+from pathlib import Path
+from msgspec.structs import replace
+from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
+
+options = RunOptions(
+    results_dir=Path("results"), retention=Retention.FAILURES_AND_UNKNOWNS, replay_failure=True
+)
+for line in sys.stdin:
+    name, seed = line.rsplit(maxsplit=1)
+    plan = replace(load_plan(Path(name)), seed=int(seed), driver=DriverMode.SIM)
+    start = time.process_time()
+    result = run_plan(plan, options)
+    assert result.exit_code == 0, f"{name} did not pass with seed {seed}"
+    print(time.process_time() - start, flush=True)
+"""
+
+
+def start_worker(checkout: Path, directory: str) -> subprocess.Popen[str]:
+    """Start a process that runs plans with the code of `checkout`."""
+    return subprocess.Popen(
+        [checkout / ".venv/bin/python", "-c", WORKER],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        cwd=directory,
+        text=True,
+    )
+
+
+def measure_run(worker: subprocess.Popen[str], plan: str, seed: int) -> float:
+    """Return the CPU seconds of one run."""
+    assert worker.stdin and worker.stdout
+    (path,) = (CHECKOUT / "plans").rglob(f"{plan}.yaml")
+    print(path, seed, file=worker.stdin, flush=True)
+    return float(worker.stdout.readline())
+
+
+def main() -> None:
+    """Print each plan's CPU time in both checkouts, and the ratios of the paired runs."""
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    seed_count = int(sys.argv[2]) if len(sys.argv) > 2 else DEFAULT_SEEDS
+    with (
+        TemporaryDirectory() as directory,
+        start_worker(Path(sys.argv[1]).resolve(), directory) as baseline,
+        start_worker(CHECKOUT, directory) as current,
+    ):
+        for plan in PLANS:
+            times: dict[subprocess.Popen[str], list[float]] = {baseline: [], current: []}
+            workers = [baseline, current]
+            for worker in workers:
+                measure_run(worker, plan, 0)  # The first run imports modules.
+            for seed in range(seed_count):
+                workers.reverse()
+                for worker in workers:
+                    times[worker].append(measure_run(worker, plan, seed))
+            ratios = [new / old for old, new in zip(times[baseline], times[current], strict=True)]
+            print(
+                f"{plan}: {sum(times[baseline]):.2f} s before, {sum(times[current]):.2f} s now, "
+                f"median ratio {median(ratios):.3f} ({min(ratios):.2f} to {max(ratios):.2f})"
+            )
+
+
+if __name__ == "__main__":
+    main()
