@@ -146,7 +146,7 @@ class ToySystem(StateMachineSystem):
         )
 
 
-class ToyNode:
+class ToyNode(NodeStateMachine):
     """The state machine of one node: its registers, and its view of which node is the primary."""
 
     def __init__(self, node_id: NodeId, members: Sequence[NodeId]) -> None:

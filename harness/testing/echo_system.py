@@ -106,7 +106,7 @@ class EchoSnapshot(Struct, frozen=True, tag=True):
     values: list[Any]
 
 
-class EchoNode:
+class EchoNode(NodeStateMachine):
     """A node of the echo system."""
 
     def __init__(self) -> None:

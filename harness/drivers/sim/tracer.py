@@ -146,8 +146,8 @@ def _choose_scope(
 ) -> ReplayScope:
     """Choose the windows to record, from the first run's average rate of events."""
     start = -config.driver_options(SimOptions).warmup
-    end = first_run.metrics["simulated_end"]
-    event_time = (end - start) // max(first_run.metrics["events"], 1) + 1
+    end: Nanos = first_run.metrics["simulated_end"]
+    event_time: Nanos = (end - start) // max(first_run.metrics["events"], 1) + 1
 
     def fits(windows: list[TimeWindow]) -> bool:
         clipped = intersect_windows(windows, [(start, end)])
