@@ -29,8 +29,8 @@ window.measures = (() => {
     for (let node; (node = walker.nextNode()); ) {
       const element = node.parentElement, range = document.createRange();
       if (!node.data.trim() || !isShown(element)) continue;
-      // Preserved whitespace has its own empty boxes, so skip it.
-      const parts = [...node.data.matchAll(element.closest("pre") ? /\S+/g : /.+/gs)];
+      // Preserved or stretched whitespace has its own empty boxes, so skip it.
+      const parts = [...node.data.matchAll(element.closest("pre, [textLength]") ? /\S+/g : /.+/gs)];
       const rects = parts.flatMap(({ index, 0: part }) => {
         range.setStart(node, index);
         range.setEnd(node, index + part.length);

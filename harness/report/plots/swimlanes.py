@@ -231,6 +231,9 @@ def _lay_out_bars(
         if label_width <= x1 - x0 - 4 and not _overlaps_other_bar(spans, i):
             labels[i] = (text, (x0 + x1) / 2, -1)
             continue
+        if names and not is_bold:  # A long label above the bars would seem to describe a named one.
+            labels[i] = ("", x0, 0)
+            continue
         for row in range(4 if is_bold else 1):
             label_x = _find_label_x(
                 label_width, (x0, x1), [t for t in occupied if t[0] == row], left, right
