@@ -9,6 +9,7 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.base.grudges import describe_grudge
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     QUORUM_SAFE,
@@ -143,7 +144,7 @@ class FaultDescriber:
             groups = [f"({self._describe_nodes(group)})" for group in target.list_groups(spec)]
             return f"split the network into the groups {join_with_conjunction(groups, 'and')}"
         if isinstance(spec, dict):
-            return f"cut links so that {network.describe_grudge(spec, ())}"
+            return f"cut links so that {describe_grudge(spec, ())}"
         service, keyword = target.split_service(spec)
         if isinstance(keyword, str) and keyword in _SHAPES:
             return f"{_SHAPES[keyword]}, within {service}" if service else _SHAPES[keyword]

@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal
 from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.harness.base.durations import MS, format_duration
+from weaklink.harness.base.grudges import Grudge, describe_grudge, find_two_sides, split_grudge
 from weaklink.harness.base.options import Duration, OptionCode, OptionError, Probability
 from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.contracts.nemesis import (
@@ -158,7 +159,7 @@ class PartitionNemesis(LinkNemesis):
             return []
         all_nodes = (*view.nodes, *view.managers)
         self._targets, self._description = isolated, describe_grudge(grudge, all_nodes)
-        self._blocked = {} if _find_two_sides(grudge, all_nodes) else grudge
+        self._blocked = {} if find_two_sides(grudge, all_nodes) else grudge
         if self._clients and isolated:
             links += client_links(isolated)
             self._description += ", clients too"
@@ -492,20 +493,6 @@ def packet_fault(options: PacketOptions) -> FaultDefinition:
 # Grudges. The shapes are those of `jepsen.nemesis`. Unless they are targeted, managers join the
 # larger side of a split, and keep all their links in a ring or a bridge.
 
-Grudge = dict[NodeId, tuple[NodeId, ...]]  # Maps a node to the nodes whose messages it drops.
-
-
-def split_grudge(*groups: Sequence[NodeId]) -> Grudge:
-    """Return a partition that cuts all links between the disjoint `groups`, both ways.
-
-    The result (a grudge) maps each node to the nodes whose messages it drops.
-    """
-    grudge: Grudge = {}
-    for group in groups:
-        outside = tuple(node for other in groups if other is not group for node in other)
-        grudge.update(dict.fromkeys(group, outside))
-    return grudge
-
 
 def one_way_grudge(node: NodeId, others: Sequence[NodeId], rng: Random) -> Grudge:
     """Return a one-way partition between `node` and `others`, in a random direction.
@@ -552,33 +539,3 @@ def grudge_to_links(grudge: Mapping[NodeId, Sequence[NodeId]]) -> tuple[Directed
 def client_links(nodes: Sequence[NodeId]) -> tuple[DirectedLink, ...]:
     """Return the links between the clients and `nodes`, in both directions."""
     return tuple(link for node in nodes for link in ((CLIENTS, node), (node, CLIENTS)))
-
-
-def _find_two_sides(
-    grudge: Mapping[NodeId, Sequence[NodeId]], all_nodes: Sequence[NodeId]
-) -> list[list[NodeId]]:
-    """Return the two sides of a partition, smaller first, or [] if it is not a two-way split.
-
-    `grudge` maps each node to the nodes whose messages it drops.
-    """
-    for node in sorted(grudge):
-        far = sorted(grudge[node])
-        near = [n for n in all_nodes if n not in far]
-        if grudge == split_grudge(near, far):
-            return sorted((near, far), key=len)
-    return []
-
-
-def describe_grudge(grudge: Mapping[NodeId, Sequence[NodeId]], all_nodes: Sequence[NodeId]) -> str:
-    """Describe a grudge as two sides if it is a complete partition, or else node by node.
-
-    >>> describe_grudge(split_grudge(["n1"], ["n2", "n3"]), ["n1", "n2", "n3"])
-    '[n1] | [n2 n3]'
-    >>> describe_grudge({"n1": ("n2",)}, ["n1", "n2", "n3"])
-    'n1 drops messages from n2'
-    """
-    if sides := _find_two_sides(grudge, all_nodes):
-        return " | ".join(f"[{' '.join(side)}]" for side in sides)
-    return ", ".join(
-        f"{node} drops messages from {' '.join(grudge[node])}" for node in sorted(grudge)
-    )

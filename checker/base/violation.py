@@ -244,7 +244,9 @@ def build_anomaly(
     indices = tuple(dict.fromkeys(call.invoke.index for call in calls))
     if violation.lost_write is None:
         fault_suffix, until = (
-            format_fault_context(faults, start, detected_time, node=culprit.invoke.node),
+            format_fault_context(
+                faults, start, detected_time, node=culprit.invoke.node, timed=history.is_timed
+            ),
             None,
         )
     else:

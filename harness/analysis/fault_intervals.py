@@ -10,8 +10,15 @@ from typing import Any
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from weaklink.harness.analysis.imported_faults import describe_imported_value, infer_fault_kind
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.contracts.nemesis import KILL_POINT, find_fault_kind, get_fault_name
+from weaklink.harness.contracts.nemesis import (
+    KILL_POINT,
+    FaultKind,
+    FaultReport,
+    find_fault_kind,
+    get_fault_name,
+)
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import WATCH, Op
 
@@ -137,8 +144,8 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
     targets = report.get("targets")  # Before completion, this is the plan's target name.
     nodes = tuple(map(str, targets)) if isinstance(targets, list | tuple) else ()
     description = str(report.get("description") or "") or " ".join(nodes)
-    if value is not None and value is not report:  # A history from another tool.
-        description = str(value)
+    if report.keys().isdisjoint(FaultReport.__struct_fields__):  # A history from another tool.
+        description = describe_imported_value(value)
     evidence, remaining = report.get("evidence"), report.get("remaining")
     request = invocation.value if isinstance(invocation.value, dict) else {}
     is_step = invocation.f == "start-step"
@@ -178,7 +185,7 @@ def _format_target(value: Any) -> str:
     return targets if isinstance(targets, str) else ""
 
 
-def find_fault_intervals(history: History) -> list[FaultInterval]:
+def find_fault_intervals(history: History, *, for_display: bool = False) -> list[FaultInterval]:
     """Return the time interval of each fault in a history, sorted by start time.
 
     A fault lasts from the nemesis operation that starts it to the one that heals it. A healing
@@ -187,45 +194,53 @@ def find_fault_intervals(history: History) -> list[FaultInterval]:
     another fault has ended them, as a kill ends a pause.
 
     A fault that is never healed lasts to the end of the history, unless its kind needs no heal.
+
+    With `for_display`, the faults of another tool's history are also inferred from the names of
+    their operations. That is a guess, on which no verdict may depend.
     """
-    active: dict[tuple[str, str], list[NemesisEvent]] = {}
+    events = nemesis_events(history)
+    kinds = {event.f: find_fault_kind(event.f) for event in events}
+    if for_display and not any(event.state or event.package for event in events):
+        kinds = {f: infer_fault_kind(f, kinds.keys()) for f in kinds}
+    active: dict[tuple[FaultKind, str], list[NemesisEvent]] = {}
     faults: list[FaultInterval] = []
-    for event in nemesis_events(history):
-        kind = find_fault_kind(event.f)
+    for event in events:
+        kind = kinds[event.f]
         if kind is None:
             continue
         if event.state == "skipped" and (event.f in kind.start_ops or not kind.needs_heal):
             continue
-        key = (kind.name, event.package)
+        key = (kind, event.package)
         if event.f in kind.start_ops:
             active.setdefault(key, []).append(event)
         else:
             # The invocation of an end operation may name a package that started no fault.
             if event.completed_at is None and key not in active:
-                key = (kind.name, "")
+                key = (kind, "")
             end = event.completed_at if event.completed_at is not None else event.invoked_at
             nodes = set(event.nodes)
             starts = active.pop(key, [])
             active[key] = [s for s in starts if nodes and nodes.isdisjoint(s.nodes or nodes)]
             faults += [
-                _make_fault_interval(start, end, True)
+                _make_fault_interval(start, kind, end, True)
                 for start in starts
                 if start not in active[key]
             ]
     history_end = history.end_time if history.is_time_ordered else max(history.times)
     faults += [
-        _make_unhealed_interval(start, history_end)
-        for starts in active.values()
+        _make_unhealed_interval(start, kind, history_end)
+        for (kind, _), starts in active.items()
         for start in starts
     ]
     return sorted(faults, key=lambda fault: (fault.start, fault.kind, fault.package, fault.end))
 
 
-def _make_unhealed_interval(event: NemesisEvent, history_end: Nanos) -> FaultInterval:
-    kind = find_fault_kind(event.f)
-    if kind is None or kind.needs_heal or event.completed_at is None:
-        return _make_fault_interval(event, history_end, False)
-    applied = _make_fault_interval(event, event.completed_at, True)
+def _make_unhealed_interval(
+    event: NemesisEvent, kind: FaultKind, history_end: Nanos
+) -> FaultInterval:
+    if kind.needs_heal or event.completed_at is None:
+        return _make_fault_interval(event, kind, history_end, False)
+    applied = _make_fault_interval(event, kind, event.completed_at, True)
     return replace(applied, start=event.invoked_at, is_permanent=True)
 
 
@@ -278,16 +293,24 @@ def find_upgraded_periods(history: History) -> list[tuple[Nanos, Nanos]]:
     return [(start, end) for start, end in periods if start < end]
 
 
-def _make_fault_interval(event: NemesisEvent, end: Nanos, ended: bool) -> FaultInterval:
+def _make_fault_interval(
+    event: NemesisEvent, kind: FaultKind, end: Nanos, ended: bool
+) -> FaultInterval:
     """Build the labeled interval of the fault that `event` started.
 
     `ended` is False if the fault was never healed, in which case `end` is the end of the history.
     """
-    kind = find_fault_kind(event.f)
-    name = kind.name if kind else event.kind
     start = event.invoked_at if event.completed_at is None else event.completed_at
     interval = FaultInterval(
-        name, event.package, "", start, max(start, end), ended, event.target, event.f, event.nodes
+        kind.name,
+        event.package,
+        "",
+        start,
+        max(start, end),
+        ended,
+        event.target,
+        event.f,
+        event.nodes,
     )
     label = f"{interval.name} {event.description}".strip()
     if interval.kind == "step":  # Its description is a whole phrase.
@@ -489,8 +512,8 @@ def _make_epoch_interval(
 
 
 def find_fault_and_epoch_intervals(history: History) -> list[FaultInterval]:
-    """Return the fault intervals, followed by the epoch intervals."""
-    return [*find_fault_intervals(history), *find_epoch_intervals(history)]
+    """Return the fault intervals, followed by the epoch intervals, for messages."""
+    return [*find_fault_intervals(history, for_display=True), *find_epoch_intervals(history)]
 
 
 def exclude_epochs(intervals: Sequence[FaultInterval]) -> list[FaultInterval]:
@@ -504,6 +527,8 @@ def format_fault_context(
     end: Nanos,
     since: Nanos | None = None,
     node: str | UnsetType = UNSET,
+    *,
+    timed: bool = True,
 ) -> str:
     """Describe which faults preceded an anomaly, as in "; 2 s after kill n1".
 
@@ -517,6 +542,7 @@ def format_fault_context(
         end: The end of the anomaly.
         since: Earlier restarts and epochs are ignored. Defaults to `start`.
         node: The node that served the operation.
+        timed: If false, the times are line numbers, so the text has no durations.
 
     Returns:
         Text to append to a sentence, or "" if there is no such event.
@@ -530,19 +556,17 @@ def format_fault_context(
     restart = max(restarts, key=lambda iv: iv.end, default=None)
     new_epochs = [iv for iv in intervals if iv.kind == EPOCH_KIND and since < iv.start <= end]
     epoch = max(new_epochs, key=lambda iv: iv.start, default=None)
-    phrases = (
-        [f"{format_duration(end - fault.start)} after {fault.label}"]
-        if fault and fault != restart
-        else []
-    )
+    events = []
+    if fault and fault != restart:
+        events.append((fault.start, fault.label))
     if restart:
-        nodes = restart.detail or "a node"
-        phrases.append(f"{format_duration(end - restart.end)} after the restart of {nodes}")
-    phrases += (
-        [f"{format_duration(end - epoch.start)} after {_describe_epoch_start(epoch)}"]
-        if epoch
-        else []
-    )
+        events.append((restart.end, f"the restart of {restart.detail or 'a node'}"))
+    if epoch:
+        events.append((epoch.start, _describe_epoch_start(epoch)))
+    phrases = [
+        f"{format_duration(end - time)} after {event}" if timed else f"after {event}"
+        for time, event in events
+    ]
     return f"; {', '.join(phrases)}" if phrases else ""
 
 

@@ -296,6 +296,7 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
         completion.time,
         start_time,
         invocation.node,
+        timed=history.is_timed,
     )
     return Anomaly(
         description=explanation.sentence

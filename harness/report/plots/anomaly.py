@@ -125,7 +125,7 @@ class _AnomalyPlot:
         )
         visible_faults = panels.select_overlapping(faults, start, end)
         self.fault_rows = _select_fault_rows(
-            [_add_start_to_label(band, start) for band in visible_faults],
+            [_add_start_to_label(band, start, timed) for band in visible_faults],
             calls.get(anomaly.violating_op),
         )
         self.omitted_faults = len(visible_faults) - sum(map(len, self.fault_rows))
@@ -418,11 +418,13 @@ def _select_fault_rows(
     return [row for row in rows if row in shown]
 
 
-def _add_start_to_label(band: FaultInterval, start: Nanos) -> FaultInterval:
+def _add_start_to_label(band: FaultInterval, start: Nanos, timed: bool) -> FaultInterval:
     """Append ", since <time>" to a fault's label if the fault began before the plot's `start`."""
     if band.start >= start:
         return band
     since = format_time(band.start) if band.start else "the start"
+    if not timed:
+        since = f"line {band.start}"
     return replace(band, label=f"{band.label}, since {since}")
 
 

@@ -6,6 +6,7 @@ TEXT_COLOR, MUTED_COLOR, GRID_COLOR, RED = "#1B2430", "#565F6A", "#C9CFD6", "#D1
 OUTCOME_COLORS = {"ok": "#6DB6FE", "info": "#FFAA26", "fail": "#FEB5DA"}
 _FAULT_COLORS = {  # By fault kind; see contracts.nemesis.FAULT_KINDS.
     "partition": "#E9DCA0",
+    "nemesis": "#E9DCA0",  # Jepsen's start and stop, which do not name their fault.
     "packet": "#D1E8A0",
     "http": "#F2CE8F",
     "reset": "#F2CE8F",

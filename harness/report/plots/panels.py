@@ -209,7 +209,7 @@ def list_fault_bands(history: History) -> list[FaultInterval]:
             label=sanitize_line(band.label),
             start=request_times.get((band.f, band.package, band.start), band.start),
         )
-        for band in fault_intervals.find_fault_intervals(history)
+        for band in fault_intervals.find_fault_intervals(history, for_display=True)
     )
     return sorted(bands, key=lambda band: band.start)
 

@@ -79,10 +79,10 @@ def test_bands_that_do_not_overlap_share_a_row(builder: Any) -> None:
     assert [len(row) for row in pack_into_rows(list_fault_bands(builder.build_history()))] == [3]
 
 
-def test_fault_values_of_imported_histories_are_shown_verbatim(builder: Any) -> None:
-    builder.add_fault("start-partition", 10 * MS, "Cut off {:n1 #{:n2}}")
+def test_free_text_values_of_imported_histories_are_shown_verbatim(builder: Any) -> None:
+    builder.add_fault("start-partition", 10 * MS, "Cut off the primary")
     assert [b.label for b in list_fault_bands(builder.build_history())] == [
-        "partition Cut off {:n1 #{:n2}}"
+        "partition Cut off the primary"
     ]
 
 
