@@ -120,7 +120,7 @@ class _TracedStateMachine:
         return self._record_sends(self.inner.on_timer(name, now), now, from_timer=True)
 
 
-class _TracedNode(_TracedStateMachine):
+class _TracedNode(_TracedStateMachine, NodeStateMachine):
     def start(self, records: Sequence[Any], now: Nanos) -> Sequence[Effect]:
         return self._record_sends(self.inner.start(records, now), now)
 

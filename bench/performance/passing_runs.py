@@ -30,8 +30,9 @@ options = RunOptions(
     results_dir=Path("results"), retention=Retention.FAILURES_AND_UNKNOWNS, replay_failure=True
 )
 for line in sys.stdin:
-    name, seed = line.rsplit(maxsplit=1)
-    plan = replace(load_plan(Path(name)), seed=int(seed), driver=DriverMode.SIM)
+    name, seed = line.split()
+    (path,) = Path(sys.argv[1]).rglob(f"{name}.yaml")
+    plan = replace(load_plan(path), seed=int(seed), driver=DriverMode.SIM)
     start = time.process_time()
     result = run_plan(plan, options)
     assert result.exit_code == 0, f"{name} did not pass with seed {seed}"
@@ -40,9 +41,9 @@ for line in sys.stdin:
 
 
 def start_worker(checkout: Path, directory: str) -> subprocess.Popen[str]:
-    """Start a process that runs plans with the code of `checkout`."""
+    """Start a process that runs the plans of `checkout` with its code."""
     return subprocess.Popen(
-        [checkout / ".venv/bin/python", "-c", WORKER],
+        [checkout / ".venv/bin/python", "-c", WORKER, checkout / "plans"],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         cwd=directory,
@@ -53,8 +54,7 @@ def start_worker(checkout: Path, directory: str) -> subprocess.Popen[str]:
 def measure_run(worker: subprocess.Popen[str], plan: str, seed: int) -> float:
     """Return the CPU seconds of one run."""
     assert worker.stdin and worker.stdout
-    (path,) = (CHECKOUT / "plans").rglob(f"{plan}.yaml")
-    print(path, seed, file=worker.stdin, flush=True)
+    print(plan, seed, file=worker.stdin, flush=True)
     return float(worker.stdout.readline())
 
 

@@ -111,7 +111,7 @@ class SimRun:
         self,
         config: DriverConfig,
         interpreter: InterpreterPort,
-        create_simulator: Callable[..., StateMachineSimulator] = StateMachineSimulator,
+        create_simulator: Callable[..., StateMachineSimulator] | None = None,
     ) -> None:
         assert isinstance(config.system, StateMachineSystem)
         self._config = config
@@ -133,6 +133,7 @@ class SimRun:
         network = SimNetwork(
             streams.create("network", is_busy=True), options.latency, options.jitter
         )
+        create_simulator = create_simulator or StateMachineSimulator
         self._sim = sim = create_simulator(
             network,
             streams.create("disk"),
