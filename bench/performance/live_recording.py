@@ -6,14 +6,15 @@ The other checkout needs its own .venv. The two versions take turns. The time is
 processes, and includes the checks, the recording and the report. The target is a ratio of at most
 1.10 against commit 48862560, which recorded nothing.
 
-At an unlimited rate, a slower version performs fewer operations in the same time. Those cases
-therefore compare the CPU time per operation.
+The cases at an unlimited rate end after a fixed number of operations, so that both versions do the
+same work however busy the machine is.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
+import os
 import statistics
 import sys
 import tempfile
@@ -21,37 +22,49 @@ from pathlib import Path
 
 from bench.performance.process_tree import measure_command
 
+WORKLOAD_MODULE = """
+from msgspec.structs import replace
+from weaklink import plugin
+from weaklink.harness.generator.transforms import limit
+from weaklink.workloads.register import RegisterOptions, build_register_workload
+
+@plugin
+def build(*, nodes, rng):
+    workload = build_register_workload(RegisterOptions(keys=3), nodes=nodes, rng=rng)
+    return replace(workload, generator=limit(20_000, workload.generator))
+"""
 # Older versions know only this spelling of `rate: unlimited`.
-UNLIMITED = {"rate": 0, "time_limit": "8s", "workload": "register"}
+UNLIMITED = {"rate": 0, "time_limit": "5m", "workload": "counted_workload:build"}
 CASES: dict[str, dict[str, object] | None] = {
     "demos": None,
     "craq-unlimited": {"system": "craq", **UNLIMITED},
     "raft-unlimited": {"system": "raft", **UNLIMITED},
-    "zookeeper-unlimited-stale": {
-        **UNLIMITED,
-        "system": "zookeeper",
-        "workload": {"name": "register", "keys": 3, "readers": {"node": "n3", "threads": 3}},
-        "nemesis": [{"fault": "partition", "targets": "n3", "at": "2s", "duration": "3s"}],
+    # Its stale reads make the run build a recording.
+    "craq-unlimited-stale": {
+        "system": {"name": "craq", "read_mode": "eventual"},
         "expect": {"linearizable": "invalid"},
+        **UNLIMITED,
     },
 }
 
 
 def measure_run(executable: Path, plan: dict[str, object] | None) -> float:
-    """Return the CPU seconds of both demos if `plan` is None, or of 10,000 operations of `plan`."""
+    """Return the CPU seconds of a run of `plan`, or of both demos if it is None."""
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         plans = ["demo-zookeeper", "demo-craq"]
         if plan:
             plans = ["bench.yaml"]
             (directory / "bench.yaml").write_text(json.dumps(plan))
-        usage = measure_command([executable, "run", *plans, "--driver=live"], cwd=directory)
+            (directory / "counted_workload.py").write_text(WORKLOAD_MODULE)
+        usage = measure_command(
+            [executable, "run", *plans, "--driver=live"],
+            cwd=directory,
+            env={**os.environ, "PYTHONPATH": name},
+        )
         if usage.exit_code:
             sys.exit(usage.output)
-        if not plan:
-            return usage.cpu_s
-        result = json.loads((directory / "results/latest/results.json").read_text())
-        return usage.cpu_s * 10_000 / int(result["ops"])
+        return usage.cpu_s
 
 
 def main() -> None:
