@@ -241,7 +241,7 @@ class _CaptureAssembler:
             yield replace(message, outcome=outcome, reason=reason)
         for arrival in arrivals:
             if arrival.kind == DISCARD:
-                reason = f"{target} had given up"
+                reason = f"{target} was disconnected"
                 yield replace(message, outcome=MessageOutcome.DROPPED, reason=reason)
             else:
                 yield replace(
