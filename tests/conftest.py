@@ -38,6 +38,7 @@ if Path(weaklink.__file__).resolve().parents[2] != ROOT:
 pytest_plugins = [
     "tests.support.browser",
     "tests.support.container_engines",
+    "tests.support.second_run_plugin",
     "tests.support.seeds",
     "tests.support.reporting_plugin",
     "tests.support.skips_plugin",

@@ -9,6 +9,8 @@ A new end-to-end test is slow by default, so that `make test` grows only by a de
 
 from __future__ import annotations
 
+from collections.abc import Generator
+
 import pytest
 
 # If a test has several of these markers, the first applies. Thus `slow` has CI run one test of a
@@ -25,6 +27,13 @@ def find_suite(item: pytest.Item) -> str:
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--suite", choices=SUITES, help="run only the tests of this suite")
     parser.addoption("--real", action="store_true", help="also run the tests marked `real`")
+
+
+@pytest.hookimpl(wrapper=True, optionalhook=True)
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> Generator[None, int, int]:
+    """Give the slow suite two workers for each core, because its live runs mostly wait."""
+    cores = yield
+    return 2 * cores if config.getoption("--suite") == "slow" else cores
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
