@@ -17,6 +17,26 @@ import pytest
 # module that is marked `real`.
 SUITES = ("slow", "real", "quick")
 END_TO_END_DIRECTORIES = ("tests/integration/", "tests/conformance/")
+# The marks of a case that CI leaves to `make night` and `make real`. It must need no database,
+# because the nightly workflow installs none.
+NIGHT_ONLY = (pytest.mark.real, pytest.mark.nightly)
+
+
+def list_seed_params(count: int, *, quick: int, slow: int, nightly: int) -> list[object]:
+    """Return `count` seeds as parameters of an end-to-end test. `make real` runs all of them.
+
+    Args:
+        count: The number of seeds.
+        quick: `make test` runs the seeds below this one.
+        slow: `make test-slow` runs the remaining seeds below this one.
+        nightly: `make night` runs the remaining seeds below this one.
+    """
+    return [
+        *(pytest.param(seed, marks=pytest.mark.quick) for seed in range(quick)),
+        *range(quick, slow),
+        *(pytest.param(seed, marks=NIGHT_ONLY) for seed in range(slow, nightly)),
+        *(pytest.param(seed, marks=pytest.mark.real) for seed in range(nightly, count)),
+    ]
 
 
 def find_suite(item: pytest.Item) -> str:

@@ -13,6 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.paths import ROOT
+from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.main import main
 from weaklink.harness.drivers.live.hosts.ssh_upload import build_agent_archives
@@ -132,9 +133,10 @@ assert weaklink.check(sys.argv[1], "register").verdict == "invalid"
 
 
 @pytest.mark.timeout(900)  # Starts a dozen processes with cold imports.
-def test_wheel_works_in_project_with_clashing_package_names(tmp_path: Path) -> None:
+@pytest.mark.parametrize("native", ["no", pytest.param("try", marks=NIGHT_ONLY)])
+def test_wheel_works_in_project_with_clashing_package_names(native: str, tmp_path: Path) -> None:
     pip = [sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w", str(tmp_path), str(ROOT)]
-    subprocess.run(pip, check=True)
+    subprocess.run(pip, check=True, env={**os.environ, "WEAKLINK_NATIVE": native})
     site, project = tmp_path / "site", tmp_path / "project"
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
         wheel.extractall(site)

@@ -83,6 +83,8 @@ def write_project(directory: Path, bugs: Collection[str]) -> None:
         (directory / f"plans/{name}.yaml").write_text(plan + COMMON_SETTINGS)
 
 
+@pytest.mark.real
+@pytest.mark.nightly
 def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:

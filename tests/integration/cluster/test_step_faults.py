@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 import weaklink
+from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.cluster.client import Cluster
 
 API = [sys.executable, str(Path(__file__).with_name("forking_api.py")), "{client}", "{pay}"]
@@ -75,7 +76,9 @@ def test_node_is_killed_after_its_grace_period_and_can_lose_power() -> None:
         assert fault.evidence["killed"] == 1
 
 
-@pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.parametrize(
+    "driver", [pytest.param("live", marks=[pytest.mark.live, *NIGHT_ONLY]), "sim"]
+)
 @pytest.mark.parametrize(("path", "statuses"), [("/child", ["different"]), ("/inline", [])])
 def test_sweep_kills_only_senders_that_are_children(
     tmp_path: Path, driver: str, path: str, statuses: list[str]

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from tests.integration.verdicts.ticket_plans import CHECKS, STYLES, Names, Scenario, run_scenario
+from tests.support.suites_plugin import list_seed_params
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 
 APPLICATIONS, RENAMINGS = 250, 8
-QUICK_SEEDS, SLOW_SEEDS = 2, 8
 
 # Words to which a tool might attach a meaning.
 OPERATIONS = [
@@ -36,12 +36,7 @@ def draw_names(rng: random.Random) -> Names:
     return Names(*operations, *paths, *rng.sample(MEMBERS, 4), rng.choice(TEXTS))
 
 
-def mark_seed(seed: int) -> object:
-    marks = [pytest.mark.quick] * (seed < QUICK_SEEDS) + [pytest.mark.real] * (seed >= SLOW_SEEDS)
-    return pytest.param(seed, marks=marks)
-
-
-@pytest.mark.parametrize("seed", [mark_seed(seed) for seed in range(APPLICATIONS)])
+@pytest.mark.parametrize("seed", list_seed_params(APPLICATIONS, quick=2, slow=3, nightly=8))
 @pytest.mark.linux
 def test_renaming_never_switches_the_verdict(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)

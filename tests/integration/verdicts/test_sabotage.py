@@ -8,21 +8,13 @@ from pathlib import Path
 import pytest
 
 from tests.integration.verdicts.ticket_plans import CHECKS, DEFECTS, FAULTS, Scenario, run_scenario
+from tests.support.suites_plugin import list_seed_params
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.history.history import History
 
 RUNS, CONTROL_RUNS = 200, 57
-QUICK_SEEDS, SLOW_SEEDS = 2, 19
 WORKLOAD = {"rate": 15, "time_limit": "5s"}
 LATEST_ONSET = 60  # The workload buys about 75 tickets if it does nothing else.
-
-
-def list_seeds(count: int) -> list[object]:
-    quick, real = [pytest.mark.quick], [pytest.mark.real]
-    return [
-        pytest.param(seed, marks=quick * (seed < QUICK_SEEDS) + real * (seed >= SLOW_SEEDS))
-        for seed in range(count)
-    ]
 
 
 def pick_check_and_fault(seed: int) -> tuple[str, str]:
@@ -50,7 +42,7 @@ def is_observed(scenario: Scenario, history: History) -> bool:
     return sum(ticket >= scenario.onset and ticket % 3 == 0 for ticket in tickets) >= 2
 
 
-@pytest.mark.parametrize("seed", list_seeds(RUNS))
+@pytest.mark.parametrize("seed", list_seed_params(RUNS, quick=2, slow=19, nightly=38))
 @pytest.mark.linux
 def test_sabotaged_server_never_passes(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
@@ -68,7 +60,7 @@ def test_sabotaged_server_never_passes(seed: int, tmp_path: Path) -> None:
         onset //= 2
 
 
-@pytest.mark.parametrize("seed", list_seeds(CONTROL_RUNS))
+@pytest.mark.parametrize("seed", list_seed_params(CONTROL_RUNS, quick=2, slow=6, nightly=19))
 @pytest.mark.linux
 def test_same_plans_pass_without_sabotage(seed: int, tmp_path: Path) -> None:
     scenario = Scenario(*pick_check_and_fault(seed))

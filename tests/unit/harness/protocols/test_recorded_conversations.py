@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from tests.support.conversations import RECORDINGS, Chunk, Transcript, load_recording
+from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.protocols.registry import DECODERS
 
 END = [(True, b""), (False, b"")]
@@ -64,7 +65,10 @@ def test_chunking_changes_no_event(protocol: str) -> None:
             assert_forwarded_unchanged(transcript)
 
 
-@pytest.mark.parametrize("count", [100, pytest.param(10_000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "count",
+    [100, pytest.param(1_000, marks=pytest.mark.slow), pytest.param(10_000, marks=NIGHT_ONLY)],
+)
 def test_mutated_conversations_are_forwarded_unchanged(protocol: str, count: int) -> None:
     rng, recordings = Random(protocol), load_recordings(protocol)
     for _ in range(count):

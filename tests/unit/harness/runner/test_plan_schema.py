@@ -17,6 +17,7 @@ import yaml
 from jsonschema import Draft7Validator
 
 from tests.support.paths import ROOT, repository_plans
+from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import OptionCode, OptionPath, format_path
 from weaklink.harness.cli.main import main
@@ -191,9 +192,7 @@ def error_codes(plan: dict[str, Any]) -> set[str]:
 
 @pytest.mark.filterwarnings("ignore::weaklink.PlanDeprecationWarning")
 @pytest.mark.parametrize("section", ["", *SECTIONS])
-@pytest.mark.parametrize(
-    "step", [5, pytest.param(1, marks=pytest.mark.slow)], ids=["sample", "all"]
-)
+@pytest.mark.parametrize("step", [5, pytest.param(1, marks=NIGHT_ONLY)], ids=["sample", "all"])
 def test_schema_and_validator_agree_on_mutated_plans(
     step: int, section: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
