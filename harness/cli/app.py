@@ -735,7 +735,7 @@ def mutate(
     "--plot-dir",
     type=Path,
     metavar="DIRECTORY",
-    help="Write an SVG plot and an interactive page for the first five invalid keys.",
+    help="Write an SVG plot of each of the first five invalid keys, and one page for them.",
 )
 @accept_gap_option
 @json_option

@@ -42,10 +42,10 @@ def write_report(
 ) -> list[RunNote]:
     """Write a run's HTML report and plots into `run_dir`.
 
-    The files are report.html, timeline.svg, latency.svg and rate.svg. Each anomaly gets a plot and
-    an interactive page in anomalies/. The first also gets a PNG, and messages.svg if the run logged
-    its messages. A run with an unexpected verdict or an error gets a failure report, and
-    sequence.svg if that report follows an order or job.
+    The files are report.html, timeline.svg, latency.svg and rate.svg. Each anomaly gets a plot in
+    anomalies/. The first also gets a PNG, and messages.svg if the run logged its messages. A run
+    with an unexpected verdict or an error gets a failure report, and sequence.svg if that report
+    follows an order or job.
 
     Args:
         run_dir: The run directory.
@@ -57,7 +57,7 @@ def write_report(
         duration_s: The run's wall-clock duration in seconds.
         command: The command that reproduces the run.
         warning: Text to show below the verdict.
-        run_notes: Notes to show at the end of the page.
+        run_notes: Notes to show with the checks.
         error: The error that ended the run, if any.
         replay: Whether the failure reproduced, if the run was replayed.
         changed_settings: How each built-in database differed from a stock server.
@@ -68,8 +68,8 @@ def write_report(
         A note for each file that could not be rendered. Such failures never raise, and never change
             a verdict.
     """
-    from weaklink.harness.report import failure_report
-    from weaklink.harness.report.html import anomaly_index, run_page
+    from weaklink.harness.report import anomaly_files, failure_report
+    from weaklink.harness.report.html import run_page
     from weaklink.harness.report.plots import panels
     from weaklink.harness.report.warnings import RenderErrorLog
     from weaklink.harness.store.run_directory import SEQUENCE_PLOT_FILE, find_first_plot
@@ -84,11 +84,11 @@ def write_report(
         "the faults", lambda: faults.extend(panels.list_background_bands(history))
     )
     anomalies = [anomaly for result in results.values() for anomaly in result.anomalies]
-    rendered_anomalies: list[run_page.RenderedAnomaly] = []
+    plot_files: list[tuple[str, Path]] = []
     render_anomalies = partial(
-        anomaly_index.write_anomalies, run_dir, history, results, faults, render_errors
+        anomaly_files.write_anomaly_plots, run_dir, history, results, faults, render_errors
     )
-    render_errors.try_render("the anomalies", lambda: rendered_anomalies.extend(render_anomalies()))
+    render_errors.try_render("the anomalies", lambda: plot_files.extend(render_anomalies()))
     sequences: list[ItemSequence] = []
     render_errors.try_render(
         SEQUENCE_PLOT_FILE,
@@ -102,22 +102,17 @@ def write_report(
         results,
         outcomes,
         command=command,
+        system=system,
+        plot_path=find_first_plot(run_dir),
+        sequence=next(iter(sequences), None),
+        notes=run_notes,
+        warning=warning,
+        error=error,
+        replay=replay,
     )
-    render_errors.try_render(
-        failure_report.MARKDOWN_FILE,
-        partial(
-            write_failure,
-            system=system,
-            plot_path=find_first_plot(run_dir),
-            sequence=next(iter(sequences), None),
-            notes=run_notes,
-            warning=warning,
-            error=error,
-            replay=replay,
-        ),
-    )
+    failures: list[failure_report.FailureReport | None] = []
+    render_errors.try_render(failure_report.MARKDOWN_FILE, lambda: failures.append(write_failure()))
     plotters = {} if plot_command else _list_plotters(history, faults, anomalies, plan.concurrency)
-    plot_files = []
     for name, plot in plotters.items():
         path = run_dir / f"{name}.svg"
         if render_errors.try_render(path.name, partial(plot, path)):
@@ -127,17 +122,14 @@ def write_report(
         run_dir,
         plan,
         history,
+        results,
         system=system,
         outcomes=outcomes,
-        anomalies=rendered_anomalies,
+        failure=next(iter(failures), None),
         plots=plot_files,
         plot_command=plot_command,
         changed_settings=changed_settings,
-        facts=(
-            ("seed", str(plan.seed)),
-            ("driver", system.driver),
-            ("took", f"{duration_s:.1f} s"),
-        ),
+        duration_s=duration_s,
         command=command,
         warning=warning,
         notes=[*map(str, filter(None, [error, *run_notes])), *render_errors.messages],

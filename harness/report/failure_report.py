@@ -1,7 +1,7 @@
 """The failure report: what a developer needs to fix a failure, in one short file.
 
-A `FailureReport` is written in three formats: failure.json for programs; failure.md for people,
-issues and language models; and failure.html, which is the rendered Markdown.
+A `FailureReport` is written in two formats: failure.json for programs, and failure.md for people,
+issues and language models.
 """
 
 from __future__ import annotations
@@ -50,7 +50,8 @@ from weaklink.harness.report.ascii_timeline import describe_edges
 from weaklink.harness.report.attribution import FailureAttribution
 from weaklink.harness.report.case_view import describe_case, find_only_case
 from weaklink.harness.report.evidence import collect_evidence, describe_evidence
-from weaklink.harness.report.html.run_page import create_jinja_env, format_evidence, read_stylesheet
+from weaklink.harness.report.fault_table import format_evidence
+from weaklink.harness.report.html.environment import create_jinja_env
 from weaklink.harness.report.item_sequence import ItemSequence, drop_startup_lines
 from weaklink.harness.report.markdown import escape_markdown, format_code_block, format_inline_code
 from weaklink.harness.report.plots.swimlanes import (
@@ -89,7 +90,9 @@ from weaklink.harness.store.run_result import (
 if TYPE_CHECKING:
     from jinja2 import Template
 
-MARKDOWN_FILE, JSON_FILE, HTML_FILE = FAILURE_REPORT_FILE, "failure.json", "failure.html"
+MARKDOWN_FILE = FAILURE_REPORT_FILE
+JSON_FILE = "failure.json"
+OBSOLETE_HTML_FILE = "failure.html"  # Written by earlier versions.
 SHRINK_SUMMARY_FILE = "shrunk.json"  # Saved with both the original and the shrunk run.
 
 MAX_OPERATIONS, MAX_FAULTS, MAX_ERRORS, MAX_NOTES = 12, 8, 6, 8
@@ -207,8 +210,8 @@ def write_failure_report(
     warning: str = "",
     error: ErrorInfo | None = None,
     replay: ReplayResult | None = None,
-) -> None:
-    """Write the failure report of a run that had an unexpected verdict or an `error`.
+) -> FailureReport | None:
+    """Write and return the failure report of a run that had an unexpected verdict or an `error`.
 
     For any other run, delete an existing report. `plot_path` is the SVG that shows the failure.
     `sequence` is what happened to the order or job that violates a property.
@@ -216,11 +219,12 @@ def write_failure_report(
     `results` are the checkers' results, and `outcomes` compares them with the plan's expectations.
     `command` reproduces the run. `warning` is shown before the `notes`.
     """
+    (run_dir / OBSOLETE_HTML_FILE).unlink(missing_ok=True)
     failures = {} if error else primary_failures(outcomes)
     if not failures and not error:
-        for name in (MARKDOWN_FILE, JSON_FILE, HTML_FILE):
+        for name in (MARKDOWN_FILE, JSON_FILE):
             (run_dir / name).unlink(missing_ok=True)
-        return
+        return None
     check = next(iter(failures), "")
     anomalies = results[check].anomalies if check in results else ()
     anomaly = anomalies[0] if anomalies and failures[check].verdict == Verdict.INVALID else None
@@ -293,7 +297,7 @@ def write_failure_report(
         remedies={name: outcome.remedy for name, outcome in failures.items() if outcome.remedy},
         sweep_case=describe_case(case) if (case := find_only_case(plan, history)) else "",
     )
-    _save_report(run_dir, report)
+    return _save_report(run_dir, report)
 
 
 def save_shrink_summary(run_dir: Path, shrink_summary: ShrinkSummary) -> None:
@@ -315,30 +319,22 @@ def render_standalone_markdown(run_dir: Path) -> str:
     Raises:
         UserError: If the report cannot be read.
     """
-    return _render_markdown(run_dir, replace(_load_report(run_dir), plot=""), "")
+    return _render_markdown(run_dir, replace(_load_report(run_dir), plot=""), has_links=False)
 
 
 def _load_report(run_dir: Path) -> FailureReport:
     return safe_read_json(run_dir / JSON_FILE, FailureReport)
 
 
-def _save_report(run_dir: Path, report: FailureReport) -> None:
-    """Write a failure report as JSON, Markdown and HTML, including any saved shrink summary."""
-    from markdown_it import MarkdownIt
-    from markupsafe import Markup
-
+def _save_report(run_dir: Path, report: FailureReport) -> FailureReport:
+    """Add any saved shrink summary to a report, write it as JSON and Markdown, and return it."""
     if (run_dir / SHRINK_SUMMARY_FILE).exists():
         report = replace(
             report, shrinking=safe_read_json(run_dir / SHRINK_SUMMARY_FILE, ShrinkSummary)
         )
     write_json(run_dir / JSON_FILE, report)
-    write_atomic(run_dir / MARKDOWN_FILE, _render_markdown(run_dir, report, MARKDOWN_FILE))
-    body = MarkdownIt("commonmark", {"html": False}).render(
-        _render_markdown(run_dir, report, HTML_FILE)
-    )
-    page = create_jinja_env().get_template("failure.html.j2")
-    text = page.render(title=report.summary, style=Markup(read_stylesheet()), body=Markup(body))
-    write_atomic(run_dir / HTML_FILE, text)
+    write_atomic(run_dir / MARKDOWN_FILE, _render_markdown(run_dir, report, has_links=True))
+    return report
 
 
 # Collecting the contents
@@ -595,12 +591,8 @@ def _select_log_lines(lines: Sequence[LogLine], failure_time: Nanos) -> tuple[Lo
 # Rendering as Markdown
 
 
-def _render_markdown(run_dir: Path, report: FailureReport, link_filename: str) -> str:
-    """Render a failure report as Markdown.
-
-    A link to another run's report points to the file `link_filename` in that run's directory. If
-    `link_filename` is "", all links are omitted.
-    """
+def _render_markdown(run_dir: Path, report: FailureReport, *, has_links: bool) -> str:
+    """Render a failure report as Markdown, with links to other files if `has_links`."""
     shrink_summary, shrunk_command, other_link = report.shrinking, "", ""
     if shrink_summary is not None:
         is_original_run = shrink_summary.original_run == run_dir.resolve().name
@@ -610,12 +602,12 @@ def _render_markdown(run_dir: Path, report: FailureReport, link_filename: str) -
             else ""
         )
         other_run = shrink_summary.shrunk_run if is_original_run else shrink_summary.original_run
-        other_link = f"../{other_run}/{link_filename}"
+        other_link = f"../{other_run}/{MARKDOWN_FILE}" if has_links else ""
     text = _load_markdown_template().render(
         report=report,
         evidence=describe_evidence(report.evidence, brief=True) if report.evidence else {},
         shrunk_command=shrunk_command,
-        has_links=bool(link_filename),
+        has_links=has_links,
         other_link=other_link if other_link and (run_dir / other_link).is_file() else "",
         logs="\n".join(
             f"{format_time(line.time):>9} {line.node}: {line.text}" for line in report.logs

@@ -16,7 +16,7 @@ from weaklink.harness.contracts.steps import Step, StepEffect, StepFault
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.report import finding_text
 from weaklink.harness.report.case_view import build_case_view
-from weaklink.harness.report.html.run_page import create_jinja_env, read_stylesheet
+from weaklink.harness.report.html.environment import create_jinja_env, read_stylesheet
 from weaklink.harness.report.junit import JUnitTest, make_gap_test
 
 SYMBOLS = {

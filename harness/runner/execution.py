@@ -31,6 +31,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind, system_name
 from weaklink.harness.runner.process_pool import imap_unordered
+from weaklink.harness.runner.repro_command import format_report_command
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.error_findings import error_to_finding
@@ -193,21 +194,23 @@ def _point_to_log(error: ErrorInfo, traceback_path: Path | None) -> tuple[RunNot
 
 
 def _write_failure_report(run_dir: Path, plan: Plan, outcome: RunResult) -> None:
-    """Write the failure report of a run that ended with an error.
+    """Write the failure report and the page of a run that ended with an error.
 
     Exceptions are ignored, because the run's error may also affect the report.
     """
-    from weaklink.harness.report import failure_report
+    from weaklink.harness.report import write_report
 
     with suppress(Exception):  # The run's own error is reported either way.
         history = load_history(run_dir, {})
-        failure_report.write_failure_report(
+        write_report(
             run_dir,
             plan,
             history,
             {},
-            {},
             system=describe_system(plan, outcome.driver),
+            outcomes={},
+            duration_s=outcome.duration_s,
+            plot_command=format_report_command(run_dir),
             command=outcome.reproduce,
             error=outcome.error,
         )

@@ -275,7 +275,7 @@ class HistoryCheck:
         return plot_dir / (sanitize_file_name(Path(self._file).stem) or "history")
 
     def plot(self, plot_dir: Path) -> tuple[list[Path], list[str]]:
-        """Write a plot and a page for each anomaly, and return the files and any rendering errors.
+        """Write each anomaly's plot and one page, and return the files and any rendering errors.
 
         Raises:
             UserError: If the files cannot be written safely.
@@ -285,26 +285,31 @@ class HistoryCheck:
 
     def _write_plots(self, plot_dir: Path) -> tuple[list[Path], list[str]]:
         from weaklink.harness.analysis.fault_intervals import find_fault_and_epoch_intervals
-        from weaklink.harness.report.html import anomaly_index
+        from weaklink.harness.report.anomaly_files import (
+            ANOMALIES_DIR,
+            OUTPUT_SUFFIXES,
+            write_anomaly_plots,
+        )
+        from weaklink.harness.report.html.run_page import PAGE_FILE, write_history_page
         from weaklink.harness.report.warnings import RenderErrorLog
         from weaklink.harness.store.file_ownership import replacing_files
 
         directory = self.choose_plot_directory(plot_dir)
-        ensure_inside(plot_dir, directory, directory / anomaly_index.ANOMALIES_DIR)
-        patterns = [
-            f"{anomaly_index.ANOMALIES_DIR}/*{suffix}" for suffix in anomaly_index.OUTPUT_SUFFIXES
-        ]
-        notes, faults = RenderErrorLog(), find_fault_and_epoch_intervals(self.history)
+        ensure_inside(plot_dir, directory, directory / ANOMALIES_DIR)
+        patterns = [PAGE_FILE, *(f"{ANOMALIES_DIR}/*{suffix}" for suffix in OUTPUT_SUFFIXES)]
+        notes = RenderErrorLog()
+        faults = find_fault_and_epoch_intervals(self.history)
+        results = {self.checker_name: self.result}
         try:
             with replacing_files(directory, patterns):
-                plots = anomaly_index.write_anomalies(
-                    directory, self.history, {self.checker_name: self.result}, faults, notes
-                )
+                (directory / PAGE_FILE).unlink(missing_ok=True)
+                plots = write_anomaly_plots(directory, self.history, results, faults, notes)
+                files = [path for _, path in plots]
+                write_page = partial(write_history_page, directory, self.history, results, plots)
+                if self.result.anomalies and notes.try_render(PAGE_FILE, write_page):
+                    files.append(directory / PAGE_FILE)
         except OSError as error:
             raise UserError(f"--plot-dir: {directory}: {error.strerror or error}") from error
-        files = [
-            file for plot in plots for file in (plot.plot_path, plot.page_path) if file is not None
-        ]
         return files, notes.messages
 
     def _iter_stages(self, on_progress: KeyProgressCallback) -> CheckStages:

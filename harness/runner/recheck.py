@@ -23,8 +23,8 @@ from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.server_settings import DatabaseSettings
+from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.report.evidence import collect_evidence
-from weaklink.harness.report.html.anomaly_index import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.runner import build, run_gaps
 from weaklink.harness.runner.check_suite import LIMIT_HINTS, CheckSuite, note_omissions
 from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind

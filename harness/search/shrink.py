@@ -26,6 +26,7 @@ from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.report.failure_report import ShrinkSummary, save_shrink_summary
+from weaklink.harness.report.html.run_page import link_shrunk_run
 from weaklink.harness.runner import build, plan_info, plan_loader
 from weaklink.harness.runner.check_suite import CheckSuite
 from weaklink.harness.runner.execution import as_run_result, run_catching_errors
@@ -256,8 +257,9 @@ def shrink_saved_run(
             outcome.directory.name,
         )
         with suppress(OSError, UserError):  # The shrunk plan is already saved.
-            save_shrink_summary(outcome.directory, note)
-            save_shrink_summary(run_dir, note)
+            for directory in (outcome.directory, run_dir):
+                save_shrink_summary(directory, note)
+                link_shrunk_run(directory, note)
     return ShrinkResult(shrunk_plan, is_minimal, outcome, reproductions, f"{summary_text}: {path}")
 
 

@@ -124,6 +124,20 @@ def _timestamp_from_prefixes(texts: Sequence[str]) -> Iterator[tuple[Nanos, str]
         yield time, text
 
 
+def is_log_truncated(run_dir: Path, node: NodeId) -> bool:
+    """Return whether a node's log ends within a line, or has fewer lines than during the run.
+
+    Raises:
+        UserError: If the log cannot be read.
+    """
+    log = safe_read_bytes(run_dir / node / NODE_LOG_FILE)
+    if log and not log.endswith(b"\n"):
+        return True
+    times_path = run_dir / node / LOG_TIMES_FILE
+    samples = safe_read_json(times_path, _SizeSamples) if times_path.exists() else []
+    return bool(samples) and log.count(b"\n") < samples[-1][0]
+
+
 class LogGrowthTracker:
     """Samples the sizes of the nodes' logs during a run.
 

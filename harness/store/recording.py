@@ -127,6 +127,12 @@ class Recording(Struct, frozen=True, omit_defaults=True):
     states: tuple[StateRecord, ...] = ()
     notes: tuple[str, ...] = ()
 
+    def __post_init__(self) -> None:
+        """Raise ValueError if a step refers to a message that does not exist."""
+        for step in self.steps:
+            if step.message is not None and not 0 <= step.message < len(self.messages):
+                raise ValueError(f"there is no message {step.message}")
+
 
 def load_recording(run_dir: Path) -> Recording | None:
     """Load a run's recording, or return None if it has none.

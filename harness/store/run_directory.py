@@ -48,7 +48,7 @@ RESULTS_FILE = "results.json"
 PLAN_FILE = "plan.yaml"
 SHRUNK_PLAN_FILE = "shrunk.yaml"  # The shrunk plan, in the original run's directory.
 SEQUENCE_PLOT_FILE = "sequence.svg"
-FAILURE_REPORT_FILE = "failure.md"  # There are also .json and .html versions.
+FAILURE_REPORT_FILE = "failure.md"  # There is also a .json version.
 CHOICES_FILE = "choices.json"  # The simulator's scheduling choices.
 
 # Increase this when a saved file changes incompatibly. Files without a version have version 0.

@@ -223,6 +223,11 @@ class SimulatorTruth:
 
     # Comparing
 
+    def get_state(self, node: str, time: int) -> dict[str, str]:
+        """Return a node's fields after all steps up to `time`, or {} if it is down."""
+        earlier = [state.fields for state in self._states[node] if state.time <= time]
+        return earlier[-1] if earlier else {}
+
     def find_errors(self, recording: Recording, ops: Sequence[Op]) -> list[str]:
         """List what is false in a recording and in a history's roles, or missing from them."""
         steps = []

@@ -27,7 +27,7 @@ from weaklink.harness.base.exit_codes import (
 from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.formatting import pluralize, sanitize_line
-from weaklink.harness.report.html.run_page import create_jinja_env, read_stylesheet
+from weaklink.harness.report.html.environment import create_jinja_env, read_stylesheet
 from weaklink.harness.store.campaign_stats import SavedRunSummary
 from weaklink.harness.store.file_ownership import INDEX_PAGE, check_replaceable
 from weaklink.harness.store.job_status import JobStatus

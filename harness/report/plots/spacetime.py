@@ -91,7 +91,7 @@ def select_messages(
     recent: deque[LoggedMessage] = deque(maxlen=MAX_FALLBACK_MESSAGES)
     for record in read_log():
         total += 1
-        if _is_client(record.by) or _is_client(record.message.dest):
+        if is_client(record.by) or is_client(record.message.dest):
             client_messages += (
                 [record] if any(_belongs_to_call(record, call) for call in counterexample) else []
             )
@@ -166,7 +166,8 @@ def _get_endpoints(record: LoggedMessage) -> set[NodeId]:
     return {record.by} if record.received is None else {record.by, record.message.dest}
 
 
-def _is_client(name: NodeId) -> bool:
+def is_client(name: NodeId) -> bool:
+    """Return whether a name in a message log is that of a client, such as "c4"."""
     return name[:1] == "c" and name[1:].isdecimal()
 
 
@@ -341,7 +342,7 @@ class _SpacetimePlot:
             self._draw_cross(x, 32)
             self._draw_text(x + 8, 32, "lost", 8, color=MUTED_COLOR)
         for name, x in self.lifeline_x.items():
-            label = f"process {name[1:]}" if _is_client(name) else format_unquoted(name)
+            label = f"process {name[1:]}" if is_client(name) else format_unquoted(name)
             size = 8.5 if measure_text(label, 8.5, "bold") < self.lifeline_spacing - 4 else 7
             self._draw_text(x, HEADER_HEIGHT - 12, label, size, weight="bold", ha="center")
             self.axes.plot(
@@ -474,7 +475,7 @@ class _SpacetimePlot:
 def _lifeline_sort_key(name: NodeId) -> tuple[int, int, str]:
     """Return a key that sorts clients first, then nodes by number, then services."""
     number = int(name[1:]) if name[1:].isdecimal() else -1
-    return 0 if _is_client(name) else 1 if number >= 0 else 2, number, name
+    return 0 if is_client(name) else 1 if number >= 0 else 2, number, name
 
 
 def _format_message(record: LoggedMessage, max_width: float) -> str:

@@ -7,7 +7,12 @@ from typing import Any
 
 import pytest
 
-from tests.support.browser import Browser
+from tests.support.browser import (
+    VIEWPORT_WIDTHS,
+    Browser,
+    find_layout_problems,
+    find_low_contrast_text,
+)
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
@@ -42,24 +47,12 @@ def test_report_pages_have_no_layout_or_accessibility_defects(
     with browser.open(run_dir / "report.html") as page:
         assert page.inner_text("h1") == (summary or "All checks passed")
         assert page.title().startswith(summary or "All checks passed")
-    pages = sorted(run_dir.glob("anomalies/*.html"))
-    for path in dict.fromkeys([run_dir / "report.html", *pages[:1], *pages[-1:]]):
-        assert browser.find_problems(path) == [], path
-
-
-def test_anomaly_page_is_keyboard_navigable_on_narrow_screen(
-    browser: Browser, tmp_path: Path
-) -> None:
-    run_dir, _ = run_named_plan("register", tmp_path)
-    with browser.open(run_dir / "report.html", 390, "dark") as page:
-        # The plot is too wide for this screen, so the operations are listed as text.
-        assert page.is_visible(".narrow ol")
-        with page.expect_navigation():
-            page.get_by_text("Explore it step by step").first.press("Enter")
-        page.keyboard.press("f")
-        assert page.inner_text("#facts h3").startswith(page.get_attribute(".op.at", "aria-label"))
-        page.keyboard.press("Escape")
-        assert page.inner_text("#facts") == ""
-        page.locator(".shown tr[data-op]").first.press("Enter")
-        assert "step 1 of order 1" in page.inner_text("#facts")
-        assert browser.errors == []
+    assert browser.find_problems(run_dir / "report.html") == []
+    for width in VIEWPORT_WIDTHS:
+        with browser.open(run_dir / "report.html", width) as page:
+            for tab in ("charts", "checks", "plan"):
+                page.click(f"[data-tab={tab}]")
+                assert find_layout_problems(page) == [], (width, tab)
+                if name == "register" and width == VIEWPORT_WIDTHS[0]:
+                    assert find_low_contrast_text(page) == [], tab
+            assert browser.errors == []

@@ -47,7 +47,7 @@ def test_gap_makes_run_unknown_and_every_output_has_its_remedy(capsys: Output) -
     terminal = capsys.readouterr().out
     assert terminal.count(GAP.message) == terminal.count(GAP.remedy) == 1
     main(["github"])
-    saved = ("results.json", "report.html", "failure.md", "failure.html", "failure.json")
+    saved = ("results.json", "report.html", "failure.md", "failure.json")
     for name in (
         "junit.xml",
         "summary.md",

@@ -130,10 +130,10 @@ def test_double_charge_is_found_and_reproduced(tmp_path: Path) -> None:
     lines = [step["text"] for step in sequence["steps"] if step["kind"] == "log"]
     assert lines.count(f"charging order {order}") == 2
     assert not any("started" in line for line in lines)
-    for name in ("failure.md", "failure.html"):
+    for name, plot in (("failure.md", "sequence.png"), ("report.html", "sequence.svg")):
         page = (run.result.directory / name).read_text()
         assert page.count("applied: 201") == 2
-        assert "sequence.png" in page
+        assert plot in page
 
 
 def test_request_without_a_route_is_recorded_and_is_a_gap(tmp_path: Path) -> None:

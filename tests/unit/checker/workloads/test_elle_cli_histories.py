@@ -88,7 +88,7 @@ def test_plot_title_states_the_violation(tmp_path: Path) -> None:
             str(tmp_path / "plots"),
         ]
     )
-    (page,) = tmp_path.rglob("anomalies/*.html")
+    (page,) = tmp_path.rglob("report.html")
     assert "<title>A read of the accounts found a negative balance: -1" in page.read_text()
 
 

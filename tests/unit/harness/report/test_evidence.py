@@ -8,6 +8,7 @@ from typing import Any
 from xml.etree import ElementTree
 
 import pytest
+from markdown_it import MarkdownIt
 from msgspec.structs import replace
 
 from tests.support.builders.histories import build_history, fault_op, ok_op, pending_op
@@ -168,8 +169,8 @@ def test_disabled_check_is_shown_as_disabled_in_every_output(tmp_path: Path) -> 
     failure = json.loads((run.directory / "failure.json").read_text())
     assert failure["evidence"] == saved["evidence"]
     assert not any("invariants" in line for line in failure["ruled_out"])
-    for page in ("report.html", "failure.html"):
-        assert setting in (run.directory / page).read_text()
+    assert setting in (run.directory / "report.html").read_text()
+    assert setting in MarkdownIt().render((run.directory / "failure.md").read_text())
     assert ">disabled</span>" in (run.directory / "report.html").read_text()
     write_junit_xml(tmp_path / "junit.xml", [run])
     listed = ElementTree.parse(tmp_path / "junit.xml").findall(".//property[@name='disabled']")

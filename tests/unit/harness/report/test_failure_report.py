@@ -247,8 +247,7 @@ def test_attribution_follows_codes_and_fields(
     report = write_failure_report(tmp_path, {name: result}, **kwargs)
     assert report.attribution.component == component
     assert (
-        report.summary
-        and f"Likely cause: the {component}" in (tmp_path / "failure.html").read_text()
+        report.summary and f"Likely cause: the {component}" in (tmp_path / "failure.md").read_text()
     )
 
 
@@ -306,8 +305,8 @@ def test_untrusted_text_is_escaped_in_markdown_and_html(tmp_path: Path) -> None:
         ],
     )
     text = (tmp_path / "failure.md").read_text()
-    for page in (MarkdownIt().render(text), (tmp_path / "failure.html").read_text()):
-        assert "<img" not in page and 'href="http' not in page and "<em>" not in page
+    page = MarkdownIt().render(text)
+    assert "<img" not in page and 'href="http' not in page and "<em>" not in page
     assert "\x1b" not in text
 
 
@@ -326,7 +325,7 @@ def test_original_and_shrunk_reports_keep_shrink_info_when_rewritten(tmp_path: P
     assert write_failure_report(tmp_path / "small", results).shrinking == shrinking
     assert "8 of 10 clients" in (tmp_path / "small/failure.md").read_text()
     assert f"run {tmp_path}/first/shrunk.yaml" in (tmp_path / "first/failure.md").read_text()
-    assert 'href="../small/failure.html"' in (tmp_path / "first/failure.html").read_text()
+    assert "(../small/failure.md)" in (tmp_path / "first/failure.md").read_text()
 
 
 @pytest.mark.parametrize("name", ["raft-snapshot", "shard-txn-storm", "toy-split-brain"])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.report.html.run_page import (
+from weaklink.harness.report.verdict_text import (
     build_verdict_rows as rows,
     format_heading,
     summarize_verdicts,

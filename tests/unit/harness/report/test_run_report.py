@@ -27,9 +27,9 @@ from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.report.html.run_page import summarize_verdicts
 from weaklink.harness.report.plots import anomaly as picture
 from weaklink.harness.report.plots.swimlanes import index_calls
+from weaklink.harness.report.verdict_text import summarize_verdicts
 from weaklink.harness.runner.plan_info import describe_system
 from weaklink.harness.store.run_directory import find_first_plot
 from weaklink.harness.store.run_result import CheckOutcome, compare_with_expected
@@ -148,38 +148,33 @@ def test_report_includes_all_plots_and_anomalies(report_dir: Path, anomalous_run
     page = parse_report(report_dir)
     for anomaly in anomalous_run[1]:
         assert anomaly.description.split(";")[0] in page.text
-    assert "first-error" in page.ids
-    assert "#first-error" in page.urls
+    assert {path.relative_to(report_dir).as_posix() for path in svgs} <= set(page.urls)
     assert "weaklink run plans/stale.yaml --seed 7" in page.text
     assert "Not linearizable, as the plan expects" in page.text
     assert "7 connections from others were refused" in page.text
 
 
-def test_each_anomaly_has_its_own_plot_and_page_even_if_keys_collide(
+def test_each_anomaly_has_its_own_plot_even_if_keys_collide(
     report_dir: Path,
 ) -> None:
     stems = ["2", "4", "5", "k_1"]
-    names = [f"{stem}.{kind}" for stem in stems for kind in ("html", "svg")]
+    names = [f"{stem}.svg" for stem in stems]
     file_names = sorted(path.name for path in report_dir.glob("anomalies/*"))
     assert file_names == sorted([*names, "5.png", "index.html"])
     assert find_first_plot(report_dir) == report_dir / "anomalies" / "5.svg"
     index = (report_dir / "anomalies" / "index.html").read_text()
-    assert all(f'href="{stem}.html"' in index for stem in stems)
-    assert 'href="2.html"' in (report_dir / "anomalies" / "5.html").read_text()
+    assert 'href="../report.html"' in index
 
 
 def test_page_loads_no_remote_resources(report_dir: Path) -> None:
     assert all(not re.match(r"\w+:|//", link) for link in parse_report(report_dir).urls)
-    assert "http" not in re.sub(
-        r'xmlns(:\w+)?="[^"]*"', "", (report_dir / "report.html").read_text()
-    )
+    text = (report_dir / "report.html").read_text()
+    assert "http" not in text.replace("http://www.w3.org/2000/svg", "")
 
 
-def test_internal_links_have_unique_targets(report_dir: Path) -> None:
-    page = parse_report(report_dir)
-    fragments = {link[1:] for link in page.urls if link.startswith("#")}
-    assert fragments <= set(page.ids)
-    assert all(page.ids.count(target) == 1 for target in fragments)
+def test_element_ids_are_unique(report_dir: Path) -> None:
+    ids = parse_report(report_dir).ids
+    assert len(ids) == len(set(ids))
 
 
 def test_anomaly_plot_is_deterministic(tmp_path: Path) -> None:
@@ -257,7 +252,7 @@ def test_rerendering_is_deterministic_and_removes_old_anomalies(
         outputs.append({path.name: path.read_bytes() for path in tmp_path.iterdir()})
     assert outputs[0] == outputs[1]
     assert set(outputs[0]) == {*PLOT_FILES, "report.html"}
-    assert "first-error" not in parse_report(tmp_path).ids
+    assert "Why this is wrong" not in parse_report(tmp_path).text
 
 
 def test_plot_failure_becomes_a_note(tmp_path: Path) -> None:

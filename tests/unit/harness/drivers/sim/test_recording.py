@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from random import Random
 from typing import Any, NamedTuple
 
 import pytest
 from msgspec.structs import replace
 
+from tests.support.builders.recorded_runs import KEYS, SHORT_PLAN, generate_plan, record_plan
 from tests.support.recording_oracle import SimulatorTruth, find_recording_errors
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import MS
@@ -17,30 +17,27 @@ from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.state_machine import Persist, ReportState, Send
 from weaklink.harness.drivers.sim import tracer
-from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan import redaction
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import run
-from weaklink.harness.runner.build import assemble_test, load_plan
+from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store import recording_builder
 from weaklink.harness.store.causal_trace import TRACE_FILE
-from weaklink.harness.store.recorded_steps import MAX_STRING_WIDTH, ValueFormatter
+from weaklink.harness.store.recorded_steps import MAX_STRING_WIDTH
 from weaklink.harness.store.recording import (
     RECORDING_FILE,
     MessageOutcome,
     Recording,
     load_recording,
 )
-from weaklink.harness.store.recording_focus import RecordingFocus, is_in_windows
+from weaklink.harness.store.recording_focus import is_in_windows
 from weaklink.systems.raft.kv_state_machine import Put
 from weaklink.systems.raft.kv_store import KvReplica, RaftStore
 from weaklink.systems.raft.raft import RaftNode
 
-KEYS = (0, 1)
-SHORT_PLAN = {"workload": "register", "time_limit": "1.5s", "recovery_time": "0s", "rate": 40}
 STALE_READS = {
     "system": "zookeeper",
     "workload": {"name": "register", "keys": 2, "readers": {"node": "n3", "threads": 3}},
@@ -54,52 +51,6 @@ STALE_READS = {
 def record_little(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(run, "_render_report", lambda *_, **__: [])
     monkeypatch.setattr(tracer, "TRACED_EVENTS", 1000)
-
-
-def generate_plan(system: str, seed: int) -> Plan:
-    rng = Random(f"{system} {seed}")
-    faults: list[dict[str, Any]] = [
-        {"fault": "partition"},
-        {"fault": "packet", "targets": "all", "loss": 0.1, "duplicate": 0.3, "delay": "8ms"},
-        {"fault": "kill", "targets": rng.choice(["one", "all"])},
-        {"fault": "pause"},
-        {"fault": rng.choice(["fill-disk", "crash", "membership"])},
-    ]
-    for fault in faults:
-        fault["at"] = f"{rng.randrange(600, 1100)}ms"
-        fault["duration"] = f"{rng.randrange(100, 400)}ms"
-    keys = {
-        "system": {"name": system, "timeout": "200ms"},
-        "nodes": 4,
-        "nemesis": faults,
-        "seed": seed,
-        "rate": 100,
-        "driver_options": {
-            "fsync": rng.choice(["1ms", "15ms"]),
-            "latency": "5ms",
-            "cooldown": "100ms",
-        },
-        "service_times": rng.choice([{}, {"appendentries": "1ms"}]),
-    }
-    return load_plan({**SHORT_PLAN, **keys})
-
-
-def record_plan(plan: Plan) -> tuple[Recording, list[Op]]:
-    """Record the middle of a run and two short intervals, even if the run has no violation."""
-    ops: list[Op] = []
-    test = assemble_test(plan)
-    interpreter = Interpreter(test.generator, plan.concurrency, ops.append)
-    first_run = test.driver.drive(test.driver_config, interpreter, lambda status: None)
-    intervals = ((400 * MS, 450 * MS), (1450 * MS, 1500 * MS))
-    focus = RecordingFocus(950 * MS, other_intervals=intervals, keys=KEYS)
-    test = assemble_test(plan)
-    interpreter = Interpreter(test.generator, plan.concurrency, lambda op: None)
-    formatter = ValueFormatter(lambda value: value)
-    replay = tracer.replay_with_trace(
-        test.driver_config, interpreter, first_run, focus, [], formatter
-    )
-    assert replay
-    return replay.recording, ops
 
 
 def test_recording_agrees_with_the_simulator(seeds: Seeds) -> None:

@@ -152,12 +152,12 @@ def test_invariant_violation_has_a_plot_and_a_readable_failure_report(
 ) -> None:
     plot = failed_run_dir / "anomalies/invariants.svg"
     assert find_first_plot(failed_run_dir) == plot
-    assert browser.find_problems(failed_run_dir / "failure.html") == []
+    assert browser.find_problems(failed_run_dir / "report.html") == []
     for path in (plot, plot.with_suffix(".png"), failed_run_dir / "failure.md"):
         path.unlink()
     regenerate_report(str(failed_run_dir))
     assert plot.exists() and "RaftNode.grant_vote" in (failed_run_dir / "failure.md").read_text()
-    assert 'href="failure.html"' in (failed_run_dir / "report.html").read_text()
+    assert 'href="failure.md"' in (failed_run_dir / "report.html").read_text()
 
 
 def test_report_leads_to_the_step_at_which_replicas_first_differed(

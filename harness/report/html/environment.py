@@ -1,0 +1,44 @@
+"""The Jinja environment and the stylesheet that all pages share."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from weaklink.harness.history.formatting import (
+    strip_control_chars,
+)
+from weaklink.harness.report.verdict_text import format_metric, tabulate_records
+
+if TYPE_CHECKING:
+    from jinja2 import Environment
+
+TEMPLATES_DIR = Path(__file__).parents[1] / "templates"
+
+
+def create_jinja_env() -> Environment:
+    """Create the Jinja environment for the report templates.
+
+    Values are HTML-escaped and stripped of control characters, unless they are marked as `Markup`.
+    """
+    from jinja2 import Environment, FileSystemLoader
+
+    from weaklink.harness.report.html.template_cache import TemplateCache
+
+    env = Environment(
+        loader=FileSystemLoader(TEMPLATES_DIR),
+        bytecode_cache=TemplateCache(TEMPLATES_DIR),
+        autoescape=True,
+        optimized=False,  # Optimizing a template costs more than it saves in a few renderings.
+        trim_blocks=True,
+        lstrip_blocks=True,
+        finalize=lambda value: strip_control_chars(value) if type(value) is str else value,
+    )
+    env.filters["figure"] = format_metric
+    env.filters["grid"] = tabulate_records
+    return env
+
+
+def read_stylesheet() -> str:
+    """Return the CSS that every page embeds."""
+    return (TEMPLATES_DIR / "style.css").read_text(encoding="utf-8")

@@ -1,0 +1,338 @@
+"""Select the events that a run's page embeds. viewer/types.js describes them for the script.
+
+Times are nanoseconds since the start of the run. If a run has too many events of one kind, the page
+gets those nearest to its anomalies, or else to its faults, and a note that says so.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
+from typing import TypeVar
+
+import msgspec
+from msgspec import UNSET, Struct
+from msgspec.structs import replace
+
+from weaklink.harness.analysis.fault_intervals import FaultInterval
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.request_faults import find_affected_requests
+from weaklink.harness.contracts.steps import find_step_events
+from weaklink.harness.contracts.stub_calls import decode_stub_call
+from weaklink.harness.history.formatting import (
+    format_call_label,
+    format_op_error,
+    format_unquoted,
+    sanitize_line,
+    truncate_end,
+)
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.op import WATCH, Op
+from weaklink.harness.report.html.anomaly_view import PageAnomaly
+from weaklink.harness.report.html.node_periods import (
+    NodePeriod,
+    find_node_periods,
+    get_service_name,
+)
+from weaklink.harness.report.html.node_records import NodeRecords
+from weaklink.harness.report.plots.palette import get_fault_color
+from weaklink.harness.report.plots.swimlanes import build_marks, list_observations
+from weaklink.harness.store.node_logs import LogLine
+from weaklink.harness.store.recording import Recording
+
+MAX_OPS = 1_500  # Besides those of the anomalies.
+MAX_LOG_LINES = 2_000  # Shared equally by the nodes.
+MAX_LOG_LINE_CHARS = 400
+MAX_FAULTS = 300
+MAX_PERIODS = 1_500
+MAX_MARKS = 1_000
+HISTOGRAM_BINS = 240
+
+T = TypeVar("T")
+
+
+class PageOperation(Struct, frozen=True):
+    """A client operation. `end` is when its client stopped waiting, even without an outcome."""
+
+    index: int
+    process: str
+    node: str
+    start: Nanos
+    end: Nanos
+    outcome: str
+    text: str
+    facts: dict[str, str]
+
+
+class PageFault(Struct, frozen=True):
+    """The interval in which a fault was active."""
+
+    label: str
+    start: Nanos
+    end: Nanos
+    is_healed: bool
+    color: str
+
+
+class PageMark(Struct, frozen=True):
+    """An event without a duration, such as a watch notification or an intercepted request.
+
+    `lane` names a node, a service or a process. `index` is the history index by which an anomaly
+    may refer to the event.
+    """
+
+    time: Nanos
+    lane: str
+    text: str
+    index: int | None = None
+    is_fault: bool = False
+
+
+class PageData(Struct, frozen=True):
+    """Everything that the page's script draws.
+
+    Attributes:
+        is_timed: False if the history has no timestamps, so that times only give an order.
+        op_gaps: The intervals in which operations began that are not in `ops`.
+        histogram: For each outcome, the number of invocations in equal parts of the whole run.
+        notes: Sentences about what is missing.
+    """
+
+    end: Nanos
+    is_timed: bool
+    nodes: list[str]
+    anomalies: Sequence[PageAnomaly]
+    ops: list[PageOperation]
+    op_gaps: list[tuple[Nanos, Nanos]]
+    faults: list[PageFault]
+    periods: list[NodePeriod]
+    marks: list[PageMark]
+    logs: list[LogLine]
+    recording: Recording
+    histogram: dict[str, list[int]]
+    notes: list[str]
+
+
+class _EventLimiter:
+    """Keeps the events nearest to some times, and collects a note about each omission."""
+
+    def __init__(self, anomalies: Sequence[PageAnomaly], faults: Sequence[FaultInterval]) -> None:
+        self.notes: list[str] = []
+        if anomalies:
+            self._times = sorted(anomaly.time for anomaly in anomalies)
+            self._subject = "the anomalies"
+        elif faults:
+            self._times = sorted(fault.start for fault in faults)
+            self._subject = "the start of a fault"
+        else:
+            self._times = [0]
+            self._subject = "the start"
+
+    def select(
+        self, events: Sequence[T], limit: int, name: str, span: Callable[[T], tuple[Nanos, Nanos]]
+    ) -> list[T]:
+        """Return at most `limit` events in their original order. `name` is their plural noun."""
+        if len(events) <= limit:
+            return list(events)
+        self.notes.append(
+            f"This page has the {limit:,} of {len(events):,} {name} nearest to {self._subject}."
+        )
+        nearest = sorted(range(len(events)), key=lambda i: self._distance(*span(events[i])))
+        return [events[i] for i in sorted(nearest[:limit])]
+
+    def _distance(self, start: Nanos, end: Nanos) -> Nanos:
+        position = bisect_left(self._times, start)
+        before = self._times[max(position - 1, 0)]
+        if position == len(self._times):
+            return start - before
+        return min(abs(start - before), max(self._times[position] - end, 0))
+
+
+def build_page_data(
+    history: History,
+    calls: Mapping[int, Call],
+    faults: Sequence[FaultInterval],
+    anomalies: Sequence[PageAnomaly],
+    records: NodeRecords,
+) -> PageData:
+    """Select and format the events of a run's page.
+
+    Args:
+        history: The run's history.
+        calls: Its client operations, by invocation index.
+        faults: Its faults, without leadership epochs.
+        anomalies: What the page opens on. The operations that they name are never omitted.
+        records: The nodes' logs and the recording of their messages.
+    """
+    limiter = _EventLimiter(anomalies, faults)
+    end = _find_end(history, anomalies, records)
+    observations = [op for op in history.ops if op.process == WATCH]
+    role_reports = [op for op in observations if op.f == "role" and isinstance(op.node, str)]
+    nodes = _list_nodes(role_reports, faults, records)
+
+    all_calls = list(calls.values())
+    nearest = limiter.select(all_calls, MAX_OPS, "operations", _get_call_span)
+    indices = {call.invoke.index for call in nearest}
+    for anomaly in anomalies:
+        indices |= anomaly.list_named_ops()
+
+    periods = find_node_periods(nodes, role_reports, faults, end)
+    periods = limiter.select(periods, MAX_PERIODS, "roles", lambda item: (item.start, item.end))
+    faults = limiter.select(faults, MAX_FAULTS, "faults", lambda item: (item.start, item.end))
+    request_marks = list(_mark_requests(observations, nodes))
+    lanes = [*map(sanitize_line, nodes), *(mark.lane for mark in request_marks)]
+    marks = [*request_marks, *_mark_client_events(observations, all_calls)]
+    marks = limiter.select(marks, MAX_MARKS, "other events", lambda item: (item.time, item.time))
+    logs = _select_log_lines(records.logs, limiter)
+    return PageData(
+        end=end,
+        is_timed=history.is_timed,
+        nodes=list(dict.fromkeys(lanes)),
+        anomalies=anomalies,
+        ops=[_build_operation(calls[index], end) for index in sorted(indices)],
+        op_gaps=_find_op_gaps(all_calls, indices),
+        faults=[
+            PageFault(sanitize_line(f.label), f.start, f.end, f.ended, get_fault_color(f.kind))
+            for f in faults
+        ],
+        periods=periods,
+        marks=marks,
+        logs=logs,
+        recording=records.recording,
+        histogram=_build_histogram(all_calls, end),
+        notes=[sanitize_line(note) for note in (*records.notes, *limiter.notes)],
+    )
+
+
+def encode_page_data(data: PageData) -> str:
+    """Encode a page's data as JSON that is safe inside a script element."""
+    return msgspec.json.encode(data).decode().replace("<", "\\u003c")
+
+
+def _find_end(history: History, anomalies: Sequence[PageAnomaly], records: NodeRecords) -> Nanos:
+    """Return a time just after the last event, which need not be in the history."""
+    times = [max(history.times, default=0), *(anomaly.time for anomaly in anomalies)]
+    times += [step.time for step in records.recording.steps[-1:]]
+    times += [lines[-1].time for lines in records.logs.values() if lines]
+    return max(times) + 1
+
+
+def _get_call_span(call: Call) -> tuple[Nanos, Nanos]:
+    return call.invoke.time, call.last_op.time
+
+
+def _list_nodes(
+    role_reports: Sequence[Op], faults: Sequence[FaultInterval], records: NodeRecords
+) -> list[str]:
+    """Return the nodes about which anything is known, in display order."""
+    names = {*records.logs, *(str(op.node) for op in role_reports)}
+    names.update(node for fault in faults for node in fault.nodes)
+    others = sorted(names, key=lambda node: (get_service_name(node), len(node), node))
+    return list(dict.fromkeys([*records.recording.nodes, *others]))
+
+
+def _select_log_lines(
+    logs: Mapping[str, Sequence[LogLine]], limiter: _EventLimiter
+) -> list[LogLine]:
+    selected: list[LogLine] = []
+    for node, lines in logs.items():
+        limit = MAX_LOG_LINES // len(logs)
+        name = f"lines of {node}'s log"
+        selected += limiter.select(lines, limit, name, lambda line: (line.time, line.time))
+    return [
+        replace(line, text=truncate_end(line.text, MAX_LOG_LINE_CHARS))
+        for line in selected
+        if line.text.strip()
+    ]
+
+
+def _build_operation(call: Call, run_end: Nanos) -> PageOperation:
+    op = call.invoke
+    return PageOperation(
+        index=op.index,
+        process=sanitize_line(f"process {op.process}"),
+        node=sanitize_line(call.served_by),
+        start=op.time,
+        end=call.completion.time if call.completion else run_end,
+        outcome=call.outcome,
+        text=format_call_label(call),
+        facts=_list_call_facts(call),
+    )
+
+
+def _list_call_facts(call: Call) -> dict[str, str]:
+    op = call.invoke
+    last = call.last_op
+    values = {
+        "key": op.key,
+        "session": last.session,
+        "argument": op.value,
+        "result": last.value if last.type == "ok" and last.value != op.value else None,
+        "observed": last.observed,
+        "position": last.position,
+    }
+    facts = {
+        name: format_unquoted(value, 120)
+        for name, value in values.items()
+        if value is not UNSET and value is not None
+    }
+    if last.error is not UNSET:
+        facts["error"] = format_op_error(last.error, 120)
+    return facts
+
+
+def _find_op_gaps(calls: Sequence[Call], shown: set[int]) -> list[tuple[Nanos, Nanos]]:
+    gaps = []
+    for is_shown, group in groupby(calls, key=lambda call: call.invoke.index in shown):
+        if not is_shown:
+            omitted = list(group)
+            gaps.append((omitted[0].invoke.time, omitted[-1].invoke.time))
+    return gaps
+
+
+def _mark_client_events(observations: Sequence[Op], calls: Sequence[Call]) -> Iterator[PageMark]:
+    """Yield a mark for each watch notification and change of a session."""
+    if events := list_observations(observations):
+        for mark in build_marks(events, calls):
+            text = f"{mark.kind}: {mark.text}"
+            yield PageMark(mark.time, f"process {mark.process}", text, mark.index)
+
+
+def _mark_requests(observations: Sequence[Op], nodes: Sequence[str]) -> Iterator[PageMark]:
+    """Yield a mark for each request that an interceptor or a stub recorded.
+
+    These are not arrows, because an interceptor does not know whether the receiver got a request.
+    """
+
+    def find_lane(service: str) -> str:
+        members = [node for node in nodes if get_service_name(node) == service]
+        return sanitize_line(members[0] if len(members) == 1 else service)
+
+    for event in find_step_events(observations):
+        step = event.step
+        if event.is_waiting:
+            continue
+        if event.is_reply:
+            lane = find_lane(step.receiver)
+            text = f"replies to {step.request} from {step.sender} {event.status}"
+        else:
+            lane = find_lane(step.sender)
+            text = f"sends {step.request} to {step.receiver}"
+        yield PageMark(event.time, lane, sanitize_line(text))
+    for op in observations:
+        if call := decode_stub_call(op):
+            caller = f" from {call.caller}" if call.caller else ""
+            text = f"gets {call.method} {call.path}{caller}, and replies {call.status}"
+            yield PageMark(call.time, find_lane(call.service), sanitize_line(text))
+    for request in find_affected_requests(observations):
+        label = request.label or f"{request.method} {request.path}"
+        text = sanitize_line(f"{request.effect}: {label} from {request.source}")
+        yield PageMark(request.time, sanitize_line(request.target), text, is_fault=True)
+
+
+def _build_histogram(calls: Iterable[Call], end: Nanos) -> dict[str, list[int]]:
+    counts = {outcome: [0] * HISTOGRAM_BINS for outcome in ("ok", "info", "fail")}
+    for call in calls:
+        counts[call.outcome][max(call.invoke.time, 0) * HISTOGRAM_BINS // max(end, 1)] += 1
+    return counts

@@ -1,0 +1,60 @@
+// Save the reader's settings in the address, so that a link leads to the same selection.
+
+/**
+ * @param {Run} run
+ * @param {number} number The number of the anomaly, from 1.
+ * @returns {Settings}
+ */
+function getDefaultSettings(run, number) {
+  const anomaly = run.data.anomalies.at(number - 1);
+  const select = chooseFirstEventId(run, number - 1);
+  const showsWholeRun = !anomaly?.ops.length && !select.startsWith("step-");
+  return {
+    anomaly: number,
+    tab: findAll("[data-tab]")[0].dataset.tab ?? "",
+    panel: anomaly ? "proof" : "events",
+    select,
+    search: "",
+    node: "",
+    order: anomaly?.linearizations.length && !run.messages.length ? 1 : 0,
+    allMessages: false,
+    allOps: showsWholeRun,
+    toScale: showsWholeRun,
+  };
+}
+
+/**
+ * Read the settings from an address. Missing and invalid ones get their defaults.
+ *
+ * @param {Run} run
+ * @param {string} hash
+ */
+function parseAddress(run, hash) {
+  const parameters = new URLSearchParams(hash.slice(1));
+  const number = Number(parameters.get("anomaly"));
+  const defaults = getDefaultSettings(run, run.data.anomalies[number - 1] ? number : 1);
+  const settings = { ...defaults };
+  for (const [name, fallback] of Object.entries(defaults)) {
+    const text = parameters.get(name);
+    if (text === null || name === "anomaly") continue;
+    /** @type {Record<string, unknown>} */
+    const byType = { string: text, number: Number(text), boolean: text === "true" };
+    Object.assign(settings, { [name]: byType[typeof fallback] });
+  }
+  if (!run.findEvent(settings.select)) settings.select = defaults.select;
+  if (!getElement(`tab-${settings.tab}`)) settings.tab = defaults.tab;
+  if (!["events", "logs"].includes(settings.panel)) settings.panel = defaults.panel;
+  if (!run.nodes.has(settings.node)) settings.node = "";
+  return settings;
+}
+
+/**
+ * @param {Run} run
+ * @param {Settings} settings
+ */
+function formatAddress(run, settings) {
+  /** @type {Record<string, unknown>} */
+  const defaults = { ...getDefaultSettings(run, settings.anomaly), anomaly: 1 };
+  const changed = Object.entries(settings).filter(([name, value]) => value !== defaults[name]);
+  return `#${new URLSearchParams(changed.map(([name, value]) => [name, String(value)]))}`;
+}

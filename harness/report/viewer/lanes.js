@@ -1,0 +1,106 @@
+// Arrange the timeline's rows: faults, the anomaly's processes, nodes, and then other processes.
+
+const AXIS_HEIGHT = 18;
+const FAULT_ROW_HEIGHT = 18;
+const IDLE_NODE_HEIGHT = 22;
+const OTHER_CLIENTS = "other clients";
+const MODEL_LANE = "model state";
+
+/**
+ * Put intervals into as few rows as possible.
+ *
+ * @template {{start: number, end: number}} T
+ * @param {T[]} intervals Sorted by their start.
+ */
+function packIntoRows(intervals) {
+  /** @type {T[][]} */
+  const rows = [];
+  for (const interval of intervals) {
+    const free = rows.find((row) => row[row.length - 1].end <= interval.start);
+    if (free) free.push(interval);
+    else rows.push([interval]);
+  }
+  return rows;
+}
+
+/**
+ * Return the lifetime of each process that has one of some operations.
+ *
+ * @param {Operation[]} ops In order of invocation.
+ */
+function listProcesses(ops) {
+  /** @type {Map<string, {name: string, start: number, end: number}>} */
+  const processes = new Map();
+  for (const op of ops) {
+    const start = processes.get(op.process)?.start ?? op.start;
+    processes.set(op.process, { name: op.process, start, end: op.end });
+  }
+  return [...processes.values()];
+}
+
+/**
+ * Give each node and process a lane. Nodes with messages share the height that is left over.
+ *
+ * @param {Scene} scene
+ * @param {number} top
+ * @param {number} preferredHeight
+ */
+function layOutLanes(
+  { run, settings, linearization, mainOps, messages, events },
+  top,
+  preferredHeight,
+) {
+  const main = new Set(listOps(run, mainOps).map((op) => op.process));
+  const others = listProcesses(
+    run.data.ops.filter((op) => settings.allOps && !main.has(op.process)),
+  );
+  const otherRows = packIntoRows(others);
+  const known = new Set(["", ...main, ...run.nodes, ...others.map((process) => process.name)]);
+  const active = new Set([...messages].flatMap((index) => run.getEndpoints(index)));
+  for (const event of events) {
+    if (event.kind === "step" || event.kind === "mark") active.add(event.lane);
+  }
+  const hasOtherClients = [...active, ...events.map((event) => event.lane)].some(
+    (name) => !known.has(name),
+  );
+
+  /** @type {Map<string, Lane>} */
+  const lanes = new Map();
+  let bottom = top;
+  /** @type {(names: string[], kind: string, height: number, offset: number) => void} */
+  const addLane = (names, kind, height, offset) => {
+    const label = names.length > 1 ? `${names[0]}, …` : names[0];
+    const lane = { label, kind, top: bottom, height, y: bottom + offset };
+    for (const name of names) lanes.set(name, lane);
+    bottom += height;
+  };
+
+  if (linearization) addLane([MODEL_LANE], "model", 40, 12);
+  for (const name of main) addLane([name], "process", linearization ? 44 : 34, 24);
+  if (hasOtherClients) addLane([OTHER_CLIENTS], "other", 16, 8);
+  const activeCount = run.data.nodes.filter((name) => active.has(name)).length;
+  const idleHeight = (run.nodes.size - activeCount) * IDLE_NODE_HEIGHT;
+  const leftOver = preferredHeight - bottom - idleHeight - otherRows.length * 16 - 2;
+  const activeHeight = clamp(Math.floor(leftOver / activeCount), 29, messages.size ? 90 : 40);
+  for (const name of run.nodes) {
+    const height = active.has(name) ? activeHeight : IDLE_NODE_HEIGHT;
+    addLane([name], "node", height, height - 16);
+  }
+  for (const row of otherRows) {
+    addLane(
+      row.map((process) => process.name),
+      "other",
+      16,
+      9,
+    );
+  }
+  return { lanes, bottom };
+}
+
+/**
+ * @param {Drawing} drawing
+ * @param {string} name
+ */
+function findLane({ lanes }, name) {
+  return /** @type {Lane} */ (lanes.get(name) ?? lanes.get(OTHER_CLIENTS));
+}

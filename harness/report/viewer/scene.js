@@ -1,0 +1,182 @@
+// Decide which events concern an anomaly. This follows recorded links, and knows no protocol.
+
+const MAX_CAUSAL_DEPTH = 12; // Under load, every acknowledgment causes another message.
+const MAX_FOLLOWED_OPS = 6;
+const COMFORTABLE_WIDTH = 70; // In positions of a TimeScale: about 50 events.
+const MIN_WIDTH = 8;
+
+/**
+ * Return the steps that an operation caused, or that led to its result, while it was pending.
+ *
+ * @param {Run} run
+ * @param {Operation} op
+ */
+function findOperationSteps(run, op) {
+  /** @type {Set<number>} */
+  const found = new Set();
+  /** @param {number} index */
+  const isPending = (index) =>
+    op.start <= run.steps[index]?.time && run.steps[index].time <= op.end;
+
+  let effects = [run.steps.findIndex((step) => step.invoked === op.index)].filter(isPending);
+  let cause = run.steps.findIndex((step) => step.completed?.includes(op.index));
+  for (let depth = 0; depth < MAX_CAUSAL_DEPTH; depth++) {
+    for (const index of effects) found.add(index);
+    effects = effects
+      .flatMap((index) => run.sentMessages.get(index) ?? [])
+      .map((message) => run.receivingSteps.get(message) ?? -1)
+      .filter((index) => isPending(index) && run.nodes.has(run.steps[index].node));
+    if (isPending(cause)) {
+      found.add(cause);
+      cause = run.getInput(cause)?.sending_step ?? -1;
+    }
+  }
+  return found;
+}
+
+/**
+ * Return the steps of an anomaly's latest operations, and those of its causal trace.
+ *
+ * @param {Run} run
+ * @param {Anomaly | undefined} anomaly
+ */
+function findAnomalySteps(run, anomaly) {
+  const indices = [anomaly?.violating_op ?? -1, ...(anomaly?.ops.slice(-MAX_FOLLOWED_OPS) ?? [])];
+  const steps = new Set(listOps(run, indices).flatMap((op) => [...findOperationSteps(run, op)]));
+  if (anomaly === run.data.anomalies[0]) {
+    run.steps.forEach((step, index) => step.rank && steps.add(index));
+  }
+  return steps;
+}
+
+/**
+ * @param {Run} run
+ * @param {Iterable<number>} indices
+ */
+function listOps(run, indices) {
+  return [...indices].flatMap((index) => run.ops.get(index) ?? []);
+}
+
+/**
+ * Return the messages that some steps handled or sent.
+ *
+ * @param {Run} run
+ * @param {Iterable<number>} steps
+ */
+function listStepMessages(run, steps) {
+  return [...steps].flatMap((index) =>
+    (run.sentMessages.get(index) ?? []).concat(run.steps[index].message ?? []),
+  );
+}
+
+/**
+ * @param {Run} run
+ * @param {RunEvent} event
+ */
+function listEventMessages(run, event) {
+  if (event.kind === "step") return listStepMessages(run, [event.index]);
+  if (event.kind === "message") return [event.index];
+  const op = event.kind === "op" && run.ops.get(event.index);
+  return op ? listStepMessages(run, findOperationSteps(run, op)) : [];
+}
+
+/**
+ * Choose the event to open on: the step that broke an invariant or sent the wrong result, if known.
+ *
+ * @param {Run} run
+ * @param {number} anomalyIndex
+ */
+function chooseFirstEventId(run, anomalyIndex) {
+  const anomaly = run.data.anomalies[anomalyIndex];
+  if (!anomaly) return run.data.faults.length ? "fault-0" : "time-0";
+  const culprit = run.steps.findIndex((step) => step.rank === 1 && run.nodes.has(step.node));
+  if (anomalyIndex === 0 && culprit >= 0) return `step-${culprit}`;
+  const op = anomaly.violating_op;
+  if (op === null) return `failure-${anomalyIndex}`;
+  const reply = run.getInput(run.steps.findIndex((step) => step.completed?.includes(op)));
+  return reply?.sending_step === undefined ? `op-${op}` : `step-${reply.sending_step}`;
+}
+
+/**
+ * @param {Run} run
+ * @param {Settings} settings Must select an existing event.
+ * @returns {Scene}
+ */
+function buildScene(run, settings) {
+  const anomaly = run.data.anomalies.at(settings.anomaly - 1);
+  const linearization = anomaly?.linearizations[settings.order - 1];
+  const selected = /** @type {RunEvent} */ (run.findEvent(settings.select));
+  const mainOps = new Set(anomaly?.ops);
+  for (const step of linearization?.steps ?? []) mainOps.add(step.op);
+  for (const [op] of linearization?.illegal_next_ops.slice(0, 1) ?? []) mainOps.add(op);
+  if (selected.kind === "op" && !settings.allOps) mainOps.add(selected.index);
+
+  const steps = settings.allMessages ? new Set(run.steps.keys()) : findAnomalySteps(run, anomaly);
+  const selectedMessages = new Set(listEventMessages(run, selected));
+  const showsAll = settings.allMessages || !run.steps.length;
+  const messages = new Set(showsAll ? run.messages.keys() : listStepMessages(run, steps));
+  const processes = new Set(listOps(run, mainOps).map((op) => op.process));
+
+  /** @param {RunEvent} event */
+  function isShown(event) {
+    switch (event.kind) {
+      case "step":
+        // A client's steps only repeat its operations.
+        return steps.has(event.index) && (showsAll || run.nodes.has(event.lane));
+      case "message":
+        return messages.has(event.index);
+      case "op":
+        return settings.allOps || mainOps.has(event.index);
+      case "mark":
+        return (
+          settings.allOps ||
+          run.nodes.has(event.lane) ||
+          processes.has(event.lane) ||
+          Boolean(anomaly?.observations.includes(run.data.marks[event.index].index ?? -1))
+        );
+      default:
+        return event.kind !== "log";
+    }
+  }
+  const events = run.events.filter((event) => event === selected || isShown(event));
+
+  const times = events.map((event) => event.time);
+  for (const op of listOps(run, settings.allOps ? run.ops.keys() : mainOps)) times.push(op.start);
+  for (const index of selectedMessages) messages.add(index);
+  for (const index of messages) {
+    const { sent, received } = run.messages[index];
+    times.push(sent, received ?? sent);
+  }
+  const scale = new TimeScale(settings.toScale ? [] : times, run.data.end);
+  return {
+    run,
+    settings,
+    anomaly,
+    linearization,
+    selected,
+    mainOps,
+    steps,
+    messages,
+    selectedMessages,
+    events,
+    scale,
+  };
+}
+
+/**
+ * Return a view of the counterexample, or else of the events before the selected one.
+ *
+ * @param {Scene} scene
+ * @returns {Span}
+ */
+function chooseView({ run, settings, selected, mainOps, scale }) {
+  if (settings.toScale && !mainOps.size) return [0, run.data.end];
+  if (!settings.toScale && (!mainOps.size || settings.allMessages)) {
+    return scale.placeView(selected.time, COMFORTABLE_WIDTH, 0.75);
+  }
+  const times = [selected.time, ...listOps(run, mainOps).flatMap((op) => [op.start, op.end])];
+  /** @type {Span} */
+  const span = [Math.min(...times), Math.max(...times)];
+  const width = Math.max(scale.measure(span) * 1.14, settings.toScale ? 0 : MIN_WIDTH);
+  return scale.placeView(scale.getTimeAt(span, 0.5), width, 0.47);
+}

@@ -1,0 +1,101 @@
+// Show every node's role and state after the selected event.
+
+const MAX_STATE_COLUMNS = 5;
+
+/**
+ * Show one table for each kind of node, beginning with the kind of the selected node.
+ *
+ * @param {HTMLElement} container
+ * @param {Scene} scene
+ */
+function showStates(container, scene) {
+  container.replaceChildren();
+  /** @type {Map<string, string[]>} */
+  const kinds = new Map();
+  /** @param {string} node */
+  const getKind = (node) => node.replace(/\d+$/, "");
+  kinds.set(getKind(scene.selected.lane), []);
+  for (const node of scene.run.nodes) addToGroup(kinds, getKind(node), node);
+  for (const nodes of kinds.values()) {
+    const columns = Math.ceil(nodes.length / Math.ceil(nodes.length / MAX_STATE_COLUMNS));
+    for (let start = 0; start < nodes.length; start += columns) {
+      showStateTable(container, scene, nodes.slice(start, start + columns));
+    }
+  }
+  if (container.querySelector(".link")) {
+    addHtml(
+      container,
+      "p",
+      "Bold values differ from the majority. Click an underlined value to go to the step that set it.",
+      "soft",
+    );
+  }
+}
+
+/**
+ * @param {HTMLElement} container
+ * @param {Scene} scene
+ * @param {string[]} nodes
+ */
+function showStateTable(container, scene, nodes) {
+  const columns = nodes.map((node) => describeNode(scene, node));
+  const names = new Set(columns.flatMap((column) => [...column.keys()]));
+  const rows = [...names].filter((name) => columns.some((column) => column.get(name)?.text));
+  if (!rows.length) return;
+  const table = addHtml(container, "table");
+  const head = addHtml(table, "tr");
+  addHtml(head, "th", "Afterwards");
+  for (const node of nodes)
+    addHtml(head, "th", node, node === scene.selected.lane ? "selected" : "");
+  for (const name of rows) {
+    const row = addHtml(table, "tr");
+    addHtml(row, "th", name);
+    const values = columns.map((column) => column.get(name) ?? { text: "" });
+    const majority = findMajority(values.map((value) => value.text).filter(Boolean));
+    for (const { text, step } of values) {
+      const cell = addHtml(row, "td");
+      const isChanged = `step-${step}` === scene.selected.id;
+      cell.classList.toggle("changed", isChanged);
+      cell.classList.toggle("differs", majority !== undefined && text !== majority);
+      if (step === undefined || isChanged) cell.textContent = text;
+      else addEventLink(cell, text, `step-${step}`);
+    }
+  }
+}
+
+/** @param {string[]} texts */
+function findMajority(texts) {
+  return texts.find((text) => 2 * texts.filter((other) => other === text).length > texts.length);
+}
+
+/**
+ * Return a node's fields, each with the step that set it if that was recorded.
+ *
+ * @param {Scene} scene
+ * @param {string} node
+ */
+function describeNode({ run, selected }, node) {
+  /** @type {Map<string, {text: string, step?: number}>} */
+  const fields = new Map();
+  const period = run.findPeriod(node, selected.time);
+  const states = run.listStatesUntil(node, selected);
+  const state = states.at(-1);
+  const isOwnStep = selected.kind === "step" && selected.lane === node;
+  const isCurrent =
+    state && (state.time === selected.time || run.isRecorded(state.time, selected.time));
+  const isDown = period?.faults.includes("down") && !isOwnStep;
+  const hasRole = period && !period.is_from_before_restart;
+  fields.set("role", { text: hasRole ? period.role : "" });
+  fields.set("epoch", { text: hasRole && period.epoch && !isCurrent ? String(period.epoch) : "" });
+  fields.set("faults", { text: period?.faults.join(", ") ?? "" });
+  if (!run.nodeStates.has(node) || isDown) return fields;
+  if (!isCurrent) return fields.set("state", { text: "not recorded" });
+  const recent = states.filter((earlier) => run.isRecorded(earlier.time, selected.time));
+  for (const [name, text] of Object.entries(state.fields)) {
+    const origin = recent.findLast((earlier) =>
+      run.stateChanges.get(earlier.step ?? -1)?.has(name),
+    );
+    fields.set(name, { text, step: origin?.step });
+  }
+  return fields;
+}

@@ -1,0 +1,155 @@
+/** Holds the selection and the visible interval, and keeps all panels in step with them. */
+class Viewer {
+  /** @param {Run} run */
+  constructor(run) {
+    this.run = run;
+    this.headline = getElement("headline").textContent;
+    this.scene = buildScene(run, parseAddress(run, location.hash));
+    this.view = chooseView(this.scene);
+  }
+
+  /**
+   * Change some settings, and save them in the address.
+   *
+   * @param {Partial<Settings>} changes
+   * @param {"push" | "replace"} mode "push" lets the browser's Back button undo the change.
+   */
+  update(changes, mode = "push") {
+    this.apply({ ...this.scene.settings, ...changes });
+    const address = formatAddress(this.run, this.scene.settings);
+    if (mode === "push") history.pushState(null, "", address);
+    else history.replaceState(null, "", address);
+  }
+
+  /** @param {Settings} settings */
+  apply(settings) {
+    const old = this.scene;
+    this.scene = buildScene(this.run, settings);
+    const { scale, selected } = this.scene;
+    /** @type {(keyof Settings)[]} */
+    const affectView = ["anomaly", "order", "allMessages", "toScale"];
+    if (affectView.some((name) => settings[name] !== old.settings[name])) {
+      this.view = chooseView(this.scene);
+    } else if (selected.id !== old.selected.id && !this.isSelectionVisible()) {
+      this.view = scale.placeView(selected.time, old.scale.measure(this.view), 0.6);
+    }
+    this.render();
+  }
+
+  isSelectionVisible() {
+    const { time } = this.scene.selected;
+    return this.view[0] <= time && time <= this.view[1];
+  }
+
+  /** @param {number} offset 1 for the next anomaly, -1 for the previous one, 0 to start over. */
+  openAnomaly(offset) {
+    const count = Math.max(this.run.data.anomalies.length, 1);
+    const number = ((this.scene.settings.anomaly - 1 + offset + count) % count) + 1;
+    this.update({ ...getDefaultSettings(this.run, number), tab: "timeline" });
+    this.setView(chooseView(this.scene));
+  }
+
+  /** @param {1 | -1} direction */
+  step(direction) {
+    const events = selectListedEvents(this.scene);
+    const current = this.run.getPosition(this.scene.selected);
+    const next =
+      direction > 0
+        ? events.find((event) => this.run.getPosition(event) > current)
+        : events.findLast((event) => this.run.getPosition(event) < current);
+    if (next) this.update({ select: next.id }, "replace");
+  }
+
+  /**
+   * @param {number} factor Below 1 to zoom in.
+   * @param {number} [fraction] The point of the view that stays in place. The default is the selection.
+   */
+  zoom(factor, fraction) {
+    const { scale, selected } = this.scene;
+    const fixed =
+      fraction ?? (this.isSelectionVisible() ? scale.getFraction(this.view, selected.time) : 0.5);
+    this.setView(
+      scale.placeView(scale.getTimeAt(this.view, fixed), scale.measure(this.view) * factor, fixed),
+    );
+  }
+
+  /** @param {number} fraction How far to move, as a part of the view. */
+  pan(fraction) {
+    const { scale } = this.scene;
+    this.setView(scale.placeView(this.view[0], scale.measure(this.view), -fraction));
+  }
+
+  /** @param {Span} view */
+  setView(view) {
+    this.view = view;
+    drawTimeline(getElement("lanes"), this.scene, view);
+    drawOverview(getElement("overview"), this.run, view);
+  }
+
+  render() {
+    const { scene } = this;
+    showSettings(scene);
+    getElement("headline").textContent =
+      scene.settings.anomaly > 1 ? (scene.anomaly?.title ?? "") : this.headline;
+    if (scene.settings.tab !== "timeline") return;
+    const details = getElement("details");
+    const wasOpen = Boolean(details.querySelector("details[open]"));
+    showDetails(details, scene);
+    details.querySelector("details")?.toggleAttribute("open", wasOpen);
+    showStates(getElement("states"), scene);
+    this.setView(this.view);
+    scrollToSelectedLane(getElement("lanes"));
+    showList(getElement("list"), scene, selectListedEvents(scene));
+  }
+}
+
+/** @param {HTMLElement} container */
+function scrollToSelectedLane(container) {
+  const shape = container.querySelector(".point.selected, .op.selected");
+  if (!(shape instanceof SVGGraphicsElement)) return;
+  const { y } = shape.getBBox();
+  container.scrollTop = clamp(container.scrollTop, y + 24 - container.clientHeight, y - 24);
+}
+
+/**
+ * Bring the page's static elements in line with the settings.
+ *
+ * @param {Scene} scene
+ */
+function showSettings({ settings, selected }) {
+  for (const name of /** @type {const} */ (["tab", "panel", "order"])) {
+    for (const button of findAll(`[data-${name}]`)) {
+      button.setAttribute("aria-pressed", String(button.dataset[name] === String(settings[name])));
+    }
+  }
+  for (const button of findAll("[data-toggle]")) {
+    const name = /** @type {keyof Settings} */ (button.dataset.toggle);
+    button.setAttribute("aria-pressed", String(settings[name]));
+  }
+  for (const tab of findAll(".tab")) tab.hidden = tab.id !== `tab-${settings.tab}`;
+  findAll("#proof > article").forEach((article, index) => {
+    article.hidden = index !== settings.anomaly - 1;
+  });
+  for (const element of findAll("[data-op]")) {
+    element.classList.toggle("selected", `op-${element.dataset.op}` === selected.id);
+  }
+  for (const element of findAll("#anomaly-number")) element.textContent = String(settings.anomaly);
+  const isWide = settings.panel === "proof" && findAll("#proof > .wide:not([hidden])").length > 0;
+  getElement("tab-timeline").dataset.layout = isWide ? "wide-proof" : settings.panel;
+  /** @type {HTMLInputElement} */ (getElement("search")).value = settings.search;
+  /** @type {HTMLSelectElement} */ (getElement("node-filter")).value = settings.node;
+}
+
+function startViewer() {
+  const run = new Run(JSON.parse(getElement("run-data").textContent ?? ""));
+  const viewer = new Viewer(run);
+  document.body.classList.add("scripted");
+  for (const node of run.nodes) getElement("node-filter").append(new Option(node, node));
+  getElement("node-filter").hidden = !run.nodes.size;
+  getElement("all-messages").hidden = !run.steps.length;
+  handleControls(viewer);
+  handlePointer(viewer);
+  addEventListener("hashchange", () => viewer.apply(parseAddress(run, location.hash)));
+  addEventListener("resize", () => viewer.render());
+  viewer.render();
+}

@@ -1,0 +1,256 @@
+"""Using a run's page in Chromium: selection, stepping, search, links and untrusted text."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.browser import Browser, find_layout_problems, launch_browser
+from tests.support.builders.anomalies import AnomalyBuilder, stale_read_example
+from tests.support.run_page import HOSTILE_TEXT, read_page_data, write_page
+from weaklink import check
+from weaklink.harness.base.durations import MS
+from weaklink.harness.contracts.checker import CheckResult, LogExcerpt, Verdict
+from weaklink.harness.history.history import History
+from weaklink.harness.report import write_results_index
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.store.recording import (
+    MessageOutcome,
+    MessageRecord,
+    Recording,
+    StateRecord,
+    StepRecord,
+)
+from weaklink.harness.store.recording_builder import save_recording
+
+pytestmark = pytest.mark.xdist_group("viewer")
+
+STALE_READS = {
+    "name": "stale",
+    "system": "zookeeper",
+    "workload": {"name": "register", "keys": 2, "readers": {"node": "n3", "threads": 3}},
+    "time_limit": "2s",
+    "nemesis": [{"fault": "partition", "targets": ["n3"], "at": "1s", "duration": "800ms"}],
+    "expect": {"linearizable": "invalid"},
+}
+
+
+@pytest.fixture(scope="module")
+def run_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Save a run with stale reads, and move its results directory."""
+    results = tmp_path_factory.mktemp("results")
+    directory = run_plan(load_plan(STALE_READS), RunOptions(results_dir=results)).directory
+    assert directory
+    write_results_index(results)
+    moved = results.rename(results.with_name("moved #1 ü"))
+    return moved / directory.relative_to(results)
+
+
+@pytest.fixture(scope="module")
+def browser(run_dir: Path) -> Iterator[Browser]:
+    with launch_browser() as instance:
+        yield instance
+
+
+@pytest.fixture
+def page(browser: Browser, run_dir: Path) -> Iterator[Any]:
+    with browser.open(run_dir / "report.html") as opened:
+        yield opened
+    assert browser.errors == []
+
+
+def get_selection(page: Any) -> str:
+    return str(page.get_attribute(".row.selected", "data-event"))
+
+
+def list_rows(page: Any) -> list[str]:
+    return list(page.eval_on_selector_all(".row", "rows => rows.map(row => row.dataset.event)"))
+
+
+def test_page_opens_on_the_stale_answer_and_shows_its_cause(page: Any, run_dir: Path) -> None:
+    data = read_page_data(run_dir / "report.html")
+    (read,) = (op for op in data.ops if op.index == data.anomalies[0].violating_op)
+    assert page.inner_text("#details h2").startswith("n3 at")
+    assert "AppendEntries dropped (partition)" in page.locator("#lanes text").all_text_contents()
+    cells = page.locator("#states tr", has_text=f"key {read.facts['key']}").locator("td")
+    leader_value, _, stale_value = cells.all_inner_texts()
+    assert stale_value == read.facts["result"] != leader_value
+
+    opening = get_selection(page)
+    cells.last.locator("button").click()
+    assert f"→ {stale_value}" in page.inner_text("#details .changed")
+    page.go_back()
+    page.wait_for_selector(f".row.selected[data-event={opening}]")
+
+
+def test_all_panels_follow_one_selection(page: Any) -> None:
+    operation = page.locator("#proof .cycle button").first
+    operation.click()
+    selection = f"op-{operation.get_attribute('data-op')}"
+    assert get_selection(page) == page.get_attribute(".op.selected", "data-event") == selection
+    assert operation.inner_text() in page.inner_text("#details")
+
+    page.locator("#lanes text.bad", has_text="dropped").first.click()
+    assert "dropped (partition)" in page.inner_text(".row.selected")
+    assert "dropped (partition)" in page.inner_text("#details")
+    assert page.locator("#proof .selected").count() == 0
+
+    page.locator(".row.kind-fault").click()
+    assert "Fault: partition" in page.inner_text("#details")
+
+
+def test_arrow_keys_step_and_the_address_restores_the_selection(page: Any) -> None:
+    rows = list_rows(page)
+    position = rows.index(get_selection(page))
+    for key, offset in (("ArrowLeft", -1), ("ArrowLeft", -2), ("ArrowRight", -1)):
+        page.keyboard.press(key)
+        assert get_selection(page) == rows[position + offset]
+    page.click("[data-action=next-anomaly]")
+    page.click("#all-messages")
+    page.keyboard.press("ArrowLeft")
+    assert len(list_rows(page)) > len(rows)
+    before = (page.inner_text("header"), page.inner_text("#side"), list_rows(page))
+    assert "Anomaly 2 of 2" in before[0]
+    page.reload()
+    assert (page.inner_text("header"), page.inner_text("#side"), list_rows(page)) == before
+
+
+def test_invalid_address_opens_the_first_anomaly(page: Any) -> None:
+    opening = get_selection(page)
+    page.goto(page.url + '#anomaly=99&select="]&tab=x&panel=y&node=z&order=NaN')
+    page.reload()
+    assert get_selection(page) == opening
+
+
+def test_search_finds_hidden_events_and_log_lines(page: Any) -> None:
+    assert "gets GetData" not in " ".join(page.locator(".row:not(.selected)").all_inner_texts())
+    page.fill("#search", "GETS getdata")
+    page.select_option("#node-filter", "n2")
+    assert set(page.locator(".row > b").all_inner_texts()) == {"n2"}
+    page.press("#search", "Shift+Enter")
+    assert "gets GetData" in page.inner_text(".row.selected")
+    assert page.inner_text("#details h2").startswith("n2 at")
+
+    page.click("[data-panel=logs]")
+    assert page.inner_text("#list") == "No log lines match."
+    page.fill("#search", "follower")
+    page.locator(".row").first.click()
+    assert "of n2/node.log" in page.inner_text("#details")
+
+
+def test_zooming_and_dragging_keep_the_selection(page: Any) -> None:
+    opening = get_selection(page)
+    bar = page.locator(".op.violation")
+    original = bar.bounding_box()
+    page.keyboard.press("+")
+    zoomed = bar.bounding_box()
+    assert zoomed["width"] > 1.5 * original["width"]
+    page.mouse.move(500, 300)
+    page.mouse.down()
+    page.mouse.move(470, 300, steps=2)
+    page.mouse.up()
+    assert bar.bounding_box()["x"] == pytest.approx(zoomed["x"] - 30, abs=1)
+    assert get_selection(page) == opening
+    page.keyboard.press("0")
+    assert bar.bounding_box() == original
+
+
+def test_links_lead_to_the_index_and_back(page: Any, run_dir: Path) -> None:
+    page.click("[data-tab=charts]")
+    page.wait_for_function("document.querySelector('#tab-charts img').naturalWidth > 0")
+    links = page.eval_on_selector_all("a", "all => all.map(a => a.getAttribute('href'))")
+    assert "n3/node.log" in links
+    assert all((run_dir / link).is_file() for link in links)
+    page.get_by_role("link", name="Results", exact=True).click()
+    page.locator("a:has(img)").first.click()
+    page.wait_for_selector(".op.violation")
+    page.goto((run_dir / "anomalies/index.html").as_uri(), wait_until="commit")
+    page.wait_for_selector(".op.violation")
+
+
+def test_hostile_text_is_only_ever_shown(browser: Browser, tmp_path: Path) -> None:
+    text = HOSTILE_TEXT
+    builder = AnomalyBuilder()
+    builder.add_fault("kill", 1, {"state": "installed", "description": text, "targets": [text]})
+    builder.add_op(0, "write", text, 1 * MS, 2 * MS, key=text, node=text)
+    builder.add_op(1, "write", "b", 3 * MS, 4 * MS, key=text)
+    builder.add_op(2, "read", None, 5 * MS, 6 * MS, result=text, key=text)
+    history = builder.build_history()
+    texts = (text,)
+    recording = Recording(
+        nodes=("n1", "__proto__"),
+        windows=((0, 6 * MS),),
+        steps=(StepRecord(MS, "n1", text, None, None, (), texts, texts, texts, 1, text),),
+        messages=(
+            MessageRecord("n1", text, text, text, MS, MessageOutcome.DROPPED, None, text, 0),
+        ),
+        states=(StateRecord(MS, "n1", {text: text, "__proto__": text}, 0),),
+        notes=texts,
+    )
+    save_recording(tmp_path, recording)
+    (tmp_path / "n1").mkdir()
+    (tmp_path / "n1/node.log").write_bytes(text.encode() + b"\xff\x00\x1b[31m\n")
+    with browser.open(write_page(tmp_path, history, check(history, "register"))) as page:
+        page.fill("#search", "<img")
+        rows = list_rows(page)
+        assert {row.split("-")[0] for row in rows} == {"fault", "step", "message", "op", "log"}
+        for row in rows:
+            page.click(f".row[data-event={row}]")
+            assert "</script><img" in page.inner_text("#details")
+            assert page.locator("img").count() == 0
+    assert browser.errors == []
+
+
+def test_crash_with_truncated_files_opens_on_the_crash(
+    browser: Browser, run_dir: Path, tmp_path: Path
+) -> None:
+    (tmp_path / "recording.json").write_bytes((run_dir / "recording.json").read_bytes()[:999])
+    (tmp_path / "n1").mkdir()
+    (tmp_path / "n1/node.log").write_text("    0.069000 about to pan")
+    excerpt = LogExcerpt("n1 crashed", "n1", 70 * MS)
+    result = CheckResult(Verdict.INVALID, "n1 crashed", log_excerpts=(excerpt,))
+    with browser.open(write_page(tmp_path, stale_read_example()[0], result)) as page:
+        assert page.inner_text("#details h2") == "n1 at 0.0700 s"
+        assert "about to pan" in page.inner_text("#list")
+        assert "recording.json is truncated" in page.inner_text("#omissions")
+        assert "The log of n1 is truncated" in page.inner_text("#omissions")
+        assert find_layout_problems(page) == []
+    assert browser.errors == []
+
+
+def test_linearization_shows_the_states_of_the_model(browser: Browser, tmp_path: Path) -> None:
+    builder = AnomalyBuilder()
+    builder.add_op(0, "write", 4, 1 * MS, 2 * MS)
+    builder.add_op(1, "write", 7, 3 * MS, 4 * MS)
+    builder.add_op(2, "read", None, 5 * MS, 6 * MS, result=4)
+    history = builder.build_history()
+    with browser.open(write_page(tmp_path, history, check(history, "register")), 390) as page:
+        assert page.locator(".model-state").all_text_contents() == ["nothing", "4", "7"]
+        assert "returned 4, but the value is 7" in page.inner_text("#details")
+        page.keyboard.press("ArrowLeft")
+        assert "Step 2 of the linearization: 4 → 7" in page.inner_text("#details")
+    assert browser.errors == []
+
+
+def test_page_of_an_empty_history_works(browser: Browser, tmp_path: Path) -> None:
+    with browser.open(write_page(tmp_path, History([]))) as page:
+        for key in ("ArrowRight", "+", "-", "0"):
+            page.keyboard.press(key)
+        assert page.inner_text("#list") == "This page has no events."
+    assert browser.errors == []
+
+
+def test_script_is_formatted_and_well_typed() -> None:
+    directory = Path(__file__).parent
+    if not (shutil.which("npm") and (directory / "node_modules").exists()):
+        pytest.skip("Prettier and TypeScript are not installed: run .ci/install")
+    command = ["npm", "run", "--offline", "--no-update-notifier", "check"]
+    result = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr

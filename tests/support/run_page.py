@@ -1,0 +1,49 @@
+"""Write a run's page from a history, and read the data that it embeds."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import msgspec
+
+from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
+from weaklink.harness.history.history import History
+from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.report.html.page_data import PageData
+from weaklink.harness.report.html.run_page import PAGE_FILE, write_run_page
+from weaklink.harness.runner.plan_info import describe_system
+from weaklink.harness.store.run_result import compare_all_with_expected
+
+HOSTILE_TEXT = "</script><img src=x onerror=alert(1)>\"'<!--<script>\u2028 &amp; ü ∀"
+PLAN = Plan(name="example", system=ComponentSpec("raft"), workload=ComponentSpec("register"))
+
+
+def write_page(
+    run_dir: Path, history: History, result: CheckResult | Anomaly | None = None
+) -> Path:
+    """Write a page without plots. Without a `result`, the run has passed."""
+    if isinstance(result, Anomaly):
+        result = CheckResult(Verdict.INVALID, result.description, anomalies=(result,))
+    results = {"linearizable": CheckResult(Verdict.VALID) if result is None else result}
+    write_run_page(
+        run_dir,
+        PLAN,
+        history,
+        results,
+        system=describe_system(PLAN),
+        outcomes=compare_all_with_expected(results, PLAN),
+        failure=None,
+        plots=[],
+        duration_s=1,
+        command="weaklink run example",
+        notes=[],
+    )
+    return run_dir / PAGE_FILE
+
+
+def read_page_data(page: Path) -> PageData:
+    """Decode what the page's script receives."""
+    match = re.search(r'id="run-data">(.*?)</script>', page.read_text(), re.DOTALL)
+    assert match
+    return msgspec.json.decode(match[1], type=PageData)
