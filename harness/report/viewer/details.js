@@ -15,7 +15,7 @@ function showDetails(container, scene) {
   container.replaceChildren();
   const subject = selected.lane ? `${selected.lane} at` : "At";
   addHtml(container, "h2", `${subject} ${run.formatTime(selected.time)}`);
-  addHtml(container, "p", selected.text, selected.kind === "log" ? "fields" : "strong");
+  addHtml(container, "p", selected.text, selected.text.length > MAX_PART_CHARS ? "" : "strong");
   if (selected.kind === "step") showStep(container, run, selected.index);
   if (selected.kind === "message") showMessage(container, run, selected.index);
   if (selected.kind === "op") showOperation(container, scene, listOps(run, [selected.index])[0]);
@@ -29,10 +29,10 @@ function showDetails(container, scene) {
   }
   run.data.faults.forEach((fault, index) => {
     if (selected.time < fault.start || (fault.is_healed && selected.time >= fault.end)) return;
-    const line = addHtml(container, "p", "Active fault: ", "soft");
-    addEventLink(line, fault.label, `fault-${index}`);
+    const line = addHtml(container, "p", "", "soft");
+    addEventLink(line, "Active fault", `fault-${index}`);
     const end = fault.is_healed ? run.formatTime(fault.end, 3) : "the end";
-    line.append(` from ${run.formatTime(fault.start, 3)} to ${end}`);
+    line.append(` from ${run.formatTime(fault.start, 3)} to ${end}: ${fault.label}`);
   });
 }
 

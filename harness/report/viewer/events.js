@@ -96,7 +96,7 @@ function listRoleChanges(periods) {
 /** @param {Period} period */
 function describeRole(period) {
   const role = period.epoch ? `${period.role}, epoch ${period.epoch}` : period.role;
-  return period.is_from_before_restart ? `restarted; last known as ${role}` : role;
+  return period.is_from_before_restart ? `${role} (before the restart)` : role;
 }
 
 /** @param {Message} message */

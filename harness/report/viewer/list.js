@@ -1,6 +1,7 @@
 // The list of events or log lines, which follows the selection.
 
 const LISTED_NEIGHBORS = 150; // On each side of the selection.
+const MAX_PART_CHARS = 130; // The details of the selection have the whole text.
 
 /**
  * Return whether the list shows log lines. Beside a proof it does if no messages were recorded.
@@ -125,7 +126,8 @@ function addRow(container, scene, event) {
   addHtml(row, "b", event.lane);
   const description = addHtml(row, "span");
   for (const [text, className] of describeRow(scene.run, event)) {
-    addHtml(description, "span", text, className);
+    const isLong = event.kind !== "log" && className !== "changed" && text.length > MAX_PART_CHARS;
+    addHtml(description, "span", isLong ? `${text.slice(0, MAX_PART_CHARS)}…` : text, className);
     description.append(" ");
   }
   return row;

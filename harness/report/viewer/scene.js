@@ -2,7 +2,7 @@
 
 const MAX_CAUSAL_DEPTH = 12; // Under load, every acknowledgment causes another message.
 const MAX_FOLLOWED_OPS = 6;
-const COMFORTABLE_WIDTH = 70; // In positions of a TimeScale: about 50 events.
+const COMFORTABLE_WIDTH = 55; // In positions of a TimeScale: about 40 events.
 const MIN_WIDTH = 8;
 
 /**
@@ -35,18 +35,26 @@ function findOperationSteps(run, op) {
 }
 
 /**
- * Return the steps of an anomaly's latest operations, and those of its causal trace.
+ * Return the steps and messages of an anomaly's latest operations, and those of its causal trace.
  *
  * @param {Run} run
  * @param {Anomaly | undefined} anomaly
  */
-function findAnomalySteps(run, anomaly) {
+function findRelatedEvents(run, anomaly) {
   const indices = [anomaly?.violating_op ?? -1, ...(anomaly?.ops.slice(-MAX_FOLLOWED_OPS) ?? [])];
   const steps = new Set(listOps(run, indices).flatMap((op) => [...findOperationSteps(run, op)]));
-  if (anomaly === run.data.anomalies[0]) {
-    run.steps.forEach((step, index) => step.rank && steps.add(index));
-  }
-  return steps;
+  // One step may answer many clients, so a reply is shown only with the step that received it.
+  const messages = new Set(
+    listStepMessages(run, steps).filter((index) => {
+      const { target, outcome } = run.messages[index];
+      return run.nodes.has(target) || outcome === "dropped";
+    }),
+  );
+  run.steps.forEach((step, index) => {
+    if (step.rank && anomaly === run.data.anomalies[0]) steps.add(index);
+    if (steps.has(index) && step.message !== undefined) messages.add(step.message);
+  });
+  return { steps, messages };
 }
 
 /**
@@ -111,10 +119,11 @@ function buildScene(run, settings) {
   for (const [op] of linearization?.illegal_next_ops.slice(0, 1) ?? []) mainOps.add(op);
   if (selected.kind === "op" && !settings.allOps) mainOps.add(selected.index);
 
-  const steps = settings.allMessages ? new Set(run.steps.keys()) : findAnomalySteps(run, anomaly);
-  const selectedMessages = new Set(listEventMessages(run, selected));
   const showsAll = settings.allMessages || !run.steps.length;
-  const messages = new Set(showsAll ? run.messages.keys() : listStepMessages(run, steps));
+  const { steps, messages } = showsAll
+    ? { steps: new Set(run.steps.keys()), messages: new Set(run.messages.keys()) }
+    : findRelatedEvents(run, anomaly);
+  const selectedMessages = new Set(listEventMessages(run, selected));
   const processes = new Set(listOps(run, mainOps).map((op) => op.process));
 
   /** @param {RunEvent} event */
