@@ -125,6 +125,18 @@ def skip_plots(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
+def default_plots(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Draw the plots that a user would get, as a test that searches all saved files must."""
+    monkeypatch.delenv("WEAKLINK_PLOT")
+
+
+@pytest.fixture
+def skip_reports(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Save runs without a report, for a test that reads only their verdicts."""
+    monkeypatch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])
+
+
+@pytest.fixture
 def in_process_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     """Execute runs in the test's own process, and skip plotting."""
 

@@ -95,7 +95,8 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
         (directory / f"plans/{name}.yaml").write_text(text)
     shutil.copy(ROOT / "docs/examples/notes-openapi.yaml", directory)
     shutil.copytree(ROOT / "docs/examples/maelstrom", directory / "maelstrom")
-    run_case("run", Case("stale", "anomalies/", EXIT_FAILED), directory)
+    run_case("run", Case("stale", "report.html", EXIT_FAILED), directory)
+    assert list(directory.glob("results/latest/anomalies/*.svg"))
     return directory
 
 

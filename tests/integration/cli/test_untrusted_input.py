@@ -253,6 +253,7 @@ def test_node_crash_on_full_disk_is_reported_as_disk_full(project_dir: Path) -> 
     assert disk_full_error(run_dir, clean_ending)
 
 
+@pytest.mark.usefixtures("default_plots")
 def test_report_replaces_files_instead_of_overwriting_them(project_dir: Path) -> None:
     assert main(["run", str(SPLIT_BRAIN_PLAN)]) == 0
     rendered = [
@@ -325,6 +326,7 @@ def test_json_output_escapes_control_characters(capsys: Output) -> None:
     assert output.isprintable() and json.loads(output)["file"] == "\x9b31m\u202e.jsonl"
 
 
+@pytest.mark.usefixtures("default_plots")
 def test_variable_value_appears_in_no_file_or_output(
     saved_run: Path, capsys: Output, monkeypatch: pytest.MonkeyPatch
 ) -> None:

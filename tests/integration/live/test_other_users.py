@@ -113,6 +113,7 @@ def test_other_users_cannot_write_to_redis_or_read_its_password(
 
 
 @pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="requires /proc")
+@pytest.mark.usefixtures("default_plots")
 def test_secret_is_in_no_argument_environment_or_file(
     tmp_path: Path, run_token: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

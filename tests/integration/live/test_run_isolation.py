@@ -350,6 +350,7 @@ def test_command_file_has_no_secret_during_the_run(driver: str) -> None:
     assert recorded.read_text().endswith("'--key=${KEY}'")
 
 
+@pytest.mark.usefixtures("default_plots")
 def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -> None:
     value = "ab{node}{Sekr3t}{{x}}{1..5}{a|b}{order.id}{each_peer}cd"
 

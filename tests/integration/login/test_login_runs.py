@@ -91,6 +91,7 @@ def run_shop(
 
 
 @each_driver
+@pytest.mark.usefixtures("default_plots")
 def test_correct_shop_passes_although_its_sessions_expire(run_shop: RunShop, driver: str) -> None:
     run = run_shop(driver)
     assert run.exit_code == 0, run.output
@@ -103,6 +104,7 @@ def test_correct_shop_passes_although_its_sessions_expire(run_shop: RunShop, dri
 
 
 @each_driver
+@pytest.mark.usefixtures("default_plots")
 def test_lost_order_is_reported_by_its_pseudonym(run_shop: RunShop, driver: str) -> None:
     run = run_shop(driver, behavior="lossy")
     assert run.exit_code == 1, run.output

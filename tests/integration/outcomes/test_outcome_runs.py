@@ -66,6 +66,7 @@ def find_suggested_line(result: RunResult, keyword: str) -> str:
         ("500", "unknown_if", "Indeterminate", {}),
     ],
 )
+@pytest.mark.usefixtures("skip_reports")
 def test_suggested_line_answers_the_question(
     tmp_path: Path, mode: str, key: str, statement: str, problems: dict[str, str]
 ) -> None:

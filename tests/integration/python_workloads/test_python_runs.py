@@ -178,6 +178,7 @@ def read_saved_text(result: RunResult) -> str:
 
 
 @pytest.mark.usefixtures("skip_plots")
+@pytest.mark.usefixtures("default_plots")
 def test_lost_orders_are_found_replayed_and_checked_without_the_module(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -249,6 +250,7 @@ def test_correct_shop_passes_under_request_faults(tmp_path: Path, driver: str) -
 
 @pytest.mark.real
 @pytest.mark.usefixtures("skip_plots")
+@pytest.mark.usefixtures("default_plots")
 def test_assertions_see_a_cookie_that_is_redacted_from_their_failures(tmp_path: Path) -> None:
     code = SHOPPER.replace(
         'self.http.get(f"/orders/{order.id}")',

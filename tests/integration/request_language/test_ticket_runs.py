@@ -45,6 +45,7 @@ def test_documented_properties_allow_for_indeterminate_operations() -> None:
 
 
 @pytest.mark.parametrize(("bug", "index"), [("overcharges", 0), ("drops", 1), ("keeps", 1)])
+@pytest.mark.usefixtures("skip_reports")
 def test_documented_property_finds_bug(bug: str, index: int) -> None:
     plan = {**EXAMPLE, "properties": [EXAMPLE["properties"][index]]}
     assert run_shop({"BUG": bug}, **plan, nemesis=FAULTS) == EXIT_FAILED
@@ -70,6 +71,7 @@ def test_headers_reach_every_request_and_are_not_saved(monkeypatch: pytest.Monke
 @pytest.mark.parametrize(
     ("bug", "status"), [("", EXIT_OK), ("drops", EXIT_FAILED), ("overcharges", EXIT_FAILED)]
 )
+@pytest.mark.usefixtures("skip_reports")
 def test_expect_alone_decides_the_verdict(bug: str, status: int) -> None:
     show = {"get": "/tickets/{buy.id}", "value_path": "price", "expect": "{buy.price}"}
     workload = {"operations": {"buy": BUY, "show": show}}
@@ -115,6 +117,7 @@ LISTED = {"get": "/tickets", "value_path": "tickets[*].id", "expect": {"contains
         ("7", {}, EXIT_FAILED),
     ],
 )
+@pytest.mark.usefixtures("skip_reports")
 def test_data_that_may_have_expired(kind: str, lifetime: str, keys: Any, status: int) -> None:
     plan = {"workload": {"operations": {"buy": BUY}}, "nemesis": FAULTS, "driver": "sim", **keys}
     properties = [{"name": "listed", kind: LISTED}]
@@ -129,6 +132,7 @@ def test_data_that_may_have_expired(kind: str, lifetime: str, keys: Any, status:
         ("ann", {"LIFETIME": "0"}, EXIT_FAILED),
     ],
 )
+@pytest.mark.usefixtures("skip_reports")
 def test_query_that_may_lack_access(user: str, defect: dict[str, str], status: int) -> None:
     workload = {
         "login": {"post": "/login", "json": {"user": user}, "capture": {"token": "token"}},

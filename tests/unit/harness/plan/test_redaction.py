@@ -73,6 +73,7 @@ def in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize(("crashes", "code"), [("no", 1), ("yes", 255)])
 @pytest.mark.slow
+@pytest.mark.usefixtures("default_plots")
 def test_secret_leaked_by_a_program_is_redacted_everywhere(
     crashes: str, code: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
