@@ -39,7 +39,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.state_machine import Effect, Persist, ReportState, Send, SetTimer
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.systems.craq.catch_up import ReplicaCatchUp
@@ -212,6 +212,7 @@ class CraqNode(ChainReplica):
             "last entry": self.store.last_seq,
             "commit": self.store.committed_seq,
             "caught up": "yes" if self.is_synced else "no",
+            "lease until": f"{self.lease_expiry / SECOND:.3f} s",  # On the node's own clock.
         }
         if self.is_sharded:
             fields["layout"] = self.layout.version
@@ -224,7 +225,9 @@ class CraqNode(ChainReplica):
             fields[f"key {key}"] = versions.value
             summary = f"v{versions.version}"
             if versions.dirty:
-                summary += f", dirty v{versions.latest_version}"
+                summary += f", dirty v{min(versions.dirty)}"
+            if len(versions.dirty) > 1:
+                summary += f" to v{versions.latest_version}"
             fields[f"key {key} version"] = summary
         return fields
 

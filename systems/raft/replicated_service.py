@@ -225,6 +225,7 @@ class ReplicatedService(NodeStateMachine):
         raft = self.raft
         learners = [f"({node})" for node in sorted(raft.config.learners)]
         return {
+            "role": raft.role,
             "term": raft.term,
             "vote": raft.voted_for or "none",
             "leader": raft.leader or "none",

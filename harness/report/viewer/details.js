@@ -58,7 +58,9 @@ function showMessage(container, run, index) {
 function showStep(container, run, index) {
   const step = run.steps[index];
   if (step.message !== undefined) showMessage(container, run, step.message);
-  if (step.note) addHtml(container, "p", step.note, "bad");
+  if (step.note) addHtml(container, "p", step.note, step.rank === 1 ? "bad" : "soft");
+  if (!run.nodes.has(step.node))
+    addHtml(container, "p", `Messages call this client ${step.node}.`, "soft");
   const effects = addHtml(container, "ul");
   const changes = describeStateChanges(run, index);
   if (changes) addHtml(addHtml(effects, "li"), "span", changes, "changed");

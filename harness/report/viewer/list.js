@@ -55,7 +55,7 @@ function describeRow(run, event) {
       [describeStateChanges(run, event.index), "changed"],
       [step.effects?.join("; ") ?? "", "effects"],
       [describeSends(run, event.index), ""],
-      [step.note ?? "", "bad"],
+      [step.rank === 1 ? (step.note ?? "") : "", "bad"],
     );
   }
   return parts.filter(([text]) => text);

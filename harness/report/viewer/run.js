@@ -118,7 +118,11 @@ class Run {
   /** @param {number} index */
   getStepLane(index) {
     const step = this.steps[index];
-    const op = this.ops.get(step.invoked ?? step.completed?.[0] ?? -1);
+    const indices = step.invoked === undefined ? (step.completed ?? []) : [step.invoked];
+    const wrong = indices.find((opIndex) =>
+      this.data.anomalies.some((anomaly) => anomaly.violating_op === opIndex),
+    );
+    const op = this.ops.get(wrong ?? indices[0]);
     return op?.process ?? this.getLane(step.node, step.time);
   }
 
@@ -160,6 +164,22 @@ class Run {
       (state) => state.time <= event.time && (state.step ?? 0) <= lastStep,
     );
     return states.slice(0, count);
+  }
+
+  /**
+   * Return the step that last set each of a node's fields, as far as the recording tells.
+   *
+   * @param {string} node
+   * @param {RunEvent} event
+   */
+  findFieldOrigins(node, event) {
+    /** @type {Map<string, number>} */
+    const origins = new Map();
+    for (const { time, step } of this.listStatesUntil(node, event)) {
+      if (step === undefined || !this.isRecorded(time, event.time)) continue;
+      for (const name of this.stateChanges.get(step)?.keys() ?? []) origins.set(name, step);
+    }
+    return origins;
   }
 
   /** @param {number} time */

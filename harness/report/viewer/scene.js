@@ -35,7 +35,8 @@ function findOperationSteps(run, op) {
 }
 
 /**
- * Return the steps and messages of an anomaly's latest operations, and those of its causal trace.
+ * Return the steps and messages of an anomaly's latest operations, of its causal trace, and those
+ * that set the fields of the node on which the page opens.
  *
  * @param {Run} run
  * @param {Anomaly | undefined} anomaly
@@ -50,6 +51,11 @@ function findRelatedEvents(run, anomaly) {
       return run.nodes.has(target) || outcome === "dropped";
     }),
   );
+  const first =
+    anomaly && run.findEvent(chooseFirstEventId(run, run.data.anomalies.indexOf(anomaly)));
+  if (first?.kind === "step") {
+    for (const index of run.findFieldOrigins(first.lane, first).values()) steps.add(index);
+  }
   run.steps.forEach((step, index) => {
     if (step.rank && anomaly === run.data.anomalies[0]) steps.add(index);
     if (steps.has(index) && step.message !== undefined) messages.add(step.message);
@@ -98,7 +104,7 @@ function chooseFirstEventId(run, anomalyIndex) {
   const anomaly = run.data.anomalies[anomalyIndex];
   if (!anomaly) return run.data.faults.length ? "fault-0" : "time-0";
   const culprit = run.steps.findIndex((step) => step.rank === 1 && run.nodes.has(step.node));
-  if (anomalyIndex === 0 && culprit >= 0) return `step-${culprit}`;
+  if (anomalyIndex === 0 && run.steps[culprit]?.time <= anomaly.time) return `step-${culprit}`;
   const op = anomaly.violating_op;
   if (op === null) return `failure-${anomalyIndex}`;
   const reply = run.getInput(run.steps.findIndex((step) => step.completed?.includes(op)));
@@ -130,8 +136,11 @@ function buildScene(run, settings) {
   function isShown(event) {
     switch (event.kind) {
       case "step":
-        // A client's steps only repeat its operations.
-        return steps.has(event.index) && (showsAll || run.nodes.has(event.lane));
+        // Most steps of a client only repeat its operations.
+        return (
+          steps.has(event.index) &&
+          (showsAll || run.nodes.has(event.lane) || Boolean(run.steps[event.index].note))
+        );
       case "message":
         return messages.has(event.index);
       case "op":

@@ -56,7 +56,10 @@ function showStateTable(container, scene, nodes) {
       const cell = addHtml(row, "td");
       const isChanged = `step-${step}` === scene.selected.id;
       cell.classList.toggle("changed", isChanged);
-      cell.classList.toggle("differs", majority !== undefined && text !== majority);
+      cell.classList.toggle(
+        "differs",
+        name !== "role" && majority !== undefined && text !== majority,
+      );
       if (step === undefined || isChanged) cell.textContent = text;
       else addEventLink(cell, text, `step-${step}`);
     }
@@ -78,24 +81,22 @@ function describeNode({ run, selected }, node) {
   /** @type {Map<string, {text: string, step?: number}>} */
   const fields = new Map();
   const period = run.findPeriod(node, selected.time);
-  const states = run.listStatesUntil(node, selected);
-  const state = states.at(-1);
+  const state = run.listStatesUntil(node, selected).at(-1);
   const isOwnStep = selected.kind === "step" && selected.lane === node;
   const isCurrent =
     state && (state.time === selected.time || run.isRecorded(state.time, selected.time));
   const isDown = period?.faults.includes("down") && !isOwnStep;
   const hasRole = period && !period.is_from_before_restart;
-  fields.set("role", { text: hasRole ? period.role : "" });
+  fields.set("role", {
+    text: period?.is_from_before_restart ? `was ${period.role}` : (period?.role ?? ""),
+  });
   fields.set("epoch", { text: hasRole && period.epoch && !isCurrent ? String(period.epoch) : "" });
   fields.set("faults", { text: period?.faults.join(", ") ?? "" });
   if (!run.nodeStates.has(node) || isDown) return fields;
   if (!isCurrent) return fields.set("state", { text: "not recorded" });
-  const recent = states.filter((earlier) => run.isRecorded(earlier.time, selected.time));
+  const origins = run.findFieldOrigins(node, selected);
   for (const [name, text] of Object.entries(state.fields)) {
-    const origin = recent.findLast((earlier) =>
-      run.stateChanges.get(earlier.step ?? -1)?.has(name),
-    );
-    fields.set(name, { text, step: origin?.step });
+    fields.set(name, { text, step: origins.get(name) });
   }
   return fields;
 }

@@ -1,6 +1,7 @@
 // Draw the timeline, with its axis, faults and nodes.
 
 const MAX_DRAWN_EVENTS = 1500;
+const ROLE_HUES = [210, 130, 40, 275, 180, 75, 315, 240, 20];
 
 /**
  * Return the horizontal extent of the time axis. The names of the lanes are to its left.
@@ -159,8 +160,8 @@ function drawPeriods(drawing) {
     const isStopped = period.faults.includes("down") || period.faults.includes("paused");
     const hasRole = period.role && !period.is_from_before_restart && !isStopped;
     const fill = hasRole
-      ? `hsl(${(210 + roles.indexOf(period.role) * 137) % 360} 70% 50%)`
-      : "gray";
+      ? `hsl(${ROLE_HUES[roles.indexOf(period.role) % ROLE_HUES.length]} 70% 50%)`
+      : "transparent";
     const attributes = { class: isStopped ? "period stopped" : "period", y, height: 15, fill };
     const bounds = drawInterval(drawing, period, attributes, `${period.node}: ${text}`);
     if (period.faults.length)

@@ -109,7 +109,7 @@ def check_node(shown: dict[str, str], truth: SimulatorTruth, node: str, time: in
     state = truth.get_state(node, time)
     assert ("down" in shown.pop("faults", "")) == (not state), (node, time)
     checked = Counter(["state" if state else "down"])
-    if "role" not in state and (role := shown.pop("role", "")):
+    if "role" not in state and (role := shown.pop("role", "").removeprefix("was ")):
         assert role == [report[1] for report in truth.roles[node] if report[0] <= time][-1]
         checked["role"] += 1
     assert shown == {name: value for name, value in state.items() if value}, (node, time)
