@@ -353,7 +353,8 @@ def _check_file(
             plots, notes = check.plot(plot_dir)
         except LimitExceeded as error:
             plots, notes = [], [_format_unfinished_plots(directory, error.finding)]
-        for line in [*(f"Plot: {plot}" for plot in plots), *notes]:
+        lines = [f"{'Report' if path.suffix == '.html' else 'Plot'}: {path}" for path in plots]
+        for line in [*lines, *notes]:
             echo(f"  {line}", err=as_json)
     on_verdict(_CheckProgress(exit_code))  # Freeing a long history takes seconds.
     return exit_code

@@ -3,7 +3,7 @@
 const MAX_STATE_COLUMNS = 5;
 
 /**
- * Show one table for each kind of node, beginning with the kind of the selected node.
+ * Show one table for each kind of node, beginning with that of the selected node.
  *
  * @param {HTMLElement} container
  * @param {Scene} scene
@@ -14,14 +14,15 @@ function showStates(container, scene) {
   const kinds = new Map();
   /** @param {string} node */
   const getKind = (node) => node.replace(/\d+$/, "");
-  kinds.set(getKind(scene.selected.lane), []);
   for (const node of scene.run.nodes) addToGroup(kinds, getKind(node), node);
-  for (const nodes of kinds.values()) {
-    const columns = Math.ceil(nodes.length / Math.ceil(nodes.length / MAX_STATE_COLUMNS));
-    for (let start = 0; start < nodes.length; start += columns) {
-      showStateTable(container, scene, nodes.slice(start, start + columns));
+  for (const peers of kinds.values()) {
+    const columns = Math.ceil(peers.length / Math.ceil(peers.length / MAX_STATE_COLUMNS));
+    const peerFields = peers.map((node) => describeNode(scene, node));
+    for (let start = 0; start < peers.length; start += columns) {
+      showStateTable(container, scene, peers.slice(start, start + columns), peerFields);
     }
   }
+  container.prepend(...container.querySelectorAll("table:has(th.selected)"));
   if (container.querySelector(".link")) {
     addHtml(
       container,
@@ -36,8 +37,9 @@ function showStates(container, scene) {
  * @param {HTMLElement} container
  * @param {Scene} scene
  * @param {string[]} nodes
+ * @param {Map<string, {text: string}>[]} peerFields The fields of all nodes of their kind.
  */
-function showStateTable(container, scene, nodes) {
+function showStateTable(container, scene, nodes, peerFields) {
   const columns = nodes.map((node) => describeNode(scene, node));
   const names = new Set(columns.flatMap((column) => [...column.keys()]));
   const rows = [...names].filter((name) => columns.some((column) => column.get(name)?.text));
@@ -51,7 +53,9 @@ function showStateTable(container, scene, nodes) {
     const row = addHtml(table, "tr");
     addHtml(row, "th", name);
     const values = columns.map((column) => column.get(name) ?? { text: "" });
-    const majority = findMajority(values.map((value) => value.text).filter(Boolean));
+    const majority = findMajority(
+      peerFields.map((fields) => fields.get(name)?.text ?? "").filter(Boolean),
+    );
     for (const { text, step } of values) {
       const cell = addHtml(row, "td");
       const isChanged = `step-${step}` === scene.selected.id;

@@ -25,7 +25,7 @@ function drawTimeline(container, scene, view) {
   );
   const faultRows = packIntoRows(faults);
   const top = AXIS_HEIGHT + Math.max(faultRows.length, 1) * FAULT_ROW_HEIGHT;
-  const preferredHeight = 0.8 * parseFloat(getComputedStyle(container).maxHeight);
+  const preferredHeight = 0.86 * parseFloat(getComputedStyle(container).maxHeight);
   const { lanes, bottom } = layOutLanes(scene, top, preferredHeight);
   const height = bottom + 2;
 
@@ -44,8 +44,8 @@ function drawTimeline(container, scene, view) {
   drawFaults(drawing, faultRows);
   drawLaneNames(drawing);
   drawPeriods(drawing);
-  drawOperations(drawing);
   if (scene.linearization) drawLinearization(drawing, scene.linearization);
+  drawOperations(drawing);
   const hasAllMessages = drawMessages(drawing);
   drawPoints(drawing);
   getElement("scale-note").textContent = describeView(scene, view, hasAllMessages);
