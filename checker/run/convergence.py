@@ -14,6 +14,7 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.state_machine import group_replicas
 from weaklink.harness.history import formatting
+from weaklink.harness.history.formatting import flatten_state
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.values import values_equal
@@ -140,7 +141,7 @@ def _split_by_group(states: Mapping[NodeId, NodeState]) -> list[dict[NodeId, Nod
 
 def _format_differences(states: Mapping[NodeId, NodeState], node_a: NodeId, node_b: NodeId) -> str:
     """Describe the keys whose values differ between two nodes, or return "" if none is known."""
-    a, b = _state_by_key(states[node_a].state), _state_by_key(states[node_b].state)
+    a, b = flatten_state(states[node_a].state), flatten_state(states[node_b].state)
     keys = [key for key in {**a, **b} if not values_equal(a.get(key, ABSENT), b.get(key, ABSENT))]
     if not keys:
         return ""
@@ -155,23 +156,6 @@ def _format_differences(states: Mapping[NodeId, NodeState], node_a: NodeId, node
         f"; {len(differences):,} of {len({**a, **b}):,} keys differ: "
         f"{formatting.join_truncated(differences)}"
     )
-
-
-def _state_by_key(state: Any) -> dict[str, Any]:
-    """Flatten a node's state into a dictionary with string keys.
-
-    The state is either a list of `[key, ...]` rows or a map of maps, such as ZooKeeper's znodes and
-    sessions. Any other state gives an empty dictionary.
-    """
-    if isinstance(state, Mapping):
-        entries: dict[Any, Any] = {}
-        for name, content in state.items():
-            entries.update(content if isinstance(content, Mapping) else {name: content})
-        return {str(key): value for key, value in entries.items()}
-    if not isinstance(state, (list, tuple)):
-        return {}
-    rows = [row for row in state if isinstance(row, (list, tuple)) and len(row) > 1]
-    return {formatting.format_value(row[0]): row[1] if len(row) == 2 else row[1:] for row in rows}
 
 
 def _responding_nodes(history: History) -> set[NodeId]:

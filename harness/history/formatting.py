@@ -381,3 +381,20 @@ def format_call_interval(call: Call) -> str:
         if start_text != end_text
         else f"{start_text}, for {format_duration(call.end_time - start)}"
     )
+
+
+def flatten_state(state: Any) -> dict[str, Any]:
+    """Flatten a node's state into a dictionary with string keys.
+
+    The state is either a list of `[key, ...]` rows or a map of maps, such as ZooKeeper's znodes and
+    sessions. Any other state gives an empty dictionary.
+    """
+    if isinstance(state, Mapping):
+        entries: dict[Any, Any] = {}
+        for name, content in state.items():
+            entries.update(content if isinstance(content, Mapping) else {name: content})
+        return {str(key): value for key, value in entries.items()}
+    if not isinstance(state, (list, tuple)):
+        return {}
+    rows = [row for row in state if isinstance(row, (list, tuple)) and len(row) > 1]
+    return {format_value(row[0]): row[1] if len(row) == 2 else row[1:] for row in rows}

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver import DriverConfig, DriverResult, InterpreterPort
@@ -59,7 +60,11 @@ def record_simulated_run(
         if focus is None:
             return []
         samples = []
-        if not first_run.violation and (has_diverged or (has_failed and focus.calls)):
+        if first_run.violation:
+            may_have_diverged = first_run.violation.code != ErrorCode.NODE_CRASHED
+        else:
+            may_have_diverged = has_diverged or (has_failed and bool(focus.calls))
+        if may_have_diverged:
             end = max(
                 (call.last_op.time for call in focus.calls),
                 default=first_run.metrics["simulated_end"],

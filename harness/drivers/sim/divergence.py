@@ -9,19 +9,31 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+import msgspec
+
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import replica_group
+from weaklink.harness.history.formatting import flatten_state
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.store.recorded_steps import ValueFormatter
+
+MAX_DIFFERENCES = 3
+MAX_CONTENT_BYTES = 100_000  # A replay keeps thousands of samples.
 
 
 class StateSample(NamedTuple):
-    """A replica's state at one time. `step` is the index of the traced step that produced it."""
+    """A replica's state at one time.
+
+    `content` is the state as JSON, or b"" if it is too large. `step` is the index of the traced
+    step that produced it.
+    """
 
     time: Nanos
     node: NodeId
     group: tuple[str, str]
     position: int
     digest: str
+    content: bytes
     step: int | None = None
 
     @property
@@ -35,7 +47,34 @@ def make_sample(time: Nanos, node: NodeId, state: NodeState) -> StateSample:
     last = state.log[-1] if state.log else None
     index = last.get("index") if isinstance(last, dict) else None
     position = index if type(index) is int else len(state.log)
-    return StateSample(time, node, replica_group(node, state), position, state.digest)
+    content = msgspec.json.encode(
+        msgspec.to_builtins(state.state, str_keys=True, order="deterministic")
+    )
+    if len(content) > MAX_CONTENT_BYTES:
+        content = b""
+    return StateSample(time, node, replica_group(node, state), position, state.digest, content)
+
+
+def describe_conflict(left: StateSample, right: StateSample, formatter: ValueFormatter) -> str:
+    """Name the first keys at which two states differ, or return "" if they were too large."""
+    if not (left.content and right.content):
+        return ""
+    states = [
+        flatten_state(formatter.redact(msgspec.json.decode(sample.content)))
+        for sample in (left, right)
+    ]
+    differences: list[str] = []
+    for key in states[0] | states[1]:
+        values = [state.get(key, "absent") for state in states]
+        if values[0] != values[1] and len(differences) < MAX_DIFFERENCES:
+            texts = [formatter.format(value, 60) for value in values]
+            if texts[0] == texts[1]:  # The difference is in a part that was shortened.
+                differences.append(f"key {key} differs")
+            else:
+                differences.append(
+                    f"key {key} is {texts[0]} on {left.node} and {texts[1]} on {right.node}"
+                )
+    return "; ".join(differences)
 
 
 def find_first_conflict(samples: Iterable[StateSample]) -> tuple[StateSample, StateSample] | None:

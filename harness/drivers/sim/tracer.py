@@ -16,6 +16,7 @@ from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.contracts.driver import DriverConfig, DriverResult, InterpreterPort
 from weaklink.harness.drivers.sim.divergence import (
     StateSample,
+    describe_conflict,
     find_departure,
     find_first_conflict,
     make_sample,
@@ -132,7 +133,11 @@ def replay_with_trace(
     elif focus.calls:
         chosen = select_operation_steps(steps, focus.calls, focus.observations[-2:])
     all_samples = sorted([*system.samples, *samples], key=lambda sample: sample.time)
-    chosen, divergence = _trace_divergence(steps, all_samples, chosen)
+    if violation:  # A later difference is only its consequence.
+        all_samples = [
+            sample for sample in all_samples if sample.time <= steps[violation.step].time
+        ]
+    chosen, divergence = _trace_divergence(steps, all_samples, chosen, formatter)
     if divergence:
         focus = replace(focus, origin=divergence.time)
     return TracedReplay(
@@ -173,7 +178,10 @@ def _drive_replay(run: SimRun, first_run: DriverResult) -> ErrorInfo | None:
 
 
 def _trace_divergence(
-    steps: Sequence[RecordedStep], samples: Sequence[StateSample], symptom: dict[int, str]
+    steps: Sequence[RecordedStep],
+    samples: Sequence[StateSample],
+    symptom: dict[int, str],
+    formatter: ValueFormatter,
 ) -> tuple[dict[int, str], ReplicaDivergence | None]:
     """Select the steps around the replicas' first difference, or else return `symptom`."""
     conflict = find_first_conflict(samples)
@@ -181,5 +189,7 @@ def _trace_divergence(
         return symptom, None
     (other,) = (sample for sample in conflict if sample.node != first.node)
     chosen = select_divergence_steps(steps, first.step, other.step, symptom)
+    if differences := describe_conflict(*conflict, formatter):
+        chosen[first.step] += f". After entry {other.position}, {differences}"
     number = sorted(chosen).index(first.step) + 1
     return chosen, ReplicaDivergence(first.time, number, first.node, other.node, other.position)

@@ -160,8 +160,9 @@ def test_invariant_violation_has_a_plot_and_a_readable_failure_report(
     assert 'href="failure.md"' in (failed_run_dir / "report.html").read_text()
 
 
+@pytest.mark.parametrize("has_invariants", [False, True])
 def test_report_leads_to_the_step_at_which_replicas_first_differed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    has_invariants: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     restore = KvStateMachine.restore
 
@@ -174,16 +175,19 @@ def test_report_leads_to_the_step_at_which_replicas_first_differed(
         tmp_path,
         system={"name": "raft", "snapshot_every": 5},
         nemesis=[{"fault": "kill", "targets": "n3", "at": "800ms", "duration": "300ms"}],
-        driver_options={"invariants": False},
+        driver_options={"invariants": has_invariants},
         time_limit="2s",
         rate=60,
     )
-    assert result.directory and (trace := load_causal_trace(result.directory))
-    assert trace.divergence and trace.divergence.node == "n3"
+    assert result.directory
+    trace = load_causal_trace(result.directory)
+    assert trace and trace.divergence and trace.divergence.node == "n3"
     assert "starts from its disk" in trace.steps[trace.divergence.step - 1].input
     report = (result.directory / "failure.md").read_text()
     assert "The replicas first differed at 1.10" in report
     assert "the replicas first differ after this step" in report
+    reason = trace.steps[trace.divergence.step - 1].reason
+    assert '"never-read" is ' in reason and "1 on n3" in reason and "absent on n" in reason
 
 
 @pytest.mark.parametrize(
