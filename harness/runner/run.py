@@ -87,7 +87,11 @@ from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.repro_command import format_report_command
 from weaklink.harness.runner.run_options import Retention, RunOptions, StatusCallback
 from weaklink.harness.runner.subprocess_run import run_timeout
-from weaklink.harness.store.error_findings import error_to_finding, summarize_errors
+from weaklink.harness.store.error_findings import (
+    error_to_finding,
+    summarize_errors,
+    violation_to_finding,
+)
 from weaklink.harness.store.job_status import stamp_workflow_run
 from weaklink.harness.store.replay_result import ReplayResult, ReplayStatus, find_first_difference
 from weaklink.harness.store.run_directory import (
@@ -517,7 +521,7 @@ def _driver_check_results(
     The check is `invariants` for simulated state machines, and `node-crashes` for processes.
     """
     if driver_result.violation is not None:
-        return {"invariants": CheckResult.invalid(error_to_finding(driver_result.violation))}
+        return {"invariants": CheckResult.invalid(violation_to_finding(driver_result.violation))}
     if not capabilities.runs_processes:
         data = {"checked": driver_result.metrics.get("invariants_checked", 0)}
         return {"invariants": CheckResult(Verdict.VALID, data=data)}

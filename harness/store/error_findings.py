@@ -7,6 +7,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import PurePath
 from typing import Any
 
+from msgspec.structs import replace
+
 from weaklink.harness.base.crash_log_parser import find_fatal_error
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
@@ -19,10 +21,16 @@ _SIGINT, _SIGABRT = 2, 6  # Fixed by POSIX, so they also hold on remote hosts.
 
 def error_to_finding(error: ErrorInfo) -> Finding:
     """Convert an error to a finding with the same code, whose details are the error's fields."""
-    message = str(error)
-    if "time_ns" in error.fields:
-        message += f"; the run was stopped there, at {error.fields['time_ns'] / SECOND:.3f} s"
-    return Finding(error.code, message, _select_identity(error), dict(error.fields))
+    return Finding(error.code, str(error), _select_identity(error), dict(error.fields))
+
+
+def violation_to_finding(violation: ErrorInfo) -> Finding:
+    """Convert the violation that ended a simulated run to a finding that says when it did."""
+    finding = error_to_finding(violation)
+    if "time_ns" not in violation.fields:
+        return finding
+    seconds = violation.fields["time_ns"] / SECOND
+    return replace(finding, message=f"{violation}; the run was stopped there, at {seconds:.3f} s")
 
 
 def _select_identity(error: ErrorInfo) -> dict[str, IdentityValue]:

@@ -339,8 +339,17 @@ class LiveCluster(ABC):
         A port conflict counts as an infrastructure error, and anything else as a failure of the
         node.
         """
-        is_external = error.code == ErrorCode.PORT_IN_USE
-        (self.infrastructure_errors if is_external else self.node_failures).append(error.info)
+        if error.code == ErrorCode.PORT_IN_USE:
+            self.infrastructure_errors.append(error.info)
+        else:
+            self._add_node_failure(error.info)
+
+    def _add_node_failure(self, error: ErrorInfo) -> None:
+        """Record a failure with its time on the history's clock, which is 0 during the start-up."""
+        elapsed = time.monotonic_ns() - self.origin - self.stalled_time if self.origin else 0
+        self.node_failures.append(
+            error.with_context(time_ns=max(elapsed - self._options.warmup, 0))
+        )
 
     async def _disconnect(self, node: NodeId) -> None:  # noqa: B027
         """Stop routing traffic to a node that is down."""

@@ -601,7 +601,7 @@ class ExternalCluster(LiveCluster):
             f"crash loop: {error.info.message}, and no fault explains "
             f"{MAX_UNEXPLAINED_EXITS + 1} of its exits"
         )
-        self.node_failures.append(ErrorInfo(ErrorCode.CRASH_LOOP, message, error.info.fields))
+        self._add_node_failure(ErrorInfo(ErrorCode.CRASH_LOOP, message, error.info.fields))
 
     def _has_disturbing_fault(self) -> bool:
         """Return whether any active fault could explain why a healthy node exits.

@@ -20,6 +20,7 @@ from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search.random_plans import generate_plan
+from weaklink.harness.store.run_directory import load_run
 from weaklink.harness.store.run_result import RunResult
 
 STORE_SOURCE = """
@@ -104,6 +105,11 @@ def test_node_crash_fails_the_run_and_its_log_is_saved() -> None:
     assert result.exit_code == 1
     assert "n1 exited unexpectedly (exit code 3)" in str(result.results["node-crashes"].message)
     assert read_node_log(result) == "bye"
+    assert result.directory
+    calls = load_run(result.directory).history.calls
+    last_success = max(call.invoke.time for call in calls if call.outcome == "ok")
+    crash_time = result.results["node-crashes"].findings[0].details["time_ns"]
+    assert 0 < crash_time - last_success < SECOND // 2
 
 
 def test_crash_before_any_operation_succeeds_is_not_blamed_on_the_plan() -> None:
