@@ -108,7 +108,7 @@ class ChainManager:
         layout = self.layout
         fields: dict[str, object] = {
             "chain": " | ".join(chain.describe_nodes() for chain in layout.chains) or "none",
-            "epoch": " | ".join(str(chain.epoch) for chain in layout.chains) or 0,
+            "chain epoch": " | ".join(str(chain.epoch) for chain in layout.chains) or 0,
             "layout": layout.version,
             "evicting": " ".join(sorted(self.evicting)) or "none",
         }

@@ -208,7 +208,7 @@ class CraqNode(ChainReplica):
         """Summarize the replica's chain and log, and its clean and dirty versions of `keys`."""
         fields: dict[str, object] = {
             "chain": self.position.config.describe_nodes(),
-            "epoch": self.epoch,
+            "chain epoch": self.epoch,
             "last entry": self.store.last_seq,
             "commit": self.store.committed_seq,
             "caught up": "yes" if self.is_synced else "no",

@@ -176,7 +176,10 @@ def build_failure_view(
         node=sanitize_line(node) if isinstance(node, str) else "",
     )
     lines = [result.message or title, *format_log_excerpts(result.log_excerpts, result.message)]
-    return AnomalyView(anomaly, "\n".join(lines), remedy=remedy)
+    notes = (
+        [] if isinstance(time, int) else ["This has no recorded time, so it is shown at the end."]
+    )
+    return AnomalyView(anomaly, "\n".join(lines), notes, remedy=remedy)
 
 
 def _list_notes(anomaly: Anomaly, shown_ops: set[int]) -> list[str]:

@@ -12,14 +12,20 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.fault_intervals import (
     NODE_STATUS_BY_FAULT,
     FaultInterval,
+    nemesis_events,
     unavailable_nodes,
 )
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.formatting import format_unquoted, sanitize_line
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import OK, Op
 
 DOWN = "down"
 PAUSED = "paused"
+STARTING = "starting"
+CRASHED = "crashed"
 
 
 class NodePeriod(Struct, frozen=True):
@@ -30,7 +36,7 @@ class NodePeriod(Struct, frozen=True):
         epoch: The term or configuration number of that role, or 0.
         is_from_before_restart: Whether the node has restarted since that report. A history has only
             changes of role, so it does not tell when the node resumed the same role.
-        faults: "down", "paused", and the names of the other faults that affected the node.
+        faults: "down", "paused", "starting", "crashed", and the names of the node's other faults.
     """
 
     node: str
@@ -62,6 +68,47 @@ def find_node_periods(
     return periods
 
 
+def split_restarts(history: History, faults: Sequence[FaultInterval]) -> Iterator[FaultInterval]:
+    """Yield the faults, with the end of each downtime as a separate interval named "starting".
+
+    A fault lasts until Weaklink sees that the node is up, but the node may serve before then.
+    """
+    request_times = {event.completed_at: event.invoked_at for event in nemesis_events(history)}
+    for fault in faults:
+        requested = request_times.get(fault.end, fault.end)
+        if _get_status(fault) == DOWN and fault.ended and fault.start < requested < fault.end:
+            yield replace(fault, end=requested)
+            yield FaultInterval(STARTING, "", "", requested, fault.end, True, nodes=fault.nodes)
+        else:
+            yield fault
+
+
+def find_crashes(
+    history: History, findings: Sequence[Finding], end: Nanos
+) -> Iterator[FaultInterval]:
+    """Yield an interval named "crashed" for each crash among `findings` that has a time.
+
+    It lasts until a fault's healing restarts the node, or the node serves a new request, or `end`.
+    """
+    for finding in findings:
+        node = finding.details.get("node")
+        start = finding.details.get("time_ns")
+        if finding.code != ErrorCode.NODE_CRASHED or not isinstance(start, int):
+            continue
+        times = [
+            event.invoked_at
+            for event in nemesis_events(history)
+            if event.f == "start" and node in event.nodes and not event.reason
+        ]
+        times += [
+            call.invoke.time
+            for call in history.calls
+            if call.outcome == OK and call.served_by == node
+        ]
+        until = min((time for time in times if time > start), default=end)
+        yield FaultInterval(CRASHED, "", "", start, until, True, nodes=(str(node),))
+
+
 def get_service_name(node: str) -> str:
     """Return a node's name without its number, such as "api" for "api2"."""
     return node.rstrip("0123456789")
@@ -71,14 +118,14 @@ def _split_into_periods(
     node: str, reports: Sequence[Op], faults: Sequence[FaultInterval], end: Nanos
 ) -> Iterator[NodePeriod]:
     report_times = [op.time for op in reports]
-    kill_times = [fault.start for fault in faults if _get_status(fault) == DOWN]
+    kill_times = [fault.start for fault in faults if _get_status(fault) in (DOWN, CRASHED)]
     boundaries = {0, end, *report_times}
     for fault in faults:
         boundaries |= {fault.start, fault.end}
     for start, until in pairwise(sorted(boundaries)):
         statuses = sorted({_get_status(f) for f in faults if f.start <= start < f.end})
         report_count = bisect_right(report_times, start)
-        if DOWN in statuses or not report_count:
+        if DOWN in statuses or CRASHED in statuses or not report_count:
             yield NodePeriod(sanitize_line(node), start, until, "", 0, False, tuple(statuses))
             continue
         report = reports[report_count - 1]

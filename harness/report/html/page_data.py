@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.contracts.request_faults import find_affected_requests
 from weaklink.harness.contracts.steps import find_step_events
 from weaklink.harness.contracts.stub_calls import decode_stub_call
@@ -32,8 +33,10 @@ from weaklink.harness.history.op import WATCH, Op
 from weaklink.harness.report.html.anomaly_view import PageAnomaly
 from weaklink.harness.report.html.node_periods import (
     NodePeriod,
+    find_crashes,
     find_node_periods,
     get_service_name,
+    split_restarts,
 )
 from weaklink.harness.report.html.node_records import NodeRecords
 from weaklink.harness.report.plots.palette import get_fault_color
@@ -155,6 +158,7 @@ def build_page_data(
     faults: Sequence[FaultInterval],
     anomalies: Sequence[PageAnomaly],
     records: NodeRecords,
+    findings: Sequence[Finding],
 ) -> PageData:
     """Select and format the events of a run's page.
 
@@ -164,6 +168,7 @@ def build_page_data(
         faults: Its faults, without leadership epochs.
         anomalies: What the page opens on. The operations that they name are never omitted.
         records: The nodes' logs and the recording of their messages.
+        findings: The findings of all checks, which include the crashes of nodes.
     """
     limiter = _EventLimiter(anomalies, faults)
     end = _find_end(history, anomalies, records)
@@ -177,7 +182,8 @@ def build_page_data(
     for anomaly in anomalies:
         indices |= anomaly.list_named_ops()
 
-    periods = find_node_periods(nodes, role_reports, faults, end)
+    conditions = [*split_restarts(history, faults), *find_crashes(history, findings, end)]
+    periods = find_node_periods(nodes, role_reports, conditions, end)
     periods = limiter.select(periods, MAX_PERIODS, "roles", lambda item: (item.start, item.end))
     faults = limiter.select(faults, MAX_FAULTS, "faults", lambda item: (item.start, item.end))
     request_marks = list(_mark_requests(observations, nodes))

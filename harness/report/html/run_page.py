@@ -245,7 +245,9 @@ def _write_page(
     run: Mapping[str, Any] | None,
 ) -> None:
     page_anomalies = [view.anomaly for view in views]
-    data = build_page_data(history, calls, list_fault_bands(history), page_anomalies, records)
+    findings = [finding for result in results.values() for finding in result.findings]
+    faults = list_fault_bands(history)
+    data = build_page_data(history, calls, faults, page_anomalies, records, findings)
     anomalies = [anomaly for result in results.values() for anomaly in result.anomalies]
     environment = create_jinja_env()
     html = environment.get_template("report.html.j2").render(

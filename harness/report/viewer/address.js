@@ -16,7 +16,7 @@ function getDefaultSettings(run, number) {
     select,
     search: "",
     node: "",
-    order: anomaly?.linearizations.length && !run.messages.length ? 1 : 0,
+    order: 0,
     allMessages: false,
     allOps: showsWholeRun,
     toScale: showsWholeRun,

@@ -59,6 +59,16 @@ function showStep(container, run, index) {
   const step = run.steps[index];
   if (step.message !== undefined) showMessage(container, run, step.message);
   if (step.note) addHtml(container, "p", step.note, step.rank === 1 ? "bad" : "soft");
+  const failure = run.findEvent("failure-0");
+  if (step.rank === 1 && failure && failure.time > step.time) {
+    const line = addHtml(
+      container,
+      "p",
+      "A replay found this step. The heading is what the run itself noticed ",
+      "soft",
+    );
+    addEventLink(line, `at ${run.formatTime(failure.time)}`, failure.id);
+  }
   if (!run.nodes.has(step.node))
     addHtml(container, "p", `Messages call this client ${step.node}.`, "soft");
   const effects = addHtml(container, "ul");
@@ -102,7 +112,7 @@ function showSentMessages(list, run, stepIndex) {
           message.outcome === "dropped" ? "bad" : "soft",
         );
       }
-      item.append(index === indices.at(-1) ? ": " : ", ");
+      item.append(index === indices.at(-1) ? ": " : "; to ");
     }
     addHtml(item, "span", text, "fields");
   }

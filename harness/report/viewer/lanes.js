@@ -2,9 +2,9 @@
 
 const AXIS_HEIGHT = 18;
 const FAULT_ROW_HEIGHT = 18;
-const IDLE_NODE_HEIGHT = 22;
+const IDLE_NODE_HEIGHT = 23;
 const OTHER_CLIENTS = "other clients";
-const MODEL_LANE = "model state";
+const MODEL_LANE = "order's state";
 
 /**
  * Put intervals into as few rows as possible.

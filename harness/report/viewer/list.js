@@ -34,6 +34,7 @@ function selectListedEvents(scene) {
   if (!query) return events;
   return events.filter((event) => {
     const texts = [event.lane, ...describeRow(run, event).map(([text]) => text)];
+    if (event.kind === "step") texts.push(...(run.steps[event.index].changes ?? []));
     return texts.join(" ").toLowerCase().includes(query);
   });
 }

@@ -189,7 +189,7 @@ function buildScene(run, settings) {
  */
 function chooseView({ run, settings, selected, mainOps, scale }) {
   if (settings.toScale && !mainOps.size) return [0, run.data.end];
-  if (!settings.toScale && (!mainOps.size || settings.allMessages)) {
+  if (!settings.toScale && (!mainOps.size || settings.allMessages || settings.allOps)) {
     return scale.placeView(selected.time, COMFORTABLE_WIDTH, 0.75);
   }
   const times = [selected.time, ...listOps(run, mainOps).flatMap((op) => [op.start, op.end])];

@@ -89,7 +89,8 @@ function describeNode({ run, selected }, node) {
   const isOwnStep = selected.kind === "step" && selected.lane === node;
   const isCurrent =
     state && (state.time === selected.time || run.isRecorded(state.time, selected.time));
-  const isDown = period?.faults.includes("down") && !isOwnStep;
+  const isDown =
+    period?.faults.some((name) => ["down", "starting", "crashed"].includes(name)) && !isOwnStep;
   const hasRole = period && !period.is_from_before_restart;
   fields.set("role", {
     text: period?.is_from_before_restart ? `was ${period.role}` : (period?.role ?? ""),

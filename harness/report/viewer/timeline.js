@@ -135,11 +135,12 @@ function drawLaneNames({ scene, shapes, labels, lanes, left, right }) {
       y2: lane.y,
       "data-lane": lane.label,
     });
-    labels.place(lane.label, 0, lane.y, [0, left - 6], lane.kind === "other" ? "soft" : "strong");
+    const y = lane.kind === "node" ? lane.y + 6 : lane.y;
+    labels.place(lane.label, 0, y, [0, left - 6], lane.kind === "other" ? "soft" : "strong");
     const period = scene.run.findPeriod(lane.label, scene.selected.time);
     if (period && !period.is_from_before_restart) {
       const start = labels.measure(lane.label, "strong") + 6;
-      labels.place(period.role, start, lane.y, [start, left - 6], "soft");
+      labels.place(period.role, start, y, [start, left - 6], "soft");
     }
   }
 }
@@ -157,7 +158,7 @@ function drawPeriods(drawing) {
     const { y } = findLane(drawing, period.node);
     const text = [...period.faults, describeRole(period)].filter(Boolean).join(" · ");
     if (!text) continue;
-    const isStopped = period.faults.includes("down") || period.faults.includes("paused");
+    const isStopped = period.faults.some((name) => ["down", "paused", "crashed"].includes(name));
     const hasRole = period.role && !period.is_from_before_restart && !isStopped;
     const fill = hasRole
       ? `hsl(${ROLE_HUES[roles.indexOf(period.role) % ROLE_HUES.length]} 70% 50%)`
@@ -171,13 +172,13 @@ function drawPeriods(drawing) {
   if (!listsLogs(scene)) return;
   logs.forEach((line, index) => {
     if (line.time < view[0] || line.time > view[1]) return;
-    const y = findLane(drawing, line.node).y - 7;
+    const y = findLane(drawing, line.node).y - 5;
     const tick = addSvg(shapes, "rect", {
       class: "log",
       x: x(line.time) - 1,
       y,
       width: 3,
-      height: 7,
+      height: 5,
       "data-event": `log-${index}`,
     });
     addSvg(tick, "title", {}, line.text);
@@ -192,7 +193,11 @@ function drawPeriods(drawing) {
 function drawPoints(drawing) {
   const { scene, shapes, labels, view, x, left, right, height } = drawing;
   const visible = scene.events.filter((event) => view[0] <= event.time && event.time <= view[1]);
-  for (const event of visible) {
+  // The selected event comes first, so that a neighbor's label does not take its place.
+  for (const event of new Set([
+    ...visible.filter((event) => event === scene.selected),
+    ...visible,
+  ])) {
     const cx = x(event.time);
     if (event.kind === "failure") {
       addSvg(shapes, "line", {

@@ -27,7 +27,7 @@ class Viewer {
     this.scene = buildScene(this.run, settings);
     const { scale, selected } = this.scene;
     /** @type {(keyof Settings)[]} */
-    const affectView = ["anomaly", "order", "allMessages", "toScale"];
+    const affectView = ["anomaly", "order", "allMessages", "allOps", "toScale"];
     if (affectView.some((name) => settings[name] !== old.settings[name])) {
       this.view = chooseView(this.scene);
     } else if (selected.id !== old.selected.id && !this.isSelectionVisible()) {
@@ -90,7 +90,9 @@ class Viewer {
     const { scene } = this;
     showSettings(scene);
     getElement("headline").textContent =
-      scene.settings.anomaly > 1 ? (scene.anomaly?.title ?? "") : this.headline;
+      scene.settings.anomaly > 1 && scene.settings.tab === "timeline"
+        ? (scene.anomaly?.title ?? "")
+        : this.headline;
     if (scene.settings.tab !== "timeline") return;
     const details = getElement("details");
     const wasOpen = Boolean(details.querySelector("details[open]"));

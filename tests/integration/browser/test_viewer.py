@@ -232,6 +232,8 @@ def test_linearization_shows_the_states_of_the_model(browser: Browser, tmp_path:
     builder.add_op(2, "read", None, 5 * MS, 6 * MS, result=4)
     history = builder.build_history()
     with browser.open(write_page(tmp_path, history, check(history, "register")), 390) as page:
+        page.get_by_text("Partial linearization 1").click()
+        page.get_by_text("Show on the timeline").first.click()
         assert page.locator(".model-state").all_text_contents() == ["nothing", "4", "7"]
         assert "returned 4, but the value is 7" in page.inner_text("#details")
         page.keyboard.press("ArrowLeft")

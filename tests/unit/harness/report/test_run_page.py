@@ -17,10 +17,12 @@ from tests.support.run_page import HOSTILE_TEXT, read_page_data, write_page
 from weaklink import check
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.durations import MS
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.contracts.checker import CheckResult, LogExcerpt, Verdict
+from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.contracts.steps import Step, StepEvent, StepKind
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import INFO, WATCH, Op
+from weaklink.harness.history.op import INFO, NEMESIS, WATCH, Op
 from weaklink.harness.report.failure_report import ShrinkSummary
 from weaklink.harness.report.html import page_data
 from weaklink.harness.report.html.anomaly_view import choose_linearization_points
@@ -151,6 +153,28 @@ def test_crash_is_placed_at_its_node_and_time(tmp_path: Path) -> None:
     (failure,) = read_page_data(page).anomalies
     assert (failure.node, failure.time, failure.ops) == ("n2", 70 * MS, ())
     assert "n2 crashed\npanic: no such entry" in page.read_text()
+
+
+def test_node_that_crashes_while_it_starts_stays_crashed(tmp_path: Path) -> None:
+    report = {"fault": "kill", "targets": ["n1"]}
+    history = History(
+        [
+            Op(0, 1, NEMESIS, INFO, "kill", {"package": "kill"}),
+            Op(1, 2, NEMESIS, INFO, "kill", {**report, "state": "installed"}),
+            Op(2, 5, NEMESIS, INFO, "start", {"package": "kill"}),
+            Op(3, 8, NEMESIS, INFO, "start", {**report, "state": "healed", "reason": "it exited"}),
+        ]
+    )
+    crash = Finding(ErrorCode.NODE_CRASHED, "n1 exited", {}, {"node": "n1", "time_ns": 7})
+    data = read_page_data(write_page(tmp_path, history, CheckResult.invalid(crash)))
+    assert data.anomalies[0].time == 7
+    assert [(period.start, period.faults) for period in data.periods] == [
+        (0, ()),
+        (2, ("down",)),
+        (5, ("starting",)),
+        (7, ("crashed", "starting")),
+        (8, ("crashed",)),
+    ]
 
 
 def test_intercepted_step_is_marked_on_the_lane_of_its_sender(tmp_path: Path) -> None:
