@@ -91,7 +91,7 @@ class StepRecord(Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 class StateRecord(Struct, frozen=True, omit_defaults=True, gc=False):
-    """A node's description of its own state.
+    """A node's description of its state.
 
     Attributes:
         time: When the node had this state.

@@ -161,7 +161,7 @@ def build_failure_view(
     Args:
         title: Its heading.
         result: The check's result.
-        end: The end of the history, at which a failure without a time of its own is shown.
+        end: The end of the history, at which a failure without a recorded time is shown.
         remedy: What the user can do about it.
     """
     details = result.findings[0].details if result.findings else {}

@@ -45,7 +45,7 @@ class CaptureManifest(Struct):
         faults: The faults that could drop or delay messages.
         stops: When each node was killed, or found to have crashed.
         origin: The start of the history's clock.
-        stalls: The `(start, end)` periods in which the history's clock stood still, in order.
+        stalls: The `(start, end)` periods in which the history's clock was paused, in order.
         end: When the controller began to stop the clients and the nodes.
         is_remote: Whether the nodes ran on other machines, where nothing is captured.
     """
