@@ -118,6 +118,7 @@ class Recording(Struct, frozen=True, omit_defaults=True):
         messages: The messages.
         states: The states in time order.
         notes: Sentences about what is missing, such as "n2's recording ends at 3.2 s."
+        stops: The `(time, node)` at which a node's state ended, as when a full disk made it exit.
     """
 
     nodes: tuple[NodeId, ...] = ()
@@ -126,6 +127,7 @@ class Recording(Struct, frozen=True, omit_defaults=True):
     messages: tuple[MessageRecord, ...] = ()
     states: tuple[StateRecord, ...] = ()
     notes: tuple[str, ...] = ()
+    stops: tuple[tuple[Nanos, NodeId], ...] = ()
 
     def __post_init__(self) -> None:
         """Raise ValueError if a step refers to a message that does not exist."""

@@ -159,6 +159,11 @@ class _RecordingBuilder:
             tuple(self._describe_message(message, new_indices) for message in messages),
             tuple(_select_states(raw.states, windows, new_indices)),
             tuple(map(self._formatter.redact, notes)),
+            tuple(
+                (state.time, state.node)
+                for state in raw.states
+                if not state.fields and state.step is None and is_in_windows(state.time, windows)
+            ),
         )
 
     def _fit_windows(self, max_steps: int) -> list[TimeWindow]:

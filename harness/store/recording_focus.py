@@ -112,6 +112,9 @@ def choose_focus(
     else:
         times = (finding.details.get("time_ns") for finding in first.findings)
         time = next((time for time in times if isinstance(time, int)), history.end_time)
+        duration = first.findings[0].details.get("duration_ns") if first.findings else None
+        if isinstance(duration, int):
+            intervals.append((time, time + duration))  # This covers the end of an outage.
     return RecordingFocus(time, calls, observations, tuple(intervals), distinct_keys[:MAX_KEYS])
 
 

@@ -58,6 +58,7 @@ class PageAnomaly(Struct, frozen=True):
 
     Attributes:
         time: When it became visible.
+        duration: How long it lasted from then, if it is an outage, or 0.
         node: The node that the failure names, or "".
         violating_op: The invocation index of the operation that is wrong, if there is one.
         ops: The invocation indices of the counterexample.
@@ -67,6 +68,7 @@ class PageAnomaly(Struct, frozen=True):
 
     title: str
     time: Nanos
+    duration: Nanos = 0
     node: str = ""
     violating_op: int | None = None
     ops: tuple[int, ...] = ()
@@ -166,6 +168,7 @@ def build_failure_view(
     """
     details = result.findings[0].details if result.findings else {}
     time = details.get("time_ns")
+    duration = details.get("duration_ns")
     node = details.get("node")
     if result.log_excerpts:
         time = result.log_excerpts[0].time
@@ -173,6 +176,7 @@ def build_failure_view(
     anomaly = PageAnomaly(
         title=sanitize_line(title),
         time=time if isinstance(time, int) else end,
+        duration=duration if isinstance(duration, int) else 0,
         node=sanitize_line(node) if isinstance(node, str) else "",
     )
     lines = [result.message or title, *format_log_excerpts(result.log_excerpts, result.message)]

@@ -24,6 +24,7 @@ from weaklink.harness.history.op import OK, Op
 
 DOWN = "down"
 PAUSED = "paused"
+STOPPING = "stopping"
 STARTING = "starting"
 CRASHED = "crashed"
 
@@ -36,7 +37,7 @@ class NodePeriod(Struct, frozen=True):
         epoch: The term or configuration number of that role, or 0.
         is_from_before_restart: Whether the node has restarted since that report. A history has only
             changes of role, so it does not tell when the node resumed the same role.
-        faults: "down", "paused", "starting", "crashed", and the names of the node's other faults.
+        faults: Conditions such as "down" or "starting", and the names of the node's other faults.
     """
 
     node: str
@@ -69,18 +70,20 @@ def find_node_periods(
 
 
 def split_restarts(history: History, faults: Sequence[FaultInterval]) -> Iterator[FaultInterval]:
-    """Yield the faults, with the end of each downtime as a separate interval named "starting".
+    """Yield the faults, with intervals named "stopping" and "starting" around each downtime.
 
-    A fault lasts until Weaklink sees that the node is up, but the node may serve before then.
+    They last from Weaklink's request until it sees the result. Meanwhile the node may be running.
     """
     request_times = {event.completed_at: event.invoked_at for event in nemesis_events(history)}
     for fault in faults:
-        requested = request_times.get(fault.end, fault.end)
-        if _get_status(fault) == DOWN and fault.ended and fault.start < requested < fault.end:
-            yield replace(fault, end=requested)
-            yield FaultInterval(STARTING, "", "", requested, fault.end, True, nodes=fault.nodes)
-        else:
+        if _get_status(fault) != DOWN:
             yield fault
+            continue
+        stop = request_times.get(fault.start, fault.start)
+        yield FaultInterval(STOPPING, "", "", stop, fault.start, True, nodes=fault.nodes)
+        restart = request_times.get(fault.end, fault.end) if fault.ended else fault.end
+        yield replace(fault, end=restart)
+        yield FaultInterval(STARTING, "", "", restart, fault.end, True, nodes=fault.nodes)
 
 
 def find_crashes(

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval
+from weaklink.harness.analysis.fault_intervals import FaultInterval, nemesis_events
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.contracts.request_faults import find_affected_requests
@@ -46,7 +46,8 @@ from weaklink.harness.store.recording import Recording
 
 MAX_OPS = 1_500  # Besides those of the anomalies.
 MAX_LOG_LINES = 2_000  # Shared equally by the nodes.
-MAX_LOG_LINE_CHARS = 400
+MAX_LINE_CHARS = 400
+MAX_TRANSACTION_PARTS = 40
 MAX_FAULTS = 300
 MAX_PERIODS = 1_500
 MAX_MARKS = 1_000
@@ -69,9 +70,10 @@ class PageOperation(Struct, frozen=True):
 
 
 class PageFault(Struct, frozen=True):
-    """The interval in which a fault was active."""
+    """The interval in which a fault was active. It took effect between `requested` and `start`."""
 
     label: str
+    requested: Nanos
     start: Nanos
     end: Nanos
     is_healed: bool
@@ -198,10 +200,7 @@ def build_page_data(
         anomalies=anomalies,
         ops=[_build_operation(calls[index], end) for index in sorted(indices)],
         op_gaps=_find_op_gaps(all_calls, indices),
-        faults=[
-            PageFault(sanitize_line(f.label), f.start, f.end, f.ended, get_fault_color(f.kind))
-            for f in faults
-        ],
+        faults=_build_faults(history, faults),
         periods=periods,
         marks=marks,
         logs=logs,
@@ -247,9 +246,24 @@ def _select_log_lines(
         name = f"lines of {node}'s log"
         selected += limiter.select(lines, limit, name, lambda line: (line.time, line.time))
     return [
-        replace(line, text=truncate_end(line.text, MAX_LOG_LINE_CHARS))
+        replace(line, text=truncate_end(line.text, MAX_LINE_CHARS))
         for line in selected
         if line.text.strip()
+    ]
+
+
+def _build_faults(history: History, faults: Sequence[FaultInterval]) -> list[PageFault]:
+    request_times = {event.completed_at: event.invoked_at for event in nemesis_events(history)}
+    return [
+        PageFault(
+            label=sanitize_line(fault.label),
+            requested=request_times.get(fault.start, fault.start),
+            start=fault.start,
+            end=fault.end,
+            is_healed=fault.ended,
+            color=get_fault_color(fault.kind),
+        )
+        for fault in faults
     ]
 
 
@@ -283,6 +297,10 @@ def _list_call_facts(call: Call) -> dict[str, str]:
         for name, value in values.items()
         if value is not UNSET and value is not None
     }
+    whole_label = format_call_label(call, max_parts=MAX_TRANSACTION_PARTS)
+    if whole_label != format_call_label(call):
+        facts.pop("argument", None)
+        facts["in full"] = truncate_end(whole_label, MAX_LINE_CHARS)
     if last.error is not UNSET:
         facts["error"] = format_op_error(last.error, 120)
     return facts

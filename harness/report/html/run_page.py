@@ -169,7 +169,9 @@ def write_history_page(
     """
     calls = index_calls(history)
     views = _build_views(history, calls, results, {})
-    heading = _Heading(directory.name, views[0].anomaly.title, "bad")
+    statements = [result.data.get("statement") for result in results.values()]
+    name = ": ".join([directory.name, *filter(None, statements)])
+    heading = _Heading(name, views[0].anomaly.title, "bad")
     _write_page(directory, heading, history, calls, results, views, NodeRecords(), plots, None)
 
 

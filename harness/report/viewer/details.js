@@ -28,9 +28,13 @@ function showDetails(container, scene) {
     );
   }
   run.data.faults.forEach((fault, index) => {
-    if (selected.time < fault.start || (fault.is_healed && selected.time >= fault.end)) return;
+    if (selected.time < fault.requested || (fault.is_healed && selected.time >= fault.end)) return;
     const line = addHtml(container, "p", "", "soft");
-    addEventLink(line, "Active fault", `fault-${index}`);
+    addEventLink(
+      line,
+      selected.time < fault.start ? "Being injected, and in full effect" : "Active fault",
+      `fault-${index}`,
+    );
     const end = fault.is_healed ? run.formatTime(fault.end, 3) : "the end";
     line.append(` from ${run.formatTime(fault.start, 3)} to ${end}: ${fault.label}`);
   });
@@ -191,11 +195,6 @@ function showOperation(container, { run, linearization }, op) {
   });
   for (const [index, reason, position] of linearization?.illegal_next_ops ?? []) {
     if (index !== op.index) continue;
-    addHtml(
-      container,
-      "p",
-      `It cannot be step ${position + 1} of the linearization: ${reason}`,
-      "bad",
-    );
+    addHtml(container, "p", `In this order, it cannot be step ${position + 1}: ${reason}`, "bad");
   }
 }

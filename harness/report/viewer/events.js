@@ -1,5 +1,7 @@
 // Merge everything that happened into one list of events.
 
+const MAX_INSTANT_INJECTION = 1e6; // The simulator takes this long for any fault.
+
 /**
  * @param {EventKind} kind
  * @param {number} index
@@ -23,6 +25,9 @@ function listEvents(run) {
   /** @type {RunEvent[]} */
   const events = [];
   faults.forEach((fault, index) => {
+    if (fault.start - fault.requested > MAX_INSTANT_INJECTION) {
+      events.push(makeEvent("injection", index, fault.requested, "", `Injecting: ${fault.label}`));
+    }
     events.push(makeEvent("fault", index, fault.start, "", `Fault: ${fault.label}`));
     if (fault.is_healed)
       events.push(makeEvent("heal", index, fault.end, "", `Ended: ${fault.label}`));
@@ -38,15 +43,16 @@ function listEvents(run) {
   marks.forEach((mark, index) =>
     events.push(makeEvent("mark", index, mark.time, mark.lane, mark.text)),
   );
+  logs.forEach((line, index) =>
+    events.push(makeEvent("log", index, line.time, line.node, line.text)),
+  );
   for (const op of ops) {
     const detail = [op.facts.key && `key ${op.facts.key}`, op.node && `through ${op.node}`];
     events.push(
       makeEvent("op", op.index, op.end, op.process, op.text, detail.filter(Boolean).join(", ")),
     );
   }
-  logs.forEach((line, index) =>
-    events.push(makeEvent("log", index, line.time, line.node, line.text)),
-  );
+
   anomalies.forEach((anomaly, index) => {
     if (anomaly.violating_op === null) {
       events.push(makeEvent("failure", index, anomaly.time, anomaly.node, anomaly.title));

@@ -54,7 +54,9 @@ function layOutLanes(
   const others = listProcesses(
     run.data.ops.filter((op) => settings.allOps && !main.has(op.process)),
   );
-  const otherRows = packIntoRows(others);
+  const otherRows = packIntoRows(others).sort(([a], [b]) =>
+    a.name.localeCompare(b.name, "en", { numeric: true }),
+  );
   const known = new Set(["", ...main, ...run.nodes, ...others.map((process) => process.name)]);
   const active = new Set([...messages].flatMap((index) => run.getEndpoints(index)));
   for (const event of events) {

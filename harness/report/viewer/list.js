@@ -35,6 +35,7 @@ function selectListedEvents(scene) {
   return events.filter((event) => {
     const texts = [event.lane, ...describeRow(run, event).map(([text]) => text)];
     if (event.kind === "step") texts.push(...(run.steps[event.index].changes ?? []));
+    if (event.kind === "op") texts.push(...Object.values(run.ops.get(event.index)?.facts ?? {}));
     return texts.join(" ").toLowerCase().includes(query);
   });
 }

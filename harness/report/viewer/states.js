@@ -90,7 +90,8 @@ function describeNode({ run, selected }, node) {
   const isCurrent =
     state && (state.time === selected.time || run.isRecorded(state.time, selected.time));
   const isDown =
-    period?.faults.some((name) => ["down", "starting", "crashed"].includes(name)) && !isOwnStep;
+    period?.faults.some((name) => ["stopping", "down", "starting", "crashed"].includes(name)) &&
+    !isOwnStep;
   const hasRole = period && !period.is_from_before_restart;
   fields.set("role", {
     text: period?.is_from_before_restart ? `was ${period.role}` : (period?.role ?? ""),
@@ -99,6 +100,10 @@ function describeNode({ run, selected }, node) {
   fields.set("faults", { text: period?.faults.join(", ") ?? "" });
   if (!run.nodeStates.has(node) || isDown) return fields;
   if (!isCurrent) return fields.set("state", { text: "not recorded" });
+  const hasStopped = run.data.recording.stops?.some(
+    ([time, name]) => name === node && state.time <= time && time <= selected.time,
+  );
+  if (hasStopped && !isOwnStep) return fields.set("state", { text: "none" });
   const origins = run.findFieldOrigins(node, selected);
   for (const [name, text] of Object.entries(state.fields)) {
     fields.set(name, { text, step: origins.get(name) });

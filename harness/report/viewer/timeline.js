@@ -21,7 +21,7 @@ function getAxisBounds(container) {
 function drawTimeline(container, scene, view) {
   const [left, right] = getAxisBounds(container);
   const faults = scene.run.data.faults.filter(
-    (fault) => fault.start <= view[1] && fault.end >= view[0],
+    (fault) => fault.requested <= view[1] && fault.end >= view[0],
   );
   const faultRows = packIntoRows(faults);
   const top = AXIS_HEIGHT + Math.max(faultRows.length, 1) * FAULT_ROW_HEIGHT;
@@ -42,6 +42,14 @@ function drawTimeline(container, scene, view) {
 
   drawAxis(drawing);
   drawFaults(drawing, faultRows);
+  if (scene.anomaly?.duration) {
+    const { time, duration } = scene.anomaly;
+    drawInterval(
+      drawing,
+      { start: time, end: time + duration },
+      { class: "outage", y: AXIS_HEIGHT, height },
+    );
+  }
   drawLaneNames(drawing);
   drawPeriods(drawing);
   if (scene.linearization) drawLinearization(drawing, scene.linearization);
@@ -118,6 +126,15 @@ function drawFaults(drawing, rows) {
     for (const fault of row) {
       const id = `fault-${scene.run.data.faults.indexOf(fault)}`;
       const attributes = { y, height: 16, rx: 3, fill: fault.color, "data-event": id };
+      const injection = { start: fault.requested, end: fault.start };
+      const leadIn = drawInterval(
+        drawing,
+        injection,
+        { ...attributes, opacity: 0.3 },
+        `Injecting: ${fault.label}`,
+      );
+      if (leadIn && leadIn[1] - leadIn[0] > 55)
+        labels.place("injecting", 0, y + 8, leadIn, "plain");
       const bounds = drawInterval(drawing, fault, attributes, fault.label);
       if (bounds) labels.place(fault.label, 0, y + 8, bounds, "on-color");
     }

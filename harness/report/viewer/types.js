@@ -17,14 +17,24 @@
  * @property {Period[]} periods
  * @property {{time: number, lane: string, text: string, index: ?number, is_fault: boolean}[]} marks
  * @property {{node: string, time: number, number: number, text: string}[]} logs
- * @property {{windows?: Span[], steps?: Step[], messages?: Message[], states?: State[]}} recording
+ * @property {Recording} recording
  * @property {Record<string, number[]>} histogram
+ */
+
+/**
+ * @typedef {object} Recording
+ * @property {Span[]} [windows]
+ * @property {Step[]} [steps]
+ * @property {Message[]} [messages]
+ * @property {State[]} [states]
+ * @property {[number, string][]} [stops]
  */
 
 /**
  * @typedef {object} Anomaly
  * @property {string} title
  * @property {number} time
+ * @property {number} duration
  * @property {string} node
  * @property {?number} violating_op
  * @property {number[]} ops
@@ -52,7 +62,15 @@
  * @property {Record<string, string>} facts
  */
 
-/** @typedef {{label: string, start: number, end: number, is_healed: boolean, color: string}} Fault */
+/**
+ * @typedef {object} Fault
+ * @property {string} label
+ * @property {number} requested
+ * @property {number} start
+ * @property {number} end
+ * @property {boolean} is_healed
+ * @property {string} color
+ */
 
 /**
  * @typedef {object} Period
@@ -110,7 +128,7 @@
 
 /**
  * @typedef {"fault" | "heal" | "step" | "message" | "role" | "mark" | "op" | "log" | "failure"
- *   | "time"} EventKind
+ *   | "injection" | "time"} EventKind
  */
 
 /**

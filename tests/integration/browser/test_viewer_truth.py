@@ -108,7 +108,12 @@ def check_arrows(drawing: dict[str, Any], recording: Recording, time: int) -> Co
 def check_node(shown: dict[str, str], truth: SimulatorTruth, node: str, time: int) -> Counter[str]:
     state = truth.get_state(node, time)
     faults = shown.pop("faults", "")
-    assert ("down" in faults or "starting" in faults) == (not state), (node, time)
+    if "stopping" in faults or "starting" in faults:
+        assert set(shown) <= {"role", "epoch"}  # The page makes no claim about the state.
+        return Counter()
+    has_no_state = "down" in faults or shown.pop("state", "") in ("none", "not recorded")
+    assert has_no_state == (not state), (node, time)
+    shown.pop("epoch", "")
     checked = Counter(["state" if state else "down"])
     if "role" not in state and (role := shown.pop("role", "").removeprefix("was ")):
         assert role == [report[1] for report in truth.roles[node] if report[0] <= time][-1]

@@ -168,13 +168,22 @@ def test_node_that_crashes_while_it_starts_stays_crashed(tmp_path: Path) -> None
     crash = Finding(ErrorCode.NODE_CRASHED, "n1 exited", {}, {"node": "n1", "time_ns": 7})
     data = read_page_data(write_page(tmp_path, history, CheckResult.invalid(crash)))
     assert data.anomalies[0].time == 7
+    assert [(fault.requested, fault.start) for fault in data.faults] == [(1, 2)]
     assert [(period.start, period.faults) for period in data.periods] == [
         (0, ()),
+        (1, ("stopping",)),
         (2, ("down",)),
         (5, ("starting",)),
         (7, ("crashed", "starting")),
         (8, ("crashed",)),
     ]
+
+
+def test_long_transaction_is_embedded_in_full(tmp_path: Path) -> None:
+    builder = AnomalyBuilder()
+    builder.add_op(0, "txn", [["w", key, 7] for key in range(20)], 1 * MS, 2 * MS)
+    (op,) = read_page_data(write_page(tmp_path, builder.build_history())).ops
+    assert all(f"w {key} 7" in op.facts["in full"] for key in range(20))
 
 
 def test_intercepted_step_is_marked_on_the_lane_of_its_sender(tmp_path: Path) -> None:
