@@ -11,6 +11,7 @@ import re
 import subprocess
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
 from unittest.mock import MagicMock
@@ -123,6 +124,13 @@ def derive(
         project.create_containers(tmp_path / "results", limits_volumes=False)
         return documents
 
+    def call_now(function: Callable[..., object], *args: object) -> Future[object]:
+        future: Future[object] = Future()
+        future.set_result(function(*args))
+        return future
+
+    # MagicMock sets up its methods on first use. A second thread can get an endless `__iter__`.
+    monkeypatch.setattr(project_module, "start_thread", call_now)
     for name in ("connect", "ProjectReaper"):
         monkeypatch.setattr(project_module, name, MagicMock())
     monkeypatch.setattr(EngineProject, "_run_compose", record)
