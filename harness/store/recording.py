@@ -118,7 +118,7 @@ class Recording(Struct, frozen=True, omit_defaults=True):
         messages: The messages.
         states: The states in time order.
         notes: Sentences about what is missing, such as "n2's recording ends at 3.2 s."
-        stops: The `(time, node)` at which a node's state ended, as when a full disk made it exit.
+        stops: The `(time, node)` at which a node exited, or its states ceased to be recorded.
     """
 
     nodes: tuple[NodeId, ...] = ()

@@ -103,7 +103,7 @@ function describeNode({ run, selected }, node) {
   const hasStopped = run.data.recording.stops?.some(
     ([time, name]) => name === node && state.time <= time && time <= selected.time,
   );
-  if (hasStopped && !isOwnStep) return fields.set("state", { text: "none" });
+  if (hasStopped && !isOwnStep) return fields.set("state", { text: "not recorded" });
   const origins = run.findFieldOrigins(node, selected);
   for (const [name, text] of Object.entries(state.fields)) {
     fields.set(name, { text, step: origins.get(name) });

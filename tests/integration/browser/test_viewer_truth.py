@@ -111,7 +111,7 @@ def check_node(shown: dict[str, str], truth: SimulatorTruth, node: str, time: in
     if "stopping" in faults or "starting" in faults:
         assert set(shown) <= {"role", "epoch"}  # The page makes no claim about the state.
         return Counter()
-    has_no_state = "down" in faults or shown.pop("state", "") in ("none", "not recorded")
+    has_no_state = "down" in faults or shown.pop("state", "") == "not recorded"
     assert has_no_state == (not state), (node, time)
     shown.pop("epoch", "")
     checked = Counter(["state" if state else "down"])
