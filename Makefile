@@ -22,8 +22,9 @@ test: .venv/ready-dev
 	@echo "starting the quick tests ..."
 	@$(TESTS) --suite quick
 
+# Two workers share each core here, so a test gets twice the usual time.
 test-slow: .venv/ready-dev
-	@$(TESTS) --suite slow -rs
+	@$(TESTS) --suite slow --timeout 600 -rs
 
 real: .venv/ready-dev
 	@$(TESTS) --real -rs

@@ -79,22 +79,30 @@ def test_findings_name_the_case_that_caused_them(
         assert main(["check", str(result.results_dir / finding.directory)]) == EXIT_FAILED
 
 
+@pytest.mark.real
+@pytest.mark.nightly
 def test_damage_that_accumulates_is_confirmed_after_the_same_cases(tmp_path: Path) -> None:
     result = sweep_shop(tmp_path, "leak", recovery_time="40s")
     assert ("lost", "reset") in list_outcomes(result) and "only after" in result.summary
 
 
+@pytest.mark.real
+@pytest.mark.nightly
 def test_scenario_that_runs_out_without_faults_has_no_finding(tmp_path: Path) -> None:
     result = sweep_shop(tmp_path, "sold-out")
     assert result.passed, result.summary
 
 
+@pytest.mark.real
+@pytest.mark.nightly
 def test_value_that_was_constant_only_in_the_survey_is_no_finding(tmp_path: Path) -> None:
     result = sweep_shop(tmp_path, "rare-value")
     assert result.passed, result.summary
 
 
 @pytest.mark.parametrize("behavior", ["period-in-text", "period-counter"])
+@pytest.mark.real
+@pytest.mark.nightly
 def test_effect_that_depends_on_the_time_is_no_finding(tmp_path: Path, behavior: str) -> None:
     result = sweep_shop(tmp_path, behavior, isolated=True, steps=["/charges"], recovery_time="2m")
     assert {it.status for it in result.cases} == {"passed"}, result.summary
@@ -114,12 +122,16 @@ class Buyer(weaklink.User):
 """
 
 
+@pytest.mark.real
+@pytest.mark.nightly
 def test_work_for_which_the_client_polls_belongs_to_its_request(tmp_path: Path) -> None:
     (tmp_path / "polling_user.py").write_text(POLLING_USER)
     result = sweep_shop(tmp_path, "slow", workload="polling_user:Buyer", recovery_time="60s")
     assert ("lost", "reset") in list_outcomes(result), result.summary
 
 
+@pytest.mark.real
+@pytest.mark.nightly
 def test_no_recovery_within_the_declared_time_is_a_failure(tmp_path: Path) -> None:
     result = sweep_shop(tmp_path, "dead-relay", recovery_time="20s")
     assert {("effects", "reset"), ("not-recovered", "reset")} <= list_outcomes(result)

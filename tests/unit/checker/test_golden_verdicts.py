@@ -24,6 +24,7 @@ from tests.support.generators import registers
 from tests.support.generators.small_collections import CollectionHistoryGenerator
 from tests.support.oracles import linearizability, zookeeper_order
 from tests.support.paths import DATA, ROOT
+from tests.support.suites_plugin import NIGHT_ONLY
 from tests.unit.checker.linearizability.test_oracle import random_small_case
 from weaklink import MODELS, LinearizabilityChecker, TransactionChecker
 from weaklink.checker.base.budget import UnlimitedBudget
@@ -109,7 +110,7 @@ GENERATED_CASES: dict[str, tuple[int, Callable[[Random], CheckResult]]] = {
 }
 
 
-@pytest.mark.parametrize("percent", [10, pytest.param(100, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("percent", [10, pytest.param(100, marks=NIGHT_ONLY)])
 @pytest.mark.parametrize("kind", GENERATED_CASES)
 def test_generated_histories_match_golden_verdicts(kind: str, percent: int, request: Any) -> None:
     count, check_case = GENERATED_CASES[kind]

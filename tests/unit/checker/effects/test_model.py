@@ -9,6 +9,7 @@ import pytest
 from tests.support.generators.effect_applications import Traffic, Verb
 from tests.support.generators.effect_cases import REQUEST, GeneratedEffectCase
 from tests.support.seeds import Seeds
+from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.checker.effects.outcomes import classify_case, needs_retry
 from weaklink.checker.effects.reference import learn_reference
 from weaklink.harness.contracts.effects import EffectOutcome
@@ -36,7 +37,7 @@ def assert_agreement(case: GeneratedEffectCase) -> None:
     ]
 
 
-@pytest.mark.parametrize("count", [300, pytest.param(5000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("count", [300, pytest.param(5000, marks=NIGHT_ONLY)])
 def test_checker_agrees_with_independent_model(seeds: Seeds, count: int) -> None:
     seen: Counter[str] = Counter()
     for seed in seeds(count):
