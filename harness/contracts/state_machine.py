@@ -196,7 +196,7 @@ class NodeStateMachine(Protocol):
             keys: The few workload keys that the run's anomalies concern.
 
         Returns:
-            A few named values of about 20 characters each, such as `{"term": 2, "commit": 17}`.
+            A few named values of about 20 characters each, such as the term and the commit index.
                 The node's own value for the key K is named "key K".
         """
         return {}

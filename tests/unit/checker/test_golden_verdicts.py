@@ -3,7 +3,7 @@
 Each line of `frozen.txt` has one symbol per history of a kind: `.` is valid, `?` is unknown, and a
 digit or letter is the size of the counterexample (`a` is 10, `+` is 36 or more). Refactoring must
 not change any symbol. To change one, prove that the new verdict is right, and regenerate the file
-with `pytest tests/unit/checker/test_golden_verdicts.py --rewrite`.
+with `pytest tests/unit/checker/test_golden_verdicts.py --real --rewrite`.
 
 `make test` checks a tenth of the histories, and `make test-slow` checks all.
 """
