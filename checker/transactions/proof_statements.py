@@ -241,6 +241,13 @@ class ProofWriter:
         elements = []
         problem = f"though it had itself written {self._format(anomaly.other)} earlier"
         if self._txns.is_list_append:
+            # A list that has one of the later appends may still end with the earlier ones.
+            for write in self._list_sibling_writes(read):
+                seen = self._locate_values(read, [self._txns.raw_value(write)])
+                if write > read and seen:
+                    text = self._describe_read(read, seen)
+                    text += f", with its own {self._format(write)}, which it appended only later"
+                    return ProofStatement(text, CONFLICT, self._cite(write), self._cite(read, seen))
             writes = [write for write in self._list_sibling_writes(read) if write < read]
             elements = self._locate_values(read, map(self._txns.raw_value, writes))
             problem = f"which does not end with its own {', '.join(map(self._format, writes))}"

@@ -164,6 +164,9 @@ class CitationVerifier:
                 assert evidence[0].value not in read.value[: target.elements[0]]
             case "future-read":
                 assert source.position > target.position
+            case "internal" if source.position > target.position:
+                assert other.f == "append"
+                assert other.value in read.marked
             case "internal":
                 assert other.f != "r"
                 assert source.position < target.position
