@@ -191,6 +191,13 @@ class ProofWriter:
                 f"{reader} read {self._format(read, elements)}, with no {self._format(later)} "
                 f"before {self._format(earlier)}"
             )
+            is_own_future = later > read and later in self._list_sibling_writes(read)
+            # The list has that element only if the user allows such a read.
+            if is_own_future and self._txns.raw_value(later) in values:
+                reason = (
+                    f"{reader} read {self._format(read, elements)} before it appended "
+                    f"{self._format(later)}"
+                )
         text = (
             f"{source} appended {self._format(earlier)} to {self._format_key(step.key)} before "
             f"{target} appended {self._format(later)}, because {reason}"

@@ -131,9 +131,13 @@ class CitationVerifier:
             self.assert_premises_lead(statement, statement.source.op, reader.op)
         elif later.f == "append":
             assert read.marked in ([earlier.value], [earlier.value, later.value])
-            assert later.value not in read.value[: reader.elements[0]] or (
-                reader.elements[0] < reader.elements[-1]
-            )
+            if len(reader.elements) > 1:
+                assert reader.elements[0] < reader.elements[-1]
+            elif later.value in read.value[: reader.elements[0]]:
+                # The order then follows only from the reader's own program order.
+                assert reader.op == statement.target.op
+                assert reader.position < statement.target.position
+                assert "with no" not in statement.text
         else:
             assert read.value == earlier.value
             assert reader.op == statement.target.op

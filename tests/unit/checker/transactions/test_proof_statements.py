@@ -44,8 +44,8 @@ def generate_anomalies(seed: int) -> Iterator[tuple[History, Anomaly]]:
 
 def test_citations_of_generated_histories_agree_with_the_oracle(seeds: Seeds) -> None:
     kinds = set()
-    # The last two have a refutation within a refutation, and a read of a later append.
-    for seed in seeds([*range(30), 673, 101385914]):
+    # The last three have a refutation within a refutation, and reads of a later append.
+    for seed in seeds([*range(30), 673, 101385914, 715875833]):
         for history, anomaly in generate_anomalies(seed):
             CitationVerifier(history, anomaly).verify()
             kinds.update(statement.kind for statement in anomaly.proof)
