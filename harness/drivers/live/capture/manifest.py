@@ -41,7 +41,7 @@ class CaptureManifest(Struct):
     """The facts that are needed to interpret the capture files of a run.
 
     Attributes:
-        writers: How many processes were told to write each file, by node or CLIENTS.
+        writers: How many processes should have written each file, by node or CLIENTS.
         faults: The faults that could drop or delay messages.
         stops: When each node was killed, or found to have crashed.
         origin: The start of the history's clock.
