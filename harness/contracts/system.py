@@ -15,6 +15,7 @@ from msgspec import Struct
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
+from weaklink.harness.contracts.fault_tolerance import FaultLimit, LivenessRule
 from weaklink.harness.contracts.state_machine import ClientStateMachine, NodeStateMachine
 from weaklink.harness.history.node_state import NodeId
 
@@ -144,6 +145,11 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
         reads_anywhere: Whether a read has the same guarantee at every node.
         supports_relays: Whether traffic between nodes can be routed through the harness, which
             allows network faults on a single host without network namespaces.
+        tolerated_faults: The faults under which the system keeps its guarantees, each with its
+            limit. Generated plans combine all of them. If it is empty, they use partitions, packet
+            faults, kills, pauses, restarts, and the faults of the base plan.
+        internal_constants: The options that change no guarantee, such as the size of a window,
+            each with the values that generated plans try.
         excluded_faults: The fault kinds that generated plans must not use, each with the reason.
         demotes_wiped_members: Whether a member that lost its disk leaves the reported members
             until it has caught up. Faults then know when another member can be wiped safely.
@@ -157,6 +163,8 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
     carried_operations: Mapping[type, CarriedOperations] = {}
     reads_anywhere: bool = True
     supports_relays: bool = True
+    tolerated_faults: Mapping[str, FaultLimit] = {}
+    internal_constants: Mapping[str, Sequence[int]] = {}
     excluded_faults: Mapping[str, str] = {}
     demotes_wiped_members: bool = False
     linearizable_read_mode: str = ""
@@ -234,6 +242,10 @@ class StateMachineSystem(System):
         """Create the invariant checker for one simulated run."""
         return NullInvariantChecker()
 
+    def liveness(self) -> LivenessRule | None:
+        """Return the rule for the `liveness` check of a simulated run, or None to omit it."""
+        return None
+
     @property
     def reports_state(self) -> bool:
         """Always true: every state machine has a `dump` method."""
@@ -266,6 +278,10 @@ class DelegatingSystem(StateMachineSystem):
     def invariants(self) -> InvariantChecker:
         """Create an invariant checker by delegating to the wrapped system."""
         return self.inner.invariants()
+
+    def liveness(self) -> LivenessRule | None:
+        """Return the liveness rule of the wrapped system."""
+        return self.inner.liveness()
 
     @property
     def is_bundled(self) -> bool:
