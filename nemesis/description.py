@@ -20,6 +20,7 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.injection.triggers import ScheduleOptions, trigger_verb
 from weaklink.nemesis import clock, disk, membership, network, process, rolling_restart, target
+from weaklink.nemesis.leadership import TransferOptions
 from weaklink.nemesis.options import FaultOptions
 from weaklink.nemesis.steps import StepOptions
 
@@ -105,6 +106,8 @@ class FaultDescriber:
         start = options.start_time
         if start is not None and start >= self._time_limit:
             return f"This never happens: the run ends at {format_duration(self._time_limit)}."
+        if isinstance(options, TransferOptions):
+            return "The leadership is not transferred back."
         if default_duration == 0:
             return "This lasts until the command exits."
         is_random = start is None and options.trigger is UNSET
@@ -192,6 +195,8 @@ def _describe_effect(options: FaultOptions, subject: str) -> str:
             return f"add {network.describe_effects(options.link_shape())} to {subject}"
         case rolling_restart.RestartOptions():
             return f"restart {subject} gracefully, one node at a time"
+        case TransferOptions():
+            return f"transfer the leadership to {subject}"
         case membership.MembershipOptions():
             return f"remove {subject} from the cluster, but keep {options.min_members} members"
         case clock.BumpClockOptions(delta=int(delta)):

@@ -41,6 +41,7 @@ from weaklink.harness.history.op import INFO, NEMESIS, Op
 from weaklink.harness.injection.triggers import PROGRAM_VERBS, ScheduleOptions, trigger_verb
 from weaklink.nemesis import target
 from weaklink.nemesis.final_heals import FinalHeals
+from weaklink.nemesis.leadership import TRANSFER
 from weaklink.nemesis.membership import BEGIN_MOVE
 from weaklink.nemesis.options import FaultDefinition, FaultOptions
 
@@ -347,6 +348,8 @@ class CompositeNemesis:
         stops_nodes = StartNode in nemesis.required_actions and kind and op.f in kind.start_ops
         if stops_nodes or not nemesis.required_operations:
             return None
+        if TRANSFER in nemesis.required_operations:
+            return "leader"
         return "shards" if BEGIN_MOVE in nemesis.required_operations else "members"
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:

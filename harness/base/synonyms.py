@@ -83,6 +83,7 @@ SYNONYMS = (
     SynonymEntry("corrupt", "corruption corrupt-disk disk-corruption"),
     SynonymEntry("corrupt-file", "bitflip bit-rot file-corruption"),
     SynonymEntry("membership", "add-node remove-node reconfigure membership-change grow shrink"),
+    SynonymEntry("transfer", "transfer-leadership leader-transfer move-leader step-down"),
     SynonymEntry("move-shards", "reshard rebalance"),
     SynonymEntry("exec", "command script shell"),
     # Options of faults.

@@ -650,6 +650,7 @@ FAULT_KINDS: tuple[FaultKind, ...] = (
     FaultKind("exec", ("exec",), ("await-exec",)),
     FaultKind("membership", ("shrink",), ("grow",), needs_heal=False),
     FaultKind(CUSTOM_FAULT, ("start-fault",), ("stop-fault",), needs_heal=False),
+    FaultKind("transfer", ("start-transfer",), ("stop-transfer",)),
     FaultKind("move-shards", ("start-move",), ("stop-move",)),
     FaultKind("clock", ("bump-clock", "strobe-clock"), ("reset-clock",)),
     FaultKind(
@@ -671,6 +672,21 @@ def get_fault_name(kind: str, f: str, package: str) -> str:
         return alias
     known = find_fault_kind(f)
     return f if known and f in known.start_ops and len(known.start_ops) > 1 else kind
+
+
+def get_declared_name(name: str, options: Mapping[str, Any]) -> str:
+    """Return the name under which a system declares whether it tolerates a plan's fault.
+
+    >>> get_declared_name("crash", {}), get_declared_name("kill", {"silent_wipe": True})
+    ('kill', 'silent-wipe')
+    """
+    if name == "corrupt" and options.get("last"):
+        return "corrupt-last"
+    if options.get("silent_wipe"):
+        return "silent-wipe"
+    if options.get("wipe"):
+        return "wipe"
+    return FAULT_ALIASES.get(name, name)
 
 
 def find_fault_kind(f: str) -> FaultKind | None:
