@@ -16,6 +16,7 @@ from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.base.options import OptionErrors, Options, convert_options
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.application import ApplicationPort
+from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem, GatewayClient
 from weaklink.harness.contracts.gaps import Gap
@@ -175,6 +176,7 @@ class DriverConfig(Struct, frozen=True):
             of the nodes. If empty, the driver selects them.
         has_unplanned_faults: Whether faults are chosen during the run. A network fault that the
             hosts cannot inject is then skipped, instead of preventing the start.
+        may_destroy_data: Whether the faults may destroy so much data that a correct system stops.
         records_steps: Whether the history records the requests between services.
         has_disk_steps: Whether faults may be added at syncs and renames, without `records_steps`.
         step_faults: The faults that wait for their steps from the start of the workload.
@@ -208,6 +210,7 @@ class DriverConfig(Struct, frozen=True):
     recovery_time: Nanos = 0
     ports: Sequence[int] = ()
     has_unplanned_faults: bool = False
+    may_destroy_data: bool = False
     records_steps: bool = False
     has_disk_steps: bool = False
     step_faults: tuple[StepFault, ...] = ()
@@ -260,6 +263,7 @@ class DriverResult(Struct, frozen=True):
         notes: Remarks that help the user to interpret the run.
         gaps: What the driver should have observed, but could not.
         stop_reason: Why the driver abandoned the run before its end, or None if it did not.
+        liveness: The result of the `liveness` check, or None if it did not apply.
     """
 
     node_states: Mapping[NodeId, NodeState]
@@ -270,6 +274,7 @@ class DriverResult(Struct, frozen=True):
     notes: Sequence[RunNote] = ()
     gaps: Sequence[Gap] = ()
     stop_reason: str | None = None
+    liveness: CheckResult | None = None
 
 
 class DriverStatus(Struct, frozen=True):

@@ -18,8 +18,8 @@ class FaultLimit(Struct, frozen=True, kw_only=True):
     Attributes:
         description: The limit, and why the protocol needs it, in complete sentences.
         replicas_only: Whether the fault must spare the system's managers.
-        max_clock_step: For a clock fault, the largest jump in either direction, in nanoseconds.
-            The jumps of all active clock faults together stay within it.
+        max_clock_step: For a clock fault, how far each clock may be set forward or back from its
+            normal time, in nanoseconds.
     """
 
     description: str = ""

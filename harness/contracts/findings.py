@@ -125,6 +125,8 @@ class FindingCode(StrEnum):
     FAULT_NOT_HEALED = "fault-not-healed", "fault"
     FAULT_WITHOUT_EFFECT = "fault-without-effect", "fault"
     NO_OPERATION_DURING_FAULTS = "no-operation-during-faults"
+    CLUSTER_STALLED = "cluster-stalled"
+    MEMBER_NOT_BACK = "member-not-back"
     OUTAGE_TOO_LONG = "outage-too-long"
     SERVICE_STOPPED = "service-stopped", "operations", "after_faults"
     NODE_STOPPED_SERVING = "node-stopped-serving", "operations", "after_faults"

@@ -224,6 +224,8 @@ def _explain_system_failure(check_name: str, outcome: CheckOutcome, anomaly: Ano
         )
     if check_name == "node-crashes":
         return "A node crashed, and no injected fault explains it."
+    if check_name == "liveness":
+        return "The system made no progress, although enough of its nodes were healthy."
     if check_name == "availability":
         return "Clients were not served when the plan requires the system to be available."
     if check_name == "convergence":

@@ -43,6 +43,7 @@ AUXILIARY_CHECKS = (
     "availability",
     "faults-applied",
     "invariants",
+    "liveness",
     "node-crashes",
     "convergence",
     *NODE_REPORT_CHECKS,

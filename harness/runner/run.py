@@ -22,6 +22,8 @@ from weaklink.checker.base.budget import (
     run_within_limits,
 )
 from weaklink.checker.run.evidence import EvidenceChecker
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.analysis.fault_overlaps import find_overlapping_faults
 from weaklink.harness.analysis.state_coverage import find_coverage_points
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.captured_secrets import subscribe_to_secrets
@@ -52,6 +54,7 @@ from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import GapCode
+from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.contracts.scenarios import SurveyRecord, find_scenario_records
 from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.contracts.steps import find_step_events
@@ -62,7 +65,7 @@ from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History, encode_jsonl_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import SecretRedactor
-from weaklink.harness.plan.schema import Plan
+from weaklink.harness.plan.schema import Plan, list_package_names
 from weaklink.harness.properties.python_declarations import encode_declarations
 from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.warnings import (
@@ -518,13 +521,16 @@ def _driver_check_results(
 ) -> dict[str, CheckResult]:
     """Convert the failures that the driver itself detected into check results, by check name.
 
-    The check is `invariants` for simulated state machines, and `node-crashes` for processes.
+    Simulated state machines have `invariants` and `liveness`. Processes have `node-crashes`.
     """
     if driver_result.violation is not None:
         return {"invariants": CheckResult.invalid(violation_to_finding(driver_result.violation))}
     if not capabilities.runs_processes:
         data = {"checked": driver_result.metrics.get("invariants_checked", 0)}
-        return {"invariants": CheckResult(Verdict.VALID, data=data)}
+        results = {"invariants": CheckResult(Verdict.VALID, data=data)}
+        if driver_result.liveness is not None:
+            results["liveness"] = driver_result.liveness
+        return results
     errors = driver_result.node_failures or driver_result.infrastructure_errors
     if not errors:
         return {"node-crashes": CheckResult(Verdict.VALID)}
@@ -578,6 +584,10 @@ def _build_run_result(
     outcomes = mark_accepted_checks(plan, verdicts.results, options.accepted_failures)
     system = run.test.driver_config.system
     node_kinds = get_system_traits(plan.system.name).node_kinds
+    fault_names = {
+        package: get_declared_name(fault.name, fault.options)
+        for package, fault in zip(list_package_names(plan), plan.nemesis, strict=True)
+    }
     return replace(
         verdicts,
         results=outcomes,
@@ -592,6 +602,7 @@ def _build_run_result(
         metrics=run.driver_result.metrics,
         notes=tuple(_collect_notes(run, check_results)),
         stop_reason=run.alarm.description if run.alarm else run.driver_result.stop_reason,
+        fault_overlaps=find_overlapping_faults(find_fault_intervals(history), fault_names),
         state_coverage=find_coverage_points(history),
         steps=find_step_events(history.ops) if plan.tracks_steps else (),
         traffic=find_undecoded_traffic(history.ops if plan.tracks_steps else ()),

@@ -36,7 +36,11 @@ def find_skipped_checks(plan: Plan, performed: Collection[str]) -> Iterator[Gap]
     """Yield a gap for each check that the plan names, but that had nothing to examine."""
     from weaklink.checker.run.node_reports import NO_DATA_REASONS
 
-    for name, reason in (NO_DATA_REASONS | {"convergence": "no node reported its state"}).items():
+    reasons = NO_DATA_REASONS | {
+        "convergence": "no node reported its state",
+        "liveness": "it needs a simulated system with a liveness rule, within that rule's limits",
+    }
+    for name, reason in reasons.items():
         if name not in performed and (name in plan.expect or name in plan.checkers):
             key = "expect" if name in plan.expect else "checkers"
             yield Gap(

@@ -565,6 +565,7 @@ def check_checkers(
         "stats",
         "availability",
         "invariants",
+        "liveness",
         "node-crashes",
         *NO_DATA_REASONS,
         *workload_checkers,

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.analysis.state_coverage import CoveragePoint
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
@@ -44,7 +45,7 @@ if TYPE_CHECKING:
 # Checks for which a plan cannot expect a failure.
 ALWAYS_EXPECTED_VALID = frozenset({"faults-applied"})
 # Checks that are meaningful only if the run reached its end.
-END_OF_RUN_CHECKS = frozenset({"convergence", "availability", "corruption"})
+END_OF_RUN_CHECKS = frozenset({"convergence", "availability", "liveness", "corruption"})
 # The check that a run of custom operations did enough for its other verdicts to mean something.
 EVIDENCE_CHECK = "evidence"
 # Has the gaps that belong to no other check. A run without such gaps does not have this check.
@@ -130,6 +131,7 @@ class RunResult(Struct, frozen=True):
         notes: Warnings, such as about a plot that could not be rendered.
         error: The error that prevented the run from finishing, if any.
         stop_reason: Why the run was stopped early, or None.
+        fault_overlaps: The pairs of kinds of fault that were active at the same time.
         state_coverage: The combinations of cluster state and fault that the run reached.
         steps: The steps that the history records, if the plan tracks them.
         traffic: The traffic that was not decoded into steps, if the plan only records them.
@@ -158,6 +160,7 @@ class RunResult(Struct, frozen=True):
     notes: tuple[RunNote, ...] = ()
     error: ErrorInfo | None = None
     stop_reason: str | None = None
+    fault_overlaps: frozenset[FaultPair] = frozenset()
     state_coverage: frozenset[CoveragePoint] = frozenset()
     assertion_coverage: Mapping[str, AssertionCoverage] = {}
     evidence: RunEvidence = field(default_factory=RunEvidence)

@@ -66,6 +66,11 @@ class SimClientPool:
         client.pending_ops[op.process] = (op, sim.now)
         sim.apply_effects(client, client.state_machine.invoke(op, sim.local_time(client)))
 
+    def get_home(self, thread: int) -> NodeId:
+        """Return the node that the clients of a logical thread contact first."""
+        nodes = self._config.system.nodes
+        return nodes[thread // self._config.pipeline % len(nodes)]
+
     def invoke_admin(self, op: Op, home: NodeId, on_completed: Callable[[Op], None]) -> None:
         """Start an administrative operation on an idle admin client, or a new one at `home`."""
         if self._idle_admins:
@@ -109,11 +114,11 @@ class SimClientPool:
         Normally each process gets a new client. If the `pipeline` setting is above 1, that many
         consecutive threads share one client.
         """
-        pipeline, system = self._config.pipeline, self._config.system
+        pipeline = self._config.pipeline
         group = thread - thread % pipeline
         client = self._by_group.get(group)
         if client is None:
-            home = system.nodes[group // pipeline % len(system.nodes)]
+            home = self.get_home(thread)
             client = self._create_client(
                 f"c{process}", home, f"client/{process}", self._config.create_client
             )

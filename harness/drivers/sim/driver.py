@@ -42,6 +42,7 @@ from weaklink.harness.contracts.system import NullInvariantChecker, StateMachine
 from weaklink.harness.drivers.sim.client_pool import SimClientPool
 from weaklink.harness.drivers.sim.cluster import SimNetwork
 from weaklink.harness.drivers.sim.fault_target import SimCluster
+from weaklink.harness.drivers.sim.liveness import ClusterInspector, LivenessMonitor
 from weaklink.harness.drivers.sim.metrics import collect_metrics
 from weaklink.harness.drivers.sim.node_logs import SimNodeLogs
 from weaklink.harness.drivers.sim.options import SimOptions
@@ -162,6 +163,20 @@ class SimRun:
             on_completion=self._finish_nemesis_op,
         )
         sim.on_complete, sim.on_observe = self._clients.on_complete, self._clients.on_observe
+        self._liveness = self._create_liveness_monitor()
+
+    def _create_liveness_monitor(self) -> LivenessMonitor | None:
+        """Return a monitor, unless the run is outside the conditions of the system's rule."""
+        config = self._config
+        assert isinstance(config.system, StateMachineSystem)
+        rule = config.system.liveness()
+        # With service times, the clients can overload a healthy system.
+        if rule is None or config.service_times or config.may_destroy_data:
+            return None
+        inspector = ClusterInspector(self.cluster, self._sim.network, self._options.fsync)
+        if inspector.find_longest_delay() > rule.max_delay:
+            return None
+        return LivenessMonitor(rule, inspector, tuple(self.cluster.nodes))
 
     def time(self) -> Nanos:
         """Return the time since the start of the run, which is negative during the warm-up."""
@@ -206,7 +221,13 @@ class SimRun:
             end=self.time(),
             invariant_checks=self._invariant_checks,
         )
-        return DriverResult(self._final_dumps, violation, metrics, stop_reason=self._stop_reason)
+        return DriverResult(
+            self._final_dumps,
+            violation,
+            metrics,
+            stop_reason=self._stop_reason,
+            liveness=self._liveness.get_result() if self._liveness else None,
+        )
 
     def call_periodically(self, interval: Nanos, callback: Callable[[], None]) -> None:
         """Call `callback` between events, once per `interval` of simulated time."""
@@ -289,6 +310,9 @@ class SimRun:
             i += 1
             kind = type(command)
             if kind is InvokeCommand:
+                if self._liveness:
+                    home = self._clients.get_home(command.thread)
+                    self._liveness.on_invocation(command.op, home, self.time())
                 self._clients.invoke(command.thread, command.op)
             elif kind is WakeCommand:
                 self._wake_id += 1
@@ -300,7 +324,7 @@ class SimRun:
             elif kind is StopCommand:
                 self._is_workload_running = False
                 self._wake_id += 1
-                sim.schedule(sim.now + self._options.cooldown, self._finish, _DUMP_RETRIES)
+                sim.schedule(sim.now + self._options.cooldown, self._await_members, self.time())
             else:
                 return True
         commands.clear()
@@ -322,6 +346,12 @@ class SimRun:
         self._streams.reseed(self._sim.now)
         self._sim.schedule(self._sim.now + self._options.reseed, self._reseed)
 
+    def _await_members(self, workload_end: Nanos, _b: None) -> None:
+        if self._liveness and self._liveness.is_catching_up(workload_end, self.time()):
+            self._sim.schedule(self._sim.now + _DUMP_RETRY_DELAY, self._await_members, workload_end)
+        else:
+            self._finish(_DUMP_RETRIES, None)
+
     def _finish(self, retries: int, _b: None) -> None:
         """End the run, or retry while replicas differ, because managers may still be writing."""
         self._final_dumps = self.cluster.node_states()
@@ -332,6 +362,8 @@ class SimRun:
 
     def _report_completion(self, op: Op, _b: None = None) -> None:
         """Pass a completed operation to the interpreter, and queue the commands that it returns."""
+        if self._liveness and op.is_client:
+            self._liveness.on_completion(op)
         self._commands.extend(
             self._interpreter.on_completion(op, self._sim.now - self._options.warmup)
         )
@@ -353,6 +385,8 @@ class SimRun:
         ):
             return ActionResult(False, reason)
         if isinstance(action, RunAdminOp):
+            if self._liveness:
+                self._liveness.on_admin_request(action.op, self.time())
             self._clients.invoke_admin(
                 action.op, choose_admin_node(view), lambda op: on_result(admin_op_result(op))
             )
@@ -360,6 +394,8 @@ class SimRun:
         outcome = apply_action(action, self.cluster)
         if outcome.applied:
             self.cluster.node_faults.record(action)
+            if self._liveness:
+                self._liveness.on_fault_action(self.time())
         return outcome
 
 

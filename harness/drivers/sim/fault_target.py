@@ -61,6 +61,8 @@ class SimCluster:
         self.nodes = {
             name: SimNode(name, index) for index, name in enumerate(all_node_ids(config.system), 1)
         }
+        # The state machine that each node started last, unless its disk has been wiped since.
+        self.latest_machines: dict[NodeId, NodeStateMachine] = {}
         sim.endpoints.update(self.nodes)
         sim.on_report, sim.on_disk_full = self._on_state_report, self._on_disk_full
         sim.triggers = triggers if triggers.has_verb(*STATE_MACHINE_VERBS) else None
@@ -74,6 +76,7 @@ class SimCluster:
             node.clock = replace(
                 clock, offset=clock.offset + clock_rng.randrange(options.clock_skew)
             )
+        self._initial_clocks = {name: node.clock for name, node in self.nodes.items()}
         for name, service_time in build_node_service_times(
             config.service_times, config.system
         ).items():
@@ -127,6 +130,7 @@ class SimCluster:
         rng = self._streams.create(name, f"{name}/{node.incarnation}")
         self._journal.record(name, "start", {"records": len(stored)})
         machine = node.state_machine = self._system.node(name, rng)
+        self.latest_machines[name] = machine
         self._sim.start_node(node, machine.start(stored, self._sim.local_time(node)))
         return ActionResult(True)
 
@@ -175,6 +179,7 @@ class SimCluster:
     def wipe(self, name: NodeId) -> ActionResult:
         """Erase the disk of a node that is down."""
         evidence = {"records": self.nodes[name].disk.clear()}
+        self.latest_machines.pop(name, None)
         self._journal.record(name, "wipe", evidence)
         return ActionResult(True, "", evidence)
 
@@ -190,7 +195,7 @@ class SimCluster:
             offsets = [new.read(time) - old.read(time) for time in (now, now + action.period)]
             evidence = {"moved_ms": max(map(abs, offsets)) // MS}
         else:
-            new = replace(old, offset=self._true_clock.offset, delta=0, period=0)
+            new = self._initial_clocks[node.name] or self._true_clock
             evidence = {"off_ms": abs(new.read(now) - old.read(now)) // MS}
         node.clock = new
         self._journal.record(node.name, "clock", evidence)

@@ -1,0 +1,218 @@
+"""Check that a simulated system makes progress whenever its `LivenessRule` says that it must.
+
+The semantics are in docs/reference/fault-tolerance.md. The check only observes: it sends no
+request, and a violation does not end the run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from msgspec import Struct
+
+from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.client.served import is_served, was_sent
+from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.contracts.fault_tolerance import ClusterHealth, LivenessRule
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.nemesis import ADD_NODE, CLIENTS, REMOVE_NODE, DropLinks
+from weaklink.harness.drivers.sim.cluster import SimNetwork
+from weaklink.harness.drivers.sim.fault_target import SimCluster
+from weaklink.harness.history.formatting import join_with_conjunction
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op, ProcessId
+
+MIN_FAILED_ATTEMPTS = 3  # Two failures that are far apart may have nothing to do with each other.
+
+
+class _Stall(Struct):
+    """Consecutive unserved operations of one type. `start` is when the first was invoked."""
+
+    start: Nanos
+    attempts: int = 0
+
+
+class ClusterInspector:
+    """Reads the health of a simulated cluster. `fsync` is the mean time of a sync."""
+
+    def __init__(self, cluster: SimCluster, network: SimNetwork, fsync: Nanos) -> None:
+        self._cluster = cluster
+        self._network = network
+        self._fsync = fsync
+
+    def find_longest_delay(self) -> Nanos:
+        """Return an upper bound on the time that one message or one sync takes now."""
+        message_delay = self._network.latency + self._network.jitter
+        for fault in self._network.active.values():
+            if not isinstance(fault.action, DropLinks):
+                message_delay += fault.action.delay + fault.action.jitter
+        slowdown = max(node.disk.sync_delay for node in self._cluster.nodes.values())
+        return max(message_delay, self._fsync + slowdown)
+
+    def read_health(self) -> ClusterHealth | None:
+        """Return which nodes and links work, or None if something works only in part."""
+        if self._cluster.node_faults.active:
+            return None
+        cut_links: set[tuple[NodeId, NodeId]] = set()
+        for fault in self._network.active.values():
+            if isinstance(fault.action, DropLinks):
+                cut_links.update(fault.action.links)
+            elif fault.action.loss:
+                return None
+        if any(CLIENTS in link for link in cut_links):
+            return None
+        running = {
+            name: node.state_machine
+            for name, node in self._cluster.nodes.items()
+            if node.state_machine is not None and not node.paused
+        }
+        stopped = {
+            name: machine
+            for name, machine in self._cluster.latest_machines.items()
+            if name not in running
+        }
+        return ClusterHealth(running, stopped, frozenset(cut_links))
+
+
+class LivenessMonitor:
+    """Watches the operations of one run, and the members at its end.
+
+    Args:
+        rule: The system's rule.
+        inspector: Reads the cluster's current health.
+        nodes: All nodes and managers.
+    """
+
+    def __init__(
+        self, rule: LivenessRule, inspector: ClusterInspector, nodes: Collection[NodeId]
+    ) -> None:
+        self._rule = rule
+        self._inspector = inspector
+        self._nodes = nodes
+        self._stable_since: Nanos = 0
+        self._delay: Nanos = 0  # The longest delay since the last fault action.
+        self._pending: dict[ProcessId, tuple[Nanos, NodeId]] = {}
+        self._stalls: dict[str, _Stall] = {}
+        self._removed: set[NodeId] = set()
+        self._findings: dict[FindingCode, Finding] = {}
+        self._longest_stall: Nanos = 0
+        self._catch_up_time: Nanos | None = None
+
+    def on_fault_action(self, now: Nanos) -> None:
+        """Start a new stable period, once the messages and syncs of the last one have finished."""
+        self._stable_since = max(self._stable_since, now + self._delay)
+        self._delay = self._inspector.find_longest_delay()
+        self._stalls.clear()
+
+    def on_admin_request(self, op: Op, now: Nanos) -> None:
+        """Note a request that changes the cluster, such as the removal of a member."""
+        if op.f == REMOVE_NODE:
+            self._removed.add(op.value)
+        elif op.f == ADD_NODE:
+            self._removed.discard(op.value)
+        self.on_fault_action(now)
+
+    def on_invocation(self, op: Op, home: NodeId, now: Nanos) -> None:
+        """Note that a client whose default node is `home` has started an operation."""
+        if op.f in (REMOVE_NODE, ADD_NODE):
+            self.on_admin_request(op, now)
+        self._pending[op.process] = (now, op.node or home)
+
+    def on_completion(self, op: Op) -> None:
+        """End or extend the stall of the operation's type."""
+        invoked_at, node = self._pending.pop(op.process)
+        if not was_sent(op):
+            return
+        if is_served(op):
+            self._stalls.pop(op.f, None)
+            return
+        if invoked_at < self._stable_since:
+            return
+        core = self._find_core()
+        if not core:
+            self._stalls.clear()
+        elif node in core:
+            self._extend_stall(op.f, invoked_at, core)
+
+    def _read_health(self) -> ClusterHealth | None:
+        return None if self._delay > self._rule.max_delay else self._inspector.read_health()
+
+    def _is_healed(self, health: ClusterHealth) -> bool:
+        return len(health.running) == len(self._nodes) and not health.cut_links
+
+    def _find_core(self) -> Collection[NodeId]:
+        health = self._read_health()
+        if health is None:
+            return ()
+        # The rule reads the nodes' states, so a bug could make it excuse a healed cluster.
+        core = self._rule.find_core(health)
+        if not core and self._is_healed(health):
+            return [node for node in self._nodes if node not in self._removed]
+        return core
+
+    def _extend_stall(self, f: str, invoked_at: Nanos, core: Collection[NodeId]) -> None:
+        stall = self._stalls.setdefault(f, _Stall(invoked_at))
+        stall.attempts += 1
+        if stall.attempts < MIN_FAILED_ATTEMPTS:
+            return
+        duration = invoked_at - stall.start
+        if duration <= self._longest_stall:
+            return
+        self._longest_stall = duration
+        if duration > self._rule.time_limit:
+            message = (
+                f"no {f} was served for {format_duration(duration)} from "
+                f"{format_duration(stall.start)}, although enough nodes were healthy and connected "
+                f"({' '.join(sorted(core))})"
+            )
+            self._report(FindingCode.CLUSTER_STALLED, message, stall.start, duration, core)
+
+    def is_catching_up(self, workload_end: Nanos, now: Nanos) -> bool:
+        """Return whether the run must go on, because a member is behind and still has time."""
+        health = self._read_health()
+        if health is None or not self._is_healed(health):
+            return False
+        start = max(workload_end, self._stable_since)
+        stragglers = self._rule.find_stragglers(health.running, self._removed)
+        if not stragglers:
+            self._catch_up_time = max(0, now - start)
+            return False
+        if now - start <= self._rule.time_limit:
+            return True
+        self._report_stragglers(stragglers, now)
+        return False
+
+    def _report_stragglers(self, stragglers: Mapping[NodeId, str], now: Nanos) -> None:
+        problems = [f"{node} {problem}" for node, problem in sorted(stragglers.items())]
+        duration = now - self._stable_since
+        message = (
+            f"{join_with_conjunction(problems, 'and')}, "
+            f"after {format_duration(duration)} without faults"
+        )
+        self._report(FindingCode.MEMBER_NOT_BACK, message, self._stable_since, duration, stragglers)
+
+    def _report(
+        self,
+        code: FindingCode,
+        message: str,
+        start: Nanos,
+        duration: Nanos,
+        nodes: Collection[NodeId],
+    ) -> None:
+        limit = self._rule.time_limit
+        self._findings[code] = code.finding(
+            f"{message}; the system's timeouts allow {format_duration(limit)}",
+            time_ns=start,
+            duration_ns=duration,
+            limit_ns=limit,
+            nodes=sorted(nodes),
+        )
+
+    def get_result(self) -> CheckResult | None:
+        """Return the verdict, or None if nothing was violated but the run did not end healed."""
+        data = {"limit_ns": self._rule.time_limit, "longest_stall_ns": self._longest_stall}
+        if findings := tuple(self._findings.values()):
+            return CheckResult(Verdict.INVALID, findings[0].message, data, findings=findings)
+        if self._catch_up_time is None:
+            return None
+        return CheckResult(Verdict.VALID, data=data | {"catch_up_ns": self._catch_up_time})

@@ -1,0 +1,20 @@
+"""The plans that once exposed a defect of a bundled system still pass."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.paths import ROOT
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
+
+PLANS = sorted((ROOT / "tests/data/regressions").glob("*.yaml"))
+
+
+@pytest.mark.parametrize("path", PLANS, ids=[path.stem for path in PLANS])
+def test_plan_passes(path: Path) -> None:
+    result = run_plan(load_plan(path), RunOptions(findings_only=True))
+    assert result.exit_code == 0, result.summary
