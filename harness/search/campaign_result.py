@@ -7,6 +7,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.analysis.state_coverage import CoveragePoint
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.gaps import Gap
@@ -46,6 +47,8 @@ class CampaignResult(Struct, frozen=True):
         accepted: The failed runs that have an `accepted_reason`, by failure signature. They count
             as passed in `exit_code`.
         failed_plan_files: The plans that have failures which `weaklink accept` can accept.
+        missing_fault_pairs: The pairs of tolerated faults that were never active at the same time.
+            None unless `fuzz` tested a system that declares its tolerated faults.
     """
 
     exit_code: int
@@ -59,6 +62,7 @@ class CampaignResult(Struct, frozen=True):
     gaps: Sequence[Gap] = ()
     accepted: Mapping[str, Sequence[RunResult]] = {}
     failed_plan_files: Sequence[Path] = ()
+    missing_fault_pairs: Sequence[FaultPair] | None = None
 
     @property
     def passed(self) -> bool:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import count
+from itertools import combinations, count
 
 from msgspec.structs import replace
 
+from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, WeaklinkError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
@@ -15,7 +17,7 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.contracts.system import System
-from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.execution import ExecutorConfig
@@ -78,6 +80,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
         self._evidence = CampaignEvidence()
         self._verdicts = [*map(BasePlanVerdicts, self.plans)]
         self._recording_gaps: list[Gap] = []
+        self._overlaps: dict[str, set[FaultPair]] = {plan.system.name: set() for plan in self.plans}
 
     def _select_required_plans(self) -> set[int]:
         """Return the indexes of this shard's plans in the first round that has all of them."""
@@ -110,7 +113,8 @@ class _FuzzSource(CaseSource[CampaignResult]):
             self._not_run.discard(base_index)
             self._verdicts[base_index].add(result)
             self._evidence.add(self.plans[base_index], result)
-        return RunAssessment(result, settings=settings)
+            self._overlaps[plan.system.name] |= result.fault_overlaps
+        return RunAssessment(replace(result, fault_overlaps=frozenset()), settings=settings)
 
     def list_gaps(self) -> Sequence[Gap]:
         return [
@@ -121,14 +125,30 @@ class _FuzzSource(CaseSource[CampaignResult]):
         ]
 
     def finish(self, campaign: CampaignResult) -> CampaignResult:
-        return campaign
+        missing: set[FaultPair] = set()
+        has_declarations = False
+        for plan in self.plans:
+            if tolerated := ResolvedPlan(plan).system.capabilities.tolerated_faults:
+                has_declarations = True
+                pairs = set(combinations(sorted(tolerated), 2))
+                missing |= pairs - self._overlaps[plan.system.name]
+        if not (has_declarations and self._is_search):
+            return campaign
+        return replace(campaign, missing_fault_pairs=sorted(missing))
 
 
 def _describe_search_space(plans: Sequence[Plan]) -> Iterator[SearchNotice]:
-    for kind, reason in dict.fromkeys(
-        item for plan in plans for item in get_excluded_faults(plan).items()
-    ):
-        yield SearchNotice(f"no {kind} faults are generated: {reason}")
+    kinds_by_reason: dict[str, dict[str, None]] = {}
+    plan_counts = Counter[str]()
+    for plan in plans:
+        excluded = get_excluded_faults(plan)
+        plan_counts.update(set(excluded.values()))
+        for kind, reason in excluded.items():
+            kinds_by_reason.setdefault(reason, {})[kind] = None
+    for reason, kinds in kinds_by_reason.items():
+        scope = "" if plan_counts[reason] == len(plans) else " for some plans"
+        names = join_with_conjunction(list(kinds), "or")
+        yield SearchNotice(f"no {names} faults are generated{scope}: {reason}")
     if setting_names := dict.fromkeys(
         name for plan in plans for name in list_fuzzable_settings(plan)
     ):

@@ -8,6 +8,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from weaklink.harness.analysis.fault_overlaps import FaultPair
 from weaklink.harness.analysis.state_coverage import NO_ROLES, CoveragePoint
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.base.run_notes import NoteCode, RunNote
@@ -38,6 +39,7 @@ from weaklink.harness.search.fuzz import fuzz_search
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import NOT_RUN, TriageReport
 
+MAX_PAIRS_SHOWN = 10
 MAX_ITEMS_SHOWN = 3  # Truncates lists in the summary, such as the reasons for unknown verdicts.
 
 
@@ -86,6 +88,8 @@ def _print_result(result: CampaignResult) -> None:
     paragraphs += map(_format_accepted_runs, result.accepted.values())
     paragraphs += map(_format_unknown_reason, result.unknown_reasons[:MAX_ITEMS_SHOWN])
     paragraphs += _format_state_coverage(result.state_coverage, len(result.runs))
+    if result.missing_fault_pairs is not None:
+        paragraphs.append(_format_missing_pairs(result.missing_fault_pairs))
     paragraphs += summary.format_uncovered_assertions(result.assertion_coverage)
     summary.print_totals(result.runs, paragraphs)
     for gap in result.gaps:
@@ -165,6 +169,16 @@ def _format_common_settings(runs: Sequence[RandomizedSettings]) -> str:
         if len(choices) > MAX_ITEMS_SHOWN:
             choices[MAX_ITEMS_SHOWN:] = ["others"]
     return ", ".join(f"{name} {' or '.join(choices)}" for name, choices in values.items())
+
+
+def _format_missing_pairs(pairs: Sequence[FaultPair]) -> str:
+    if not pairs:
+        return "every pair of tolerated faults overlapped"
+    shown = [f"{first} with {second}" for first, second in pairs[:MAX_PAIRS_SHOWN]]
+    if len(pairs) > MAX_PAIRS_SHOWN:
+        shown.append(f"{len(pairs) - MAX_PAIRS_SHOWN:,} more")
+    subject = f"{pluralize(len(pairs), 'pair')} of tolerated faults"
+    return f"{subject} never overlapped: {join_with_conjunction(shown, 'and')}"
 
 
 def _format_state_coverage(coverage: Mapping[CoveragePoint, int], run_count: int) -> list[str]:

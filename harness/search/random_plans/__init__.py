@@ -18,11 +18,11 @@ from random import Random
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.durations import SECOND, serialize_duration
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.steps import StepEvent
-from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.contracts.system import StateMachineSystem, is_import_path
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
@@ -34,11 +34,10 @@ from weaklink.harness.search.random_plans.cluster_config import (
 )
 from weaklink.harness.search.random_plans.fault_schedules import (
     FaultSampler,
-    is_cluster_specific,
-    spare_admin_requests,
 )
 from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
-from weaklink.harness.search.random_plans.run_size import choose_run_size
+from weaklink.harness.search.random_plans.run_size import choose_run_size, extend_for_liveness
+from weaklink.harness.search.random_plans.tolerated_faults import find_tolerated_faults, is_reusable
 
 
 class FuzzStrategy(Enum):
@@ -50,6 +49,7 @@ class FuzzStrategy(Enum):
     MIXED_FAULTS = auto()  # Mix faults of all kinds, with unrelated schedules.
     FOLLOW_UP = auto()  # Inject a second fault while the cluster reacts to the first.
     CHURN = auto()  # Repeat several faults about as fast as the cluster recovers.
+    COMBINATION = auto()  # Repeat a random subset of all the faults that the system tolerates.
 
 
 PROCESS_STRATEGY_WEIGHTS = {
@@ -63,7 +63,10 @@ SIM_STRATEGY_WEIGHTS = {
     FuzzStrategy.ISOLATE_NODE: 7,
     FuzzStrategy.FOLLOW_UP: 5,
     FuzzStrategy.CHURN: 10,
+    FuzzStrategy.COMBINATION: 3,
 }
+# The fraction of simulated runs that end with one long fault, during which progress is required.
+LIVENESS_PHASE_PROBABILITY = 0.1
 # Each base plan gets KEEP_BASE once in this many rounds.
 KEEP_BASE_PERIOD, SIM_KEEP_BASE_PERIOD = 4, 20
 FULL_ROUND_PERIOD = 3
@@ -89,11 +92,11 @@ def select_base_plans(plans: Sequence[Plan]) -> list[Plan]:
 
 def list_fuzzable_settings(plan: Plan) -> list[str]:
     """Return the names of the settings that the fuzzer may change for this base plan."""
-    return [
-        name
-        for name in boundary_values.list_fuzzable(ResolvedPlan(plan).settings)
-        if name not in plan.overrides
-    ]
+    resolved = ResolvedPlan(plan)
+    names = boundary_values.list_fuzzable(resolved.settings)
+    if resolved.driver is DriverKind.SIM:
+        names += resolved.system.capabilities.internal_constants
+    return [name for name in dict.fromkeys(names) if name not in plan.overrides]
 
 
 def choose_base_index(plans: Sequence[Plan], seed: int) -> int:
@@ -144,7 +147,7 @@ def generate_plan(
     current = ResolvedPlan(plan)
     driver = current.driver
     round_number, position = divmod(seed, len(plans))
-    strategy = _choose_strategy(base, driver, round_number + position, rng)
+    strategy = _choose_strategy(base, current, round_number + position, rng)
     if strategy is not FuzzStrategy.KEEP_BASE:
         is_isolation = strategy is FuzzStrategy.ISOLATE_NODE
         current = randomize_config(current, plans, rng, maximize_observation=is_isolation)
@@ -184,14 +187,15 @@ def _generated_plan_name(base: Plan) -> str:
     return f"fuzz-{base.name}"
 
 
-def _choose_strategy(base: Plan, driver: DriverKind, turn: int, rng: Random) -> FuzzStrategy:
+def _choose_strategy(base: Plan, current: ResolvedPlan, turn: int, rng: Random) -> FuzzStrategy:
     """Choose a strategy. `turn` increases by one in each round of the base plans."""
-    is_sim = driver is DriverKind.SIM
+    is_sim = current.driver is DriverKind.SIM
+    tolerated = find_tolerated_faults(current.system, base.nemesis)
     # A user's system may not work with random settings, and some faults need their own cluster.
     needs_base = (
         not is_sim
         or is_import_path(base.system.name)
-        or any(map(is_cluster_specific, base.nemesis))
+        or not all(is_reusable(fault, tolerated) for fault in base.nemesis)
     )
     if turn % (KEEP_BASE_PERIOD if needs_base else SIM_KEEP_BASE_PERIOD) == 0:
         return FuzzStrategy.KEEP_BASE
@@ -206,10 +210,11 @@ def _keep_base_faults(
     has_base_cluster = (
         plan.system == base.system and plan.nodes >= base.nodes and plan.overrides == base.overrides
     )
+    tolerated = find_tolerated_faults(current.system, base.nemesis)
     kept = [
         fault
         for fault in base.nemesis
-        if rng.random() < probability and (has_base_cluster or not is_cluster_specific(fault))
+        if rng.random() < probability and (has_base_cluster or is_reusable(fault, tolerated))
     ]
     return _add_valid_faults(current, kept)
 
@@ -224,6 +229,8 @@ def _add_random_faults(
             faults = sampler.sample_around_failovers(FollowUpSampler.sample_episodes)
         case FuzzStrategy.CHURN:
             faults = sampler.sample_around_failovers(FollowUpSampler.sample_churn)
+        case FuzzStrategy.COMBINATION:
+            faults = sampler.sample_around_failovers(FollowUpSampler.sample_combination)
         case FuzzStrategy.ISOLATE_NODE if current.driver is DriverKind.SIM:
             faults = sampler.sample_around_failovers(FollowUpSampler.sample_isolation)
         case FuzzStrategy.ISOLATE_NODE:
@@ -239,8 +246,29 @@ def _add_random_faults(
             current = _add_valid_faults(current, [sampler.sample_any()])
     if current.driver is DriverKind.SIM and strategy is not FuzzStrategy.KEEP_BASE:
         network = sampler.sample_around_failovers(FollowUpSampler.sample_network)
-        current = _add_valid_faults(current, network)
-    return replace(current.plan, nemesis=spare_admin_requests(current.plan.nemesis))
+        extra = sampler.sample_around_failovers(FollowUpSampler.sample_extra_fault)
+        current = _add_valid_faults(current, [*extra, *network])
+        if rng.random() < LIVENESS_PHASE_PROBABILITY:
+            current = _add_liveness_phase(current, sampler)
+    return current.plan
+
+
+def _add_liveness_phase(current: ResolvedPlan, sampler: FaultSampler) -> ResolvedPlan:
+    """Heal the faults at the time limit, and continue with one fault that outlasts the timeouts.
+
+    Faults that come and go would hide a stall, because each change may get the system going again.
+    """
+    assert isinstance(current.system, StateMachineSystem)
+    rule = current.system.liveness()
+    if rule is None or current.plan.ops is not None:
+        return current
+    end = serialize_duration(current.plan.time_limit)
+    faults = [
+        replace(fault, options={"until": end, **fault.options}) for fault in current.plan.nemesis
+    ]
+    faults += sampler.sample_around_failovers(FollowUpSampler.sample_lasting_fault)
+    extended = extend_for_liveness(current.with_changes(nemesis=()), rule.time_limit)
+    return _add_valid_faults(extended, faults)
 
 
 def _add_valid_faults(current: ResolvedPlan, faults: Sequence[ComponentSpec]) -> ResolvedPlan:

@@ -16,8 +16,8 @@ from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     CORRUPT_FILE,
     FAULT_ALIASES,
-    REPLACE_NODE,
     TRIGGER_NODE,
+    get_declared_name,
 )
 from weaklink.harness.contracts.steps import DISK, REPEATABLE_EFFECTS, StepEffect, StepEvent
 from weaklink.harness.contracts.system import System, all_node_ids
@@ -29,17 +29,23 @@ from weaklink.harness.runner.validation import fault_kind
 from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
-from weaklink.harness.search.random_plans.follow_up_faults import FollowUpSampler
+from weaklink.harness.search.random_plans.follow_up_faults import (
+    FollowUpSampler,
+    estimate_failover_ms,
+)
+from weaklink.harness.search.random_plans.tolerated_faults import (
+    RECONFIGURATIONS,
+    STANDARD_FAULTS,
+    find_tolerated_faults,
+    is_reusable,
+    sample_declared_fault,
+)
 from weaklink.nemesis.target import ONE_OF, to_explicit_form
 
-# Whether guarantees survive these faults depends on the system's options, so they are used only
-# with the plan that declares them.
-CLUSTER_SPECIFIC_KINDS = frozenset({"clock", "disk"})
-STANDARD_KINDS = ("partition", "kill", "pause", "packet", "restart")
 # Sampled more often than the others.
 FAVORED_KINDS = ("partition", "partition", "kill", "membership", "http", "http")
 # The kinds of base plan faults that may be given a new schedule.
-RESCHEDULABLE_KINDS = frozenset({*STANDARD_KINDS, "membership", "move-shards", "http"})
+RESCHEDULABLE_KINDS = frozenset({*STANDARD_FAULTS, *RECONFIGURATIONS, "http"})
 # The range of fault durations. Programs take longer than state machines to start and to time out.
 FAULT_DURATIONS_MS = {
     DriverKind.SIM: (20, 3000),
@@ -54,30 +60,6 @@ WEIGHTED_PARTITION_SHAPES = ("one-way", "one-way", "bridge", "majorities-ring")
 def get_excluded_faults(plan: Plan) -> Mapping[str, str]:
     """Return the fault kinds that the system's guarantees do not cover, each with the reason."""
     return ResolvedPlan(plan).system.capabilities.excluded_faults
-
-
-def is_cluster_specific(fault: ComponentSpec) -> bool:
-    """Return whether a fault must not be reused with another plan's system options.
-
-    A system may tolerate such a fault only when configured as in the plan that declares the fault.
-    This applies to clock faults, disk faults, and faults that wipe a node's data.
-    """
-    return fault_kind(fault.name) in CLUSTER_SPECIFIC_KINDS or bool(fault.options.get("wipe"))
-
-
-def spare_admin_requests(faults: Sequence[ComponentSpec]) -> tuple[ComponentSpec, ...]:
-    """Return `faults` without late duplicates on the clients' links, if members are removed.
-
-    The nemesis uses those links too. A late copy of its request would remove a member again after
-    healing, and the final states could not be compared.
-    """
-    removes_members = any(it.name == "membership" or it.options.get("wipe") for it in faults)
-    return tuple(
-        replace(fault, options={**fault.options, "clients": False})
-        if removes_members and "duplicate" in fault.options and "links" not in fault.options
-        else fault
-        for fault in faults
-    )
 
 
 def _list_targets(system: System) -> list[str]:
@@ -104,7 +86,7 @@ def _select_active_targets(
 
 
 class FaultSampler:
-    """Samples faults for a plan, from the standard kinds and from the faults of `plans`.
+    """Samples faults for a plan, among those that its system tolerates.
 
     Many of the faults target the same node or role, so that they interact.
     """
@@ -147,17 +129,17 @@ class FaultSampler:
             rng.choice((0.3, 0.9)),
         )
         self._single_target = self._focus_target if len(system.services) > 1 else "one"
+        base_faults = [fault for other in plans for fault in other.nemesis]
+        tolerated = find_tolerated_faults(system, base_faults)
         self._base_faults = [
-            fault for other in plans for fault in other.nemesis if not is_cluster_specific(fault)
+            replace(fault, name=FAULT_ALIASES.get(fault.name, fault.name))
+            for fault in base_faults
+            if is_reusable(fault, tolerated)
         ]
+        kinds = set(tolerated)
         # A replacement would destroy another copy of the data, in addition to the corrupted ones.
-        may_replace = REPLACE_NODE in system.supports and all(
-            fault.name != CORRUPT_FILE for fault in plan.nemesis
-        )
-        self._standard_kinds = (*STANDARD_KINDS, "replace") if may_replace else STANDARD_KINDS
-        names = {*self._standard_kinds, *(fault.name for fault in self._base_faults)}
-        excluded = system.capabilities.excluded_faults
-        kinds = {name for name in names if FAULT_ALIASES.get(name, name) not in excluded}
+        if any(fault.name == CORRUPT_FILE for fault in plan.nemesis):
+            kinds.discard("replace")
         self._kinds = [
             *sorted(kinds),
             *(kind for kind in FAVORED_KINDS if kind in kinds),
@@ -175,8 +157,11 @@ class FaultSampler:
         if kind == "kill" and rng.random() < 0.2:
             return self.sample_triggered_kill()
         base_faults = [fault for fault in self._base_faults if fault.name == kind]
-        if kind in self._standard_kinds and not (base_faults and rng.random() < 0.25):
-            return self._sample_standard_fault(kind)
+        if kind in (*STANDARD_FAULTS, "replace"):
+            if not (base_faults and rng.random() < 0.25):
+                return self._sample_standard_fault(kind)
+        elif self._system.capabilities.tolerated_faults:
+            return self._sample_declared_fault(kind)
         fault = rng.choice(base_faults)
         if fault_kind(kind) not in RESCHEDULABLE_KINDS or rng.random() < 0.3:
             return fault
@@ -189,6 +174,13 @@ class FaultSampler:
         if "groups" in options:
             schedule.pop("targets", None)
         return ComponentSpec(kind, options | schedule)
+
+    def _sample_declared_fault(self, name: str) -> ComponentSpec:
+        failover = estimate_failover_ms(self._resolved)
+        fault = sample_declared_fault(name, self._system, failover, self._rng)
+        schedule = self._sample_schedule()
+        schedule.pop("targets", None)  # The node of a trigger may be outside the fault's limit.
+        return replace(fault, options={**fault.options, **schedule})
 
     def _sample_step_fault(self) -> ComponentSpec:
         """Sample a fault at an early occurrence of a step, favoring the promising steps."""
@@ -276,16 +268,11 @@ class FaultSampler:
         self, sample: Callable[[FollowUpSampler], list[ComponentSpec]]
     ) -> list[ComponentSpec]:
         """Return the faults from a method of `FollowUpSampler` that the system tolerates."""
-        shards = self._system.capabilities.shards or 1
-        reconfigurations = [
-            fault
-            if fault.name == "membership"
-            else replace(fault, options={**fault.options, "shards": shards})
-            for fault in self._base_faults
-            if fault.name == "membership" or (fault.name == "move-shards" and shards > 1)
-        ]
+        reconfigurations = [fault for fault in self._base_faults if fault.name in RECONFIGURATIONS]
         faults = sample(FollowUpSampler(self._resolved, self._rng, reconfigurations))
-        return [fault for fault in faults if fault.name in self._kinds]
+        return [
+            fault for fault in faults if get_declared_name(fault.name, fault.options) in self._kinds
+        ]
 
     def _sample_standard_fault(self, name: str) -> ComponentSpec:
         """Sample the targets, options and schedule of a built-in fault such as "kill"."""

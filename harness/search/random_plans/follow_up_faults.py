@@ -19,28 +19,37 @@ from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
+from weaklink.harness.search.random_plans.tolerated_faults import (
+    RECONFIGURATIONS,
+    STANDARD_FAULTS,
+    list_leading_roles,
+    sample_declared_fault,
+)
 from weaklink.nemesis.target import to_explicit_form
 
 MAX_EPISODES = 12
 MAX_FAILOVERS = 60  # Per run.
 FAILOVER_RANGE_MS, DEFAULT_FAILOVER_MS = (20, 1600), 300
 LATE_DUPLICATES_PROBABILITY = 0.6
+EARLY_START_PROBABILITY = 0.15
+EXTRA_FAULT_PROBABILITY = 0.25
+MAX_LASTING_FAULT_LAG = 3  # In failovers, from the end of the other faults.
 
 
 class FollowUpSampler:
     """Samples the faults of one run. All times are in milliseconds.
 
     `reconfigurations` are faults of the base plans that the cluster must execute, such as
-    membership changes. They get a new schedule.
+    membership changes. They get a new schedule. A system that declares its tolerated faults gets
+    those instead.
     """
 
     def __init__(
         self, resolved: ResolvedPlan, rng: Random, reconfigurations: Sequence[ComponentSpec] = ()
     ) -> None:
-        self._reconfigurations = reconfigurations
         self._system = system = resolved.system
         self._time_limit, self._rng = resolved.plan.time_limit / MS, rng
-        self._leaders = sorted(system.roles & {"head", "tail"} or system.roles & {"leader"})
+        self._leaders = list_leading_roles(system)
         # A system may be slower than its settings suggest, so a long run has longer faults.
         self._failover = max(estimate_failover_ms(resolved), self._time_limit / MAX_FAILOVERS)
         settings = {**resolved.settings, **resolved.plan.overrides}
@@ -48,6 +57,56 @@ class FollowUpSampler:
         self._timeouts = [time / MS for time in timeouts]
         # The start of the current episode, and the duration of its first fault.
         self._start = self._outage = 0.0
+        self._declared = sorted(system.capabilities.tolerated_faults)
+        if self._declared:
+            names = [name for name in ("membership", *RECONFIGURATIONS) if name in self._declared]
+            reconfigurations = [self._sample_declared(name) for name in names]
+        self._reconfigurations = reconfigurations
+        self._starts_early = rng.random() < EARLY_START_PROBABILITY
+
+    def _sample_declared(self, name: str) -> ComponentSpec:
+        return sample_declared_fault(name, self._system, self._failover, self._rng)
+
+    def sample_combination(self) -> list[ComponentSpec]:
+        """Return a random subset of all tolerated faults, so that any two of them may overlap."""
+        if not self._declared:
+            return self.sample_churn()
+        self._starts_early = self._rng.random() < 0.5
+        count = min(len(self._declared), self._rng.randint(3, 7))
+        return [self._repeat_declared(name) for name in self._rng.sample(self._declared, count)]
+
+    def sample_extra_fault(self) -> list[ComponentSpec]:
+        """Sometimes return one tolerated fault of a kind that the scenarios do not use."""
+        names = [name for name in self._declared if name not in STANDARD_FAULTS]
+        if not names or self._rng.random() >= EXTRA_FAULT_PROBABILITY:
+            return []
+        return [self._repeat_declared(self._rng.choice(names))]
+
+    def _repeat_declared(self, name: str) -> ComponentSpec:
+        rng = self._rng
+        fault = self._sample_declared(name)
+        duration = max(1, self._failover * log_uniform(rng, 0.1, 4))
+        gap = self._failover * log_uniform(rng, 1.5, 8)
+        times = {"at": self._sample_start(gap), "duration": duration, "every": duration + gap}
+        if name == "transfer":
+            del times["duration"]
+        schedule = {key: format_ms(time) for key, time in times.items()}
+        return ComponentSpec(fault.name, {**fault.options, **schedule})
+
+    def sample_lasting_fault(self) -> list[ComponentSpec]:
+        """Return a fault that starts around the time limit, and that the cluster should survive."""
+        rng = self._rng
+        kind = rng.choice(("partition", "partition", "partition", "kill", "pause"))
+        candidates = [*self._leaders, *self._leaders, "one", "minority"]
+        if self._system.managers:
+            candidates += sorted(self._system.roles & {"manager", "leader"})
+        options = {"targets": rng.choice(candidates)}
+        if kind == "partition" and rng.random() < 0.15:
+            options["targets"] = "bridge"
+        elif kind == "partition" and rng.random() < 0.4:
+            options["direction"] = rng.choice(("inbound", "outbound"))
+        start = self._time_limit + self._failover * rng.uniform(0, MAX_LASTING_FAULT_LAG)
+        return [ComponentSpec(kind, {**options, "at": format_ms(start)})]
 
     def sample_episodes(self) -> list[ComponentSpec]:
         """Return the faults of as many episodes as fit in the plan's time limit."""
@@ -123,8 +182,12 @@ class FollowUpSampler:
         }
         return ComponentSpec(rng.choice(("kill", "partition")), options)
 
-    def _sample_start(self) -> float:
-        return max(500, self._failover * 2) * self._rng.uniform(1, 1.5)
+    def _sample_start(self, spread: float = 0) -> float:
+        """Return a time while the cluster forms, or else up to `spread` after it has formed."""
+        rng = self._rng
+        if self._starts_early:
+            return rng.choice((0, log_uniform(rng, 1, 50), self._failover * rng.uniform(0, 2)))
+        return max(500, self._failover * 2) * rng.uniform(1, 1.5) + spread * rng.random()
 
     def _list_partitions(self) -> list[Any]:
         with_follower = [[role, "one"] for role in self._leaders if len(self._system.nodes) > 3]
@@ -141,7 +204,7 @@ class FollowUpSampler:
         targets = to_explicit_form(rng.sample(candidates, rng.randint(1, len(candidates))))
         duration = max(1, self._failover * log_uniform(rng, *failovers))
         gap = self._failover * log_uniform(rng, *((0.7, 3) if kind == "partition" else (2, 7)))
-        at = self._sample_start() + gap * rng.random()
+        at = self._sample_start(gap)
         times = {"at": at, "duration": duration, "every": duration + gap}
         schedule = {name: format_ms(time) for name, time in times.items()}
         return ComponentSpec(kind, {"targets": targets, **options, **schedule})
@@ -245,7 +308,7 @@ class FollowUpSampler:
             effects.append({"targets": "all", "loss": rng.choice((0.02, 0.05, 0.15))})
         for options in effects:
             options["clients"] = rng.random() < 0.4
-        schedule = {"at": "1ms", "duration": format_ms(self._time_limit)}
+        schedule = {"at": "0s", "duration": format_ms(self._time_limit)}
         return [ComponentSpec("packet", options | schedule) for options in effects]
 
     def _lose_one_node(self) -> ComponentSpec:
@@ -260,7 +323,8 @@ class FollowUpSampler:
 
     def _at(self, offset: float, kind: str, targets: Any, duration: float) -> ComponentSpec:
         """Return a fault that starts `offset` after the start of the episode."""
-        schedule = {"at": format_ms(self._start + offset), "duration": format_ms(max(1, duration))}
+        start = max(0, self._start + offset)
+        schedule = {"at": format_ms(start), "duration": format_ms(max(1, duration))}
         return ComponentSpec(kind, {"targets": targets, **schedule})
 
     def _on(

@@ -9,13 +9,17 @@ from __future__ import annotations
 
 from random import Random
 
-from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.plan.schema import UNLIMITED_RATE
 from weaklink.harness.plan.tunables import is_threshold
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
 from weaklink.harness.search.random_plans.cluster_config import try_changes
-from weaklink.harness.search.random_plans.follow_up_faults import estimate_failover_ms
+from weaklink.harness.search.random_plans.follow_up_faults import (
+    MAX_LASTING_FAULT_LAG,
+    estimate_failover_ms,
+)
 
 OPERATIONS_PER_RUN = (120, 600)
 FAILOVERS_PER_RUN = (15, 40)  # The length of a run, as a multiple of the failover time.
@@ -52,3 +56,18 @@ def choose_run_size(current: ResolvedPlan, rng: Random, *, keeps_length: bool) -
     if is_user_system:  # It may not keep up with a higher rate.
         rate = min(rate, plan.resolve_rate(current.workload.rate))
     return try_changes(current, time_limit=time_limit, rate=rate)
+
+
+def extend_for_liveness(current: ResolvedPlan, liveness_limit: Nanos) -> ResolvedPlan:
+    """Return the plan with enough extra time to show a stall, and about as many operations."""
+    plan = current.plan
+    lag = round(estimate_failover_ms(current) * MAX_LASTING_FAULT_LAG) * MS
+    # A stall is measured between the invocations of two failed operations, which are far apart.
+    time_limit = plan.time_limit + lag + round(1.3 * liveness_limit / MS) * MS
+    growth = time_limit / plan.time_limit
+    max_events = round(plan.driver_options["max_events"] * growth)
+    rate = plan.resolve_rate(current.workload.rate)
+    if rate != UNLIMITED_RATE:
+        rate = max(1, round(rate / growth))
+    options = {**plan.driver_options, "max_events": max_events}
+    return try_changes(current, time_limit=time_limit, rate=rate, driver_options=options)
