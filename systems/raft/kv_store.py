@@ -34,6 +34,7 @@ from weaklink.harness.client.coroutine import (
     SendAndWait,
     Sleep,
 )
+from weaklink.harness.contracts.fault_tolerance import LivenessRule
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     ClientStateMachine,
@@ -64,6 +65,7 @@ from weaklink.systems.raft.kv_state_machine import (
     Swap,
     Txn,
 )
+from weaklink.systems.raft.liveness import RaftLiveness
 from weaklink.systems.raft.message import (
     CommandT,
     RaftAdminReply,
@@ -75,9 +77,11 @@ from weaklink.systems.raft.message import (
 )
 from weaklink.systems.raft.raft import RaftTimeouts
 from weaklink.systems.raft.replicated_service import LogRetention, ReplicatedService
+from weaklink.systems.raft.tolerated_faults import declare_raft_faults
 
 RAFT_ADMIN_OPERATIONS = frozenset({"add-node", "remove-node", "transfer"})
 ATTEMPTS_PER_OP = 4  # The number of nodes that a client can try within one timeout.
+DELAYS_PER_OP = 8 * ATTEMPTS_PER_OP  # An attempt takes up to six messages and two syncs.
 ADMIN_TIMEOUT_FACTOR = 5  # The timeout of an admin operation, as a multiple of the normal one.
 FORWARD_RETRY_WINDOW = 2 * SECOND  # Older requests are not resent to a new leader.
 
@@ -174,6 +178,9 @@ class RaftStore(StateMachineSystem):
             lease = round(self.timeouts.leader_stickiness / (1 + options.drift))
             self.timeouts = replace(self.timeouts, lease=lease)
         self.retention = LogRetention(options.snapshot_every, options.keep_log)
+        self.capabilities = declare_raft_faults(
+            self.capabilities, nodes - self.spares, has_leases=options.read_mode == "lease"
+        )
         self.node_type: type[KvReplica] = KvReplica
         self.machine_type: type[KvStateMachine] = KvStateMachine
 
@@ -198,6 +205,16 @@ class RaftStore(StateMachineSystem):
     def invariants(self) -> InvariantChecker:
         """Return a checker for Raft's safety properties."""
         return RaftInvariants()
+
+    def liveness(self) -> LivenessRule:
+        """Return Raft's liveness rule, with time for clients to try other nodes."""
+        return RaftLiveness(
+            self.nodes,
+            self.timeouts,
+            spares=self.spares,
+            client_time=self.timeout,
+            delay_limits=[self.timeout // DELAYS_PER_OP],
+        )
 
 
 PendingKvRead = tuple[NodeId, Any, Nanos]  # (client, its KvRead, time received)

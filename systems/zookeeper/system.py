@@ -54,6 +54,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.options import Options, Period
+from weaklink.harness.contracts.fault_tolerance import LivenessRule
 from weaklink.harness.contracts.state_machine import ClientStateMachine, NodeStateMachine
 from weaklink.harness.contracts.system import (
     CarriedOperations,
@@ -66,13 +67,16 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.invariants import RaftInvariants
 from weaklink.systems.raft.kv_store import (
     ADMIN_TIMEOUT_FACTOR,
+    DELAYS_PER_OP,
     RAFT_ADMIN_OPERATIONS,
     RaftAdminRouter,
     check_spares,
 )
+from weaklink.systems.raft.liveness import RaftLiveness
 from weaklink.systems.raft.message import raft_message_union, raft_record_union
 from weaklink.systems.raft.raft import RaftTimeouts
 from weaklink.systems.raft.replicated_service import LogRetention
+from weaklink.systems.raft.tolerated_faults import declare_raft_faults
 from weaklink.systems.zookeeper.client import ZkSessionClient
 from weaklink.systems.zookeeper.data_tree import DEFAULT_MAX_TREE_BYTES
 from weaklink.systems.zookeeper.message import (
@@ -170,6 +174,9 @@ class BundledZooKeeper(StateMachineSystem):
         self.nodes = node_names(nodes)
         self.spares = options.spares
         self.read_mode = options.read_mode
+        self.capabilities = declare_raft_faults(
+            self.capabilities, nodes - self.spares, has_leases=False
+        )
         if self.read_mode != "sync":
             self.capabilities = replace(self.capabilities, linearizable_read_mode="sync")
         self.timeout = options.timeout
@@ -205,3 +212,13 @@ class BundledZooKeeper(StateMachineSystem):
     def invariants(self) -> InvariantChecker:
         """Return Raft's invariant checker, which also compares the servers' trees."""
         return RaftInvariants()
+
+    def liveness(self) -> LivenessRule:
+        """Return Raft's liveness rule, with time for clients to move their sessions."""
+        return RaftLiveness(
+            self.nodes,
+            self.timeouts,
+            spares=self.spares,
+            client_time=2 * self.timeout,
+            delay_limits=[min(self.timeout, self.session_timeout) // DELAYS_PER_OP],
+        )
