@@ -5,7 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
-from weaklink.harness.contracts.nemesis import Action, ActionResult, ClusterView, RunAdminOp
+from weaklink.harness.contracts.nemesis import (
+    ADD_NODE,
+    Action,
+    ActionResult,
+    ClusterView,
+    RunAdminOp,
+)
 from weaklink.harness.history.op import NEMESIS, Op, invoke
 from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.options import FaultDefinition, TargetedOptions
@@ -17,7 +23,8 @@ class LeadershipTransferNemesis:
     """Transfers the leadership. The fault lasts until the request completes."""
 
     required_actions: frozenset[type] = frozenset({RunAdminOp})
-    required_operations = frozenset({TRANSFER})
+    # A database without members may have a `transfer` too, which moves money between accounts.
+    required_operations = frozenset({TRANSFER, ADD_NODE})
     default_duration = 0
 
     def __init__(self) -> None:

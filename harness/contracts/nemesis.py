@@ -650,7 +650,7 @@ FAULT_KINDS: tuple[FaultKind, ...] = (
     FaultKind("exec", ("exec",), ("await-exec",)),
     FaultKind("membership", ("shrink",), ("grow",), needs_heal=False),
     FaultKind(CUSTOM_FAULT, ("start-fault",), ("stop-fault",), needs_heal=False),
-    FaultKind("transfer", ("start-transfer",), ("stop-transfer",)),
+    FaultKind("transfer", ("start-transfer",), ("stop-transfer",), needs_heal=False),
     FaultKind("move-shards", ("start-move",), ("stop-move",)),
     FaultKind("clock", ("bump-clock", "strobe-clock"), ("reset-clock",)),
     FaultKind(

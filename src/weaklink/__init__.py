@@ -108,6 +108,11 @@ if TYPE_CHECKING:
         SupportsUrl as SupportsUrl,
         SupportsVersion as SupportsVersion,
     )
+    from weaklink.harness.contracts.fault_tolerance import (
+        ClusterHealth as ClusterHealth,
+        FaultLimit as FaultLimit,
+        LivenessRule as LivenessRule,
+    )
     from weaklink.harness.contracts.findings import Finding as Finding
     from weaklink.harness.contracts.nemesis import (
         BumpClock as BumpClock,
@@ -216,6 +221,7 @@ _HOMES = {
     " PowerFailure Role ShapeLinks SlowDisk StrobeClock",
     "harness.contracts.state_machine": "CancelTimer NodeStateMachine Persist ReportState Send"
     " SetTimer make_node_state",
+    "harness.contracts.fault_tolerance": "ClusterHealth FaultLimit LivenessRule",
     "harness.contracts.system": "StateMachineSystem System SystemCapabilities plugin",
     "harness.contracts.workload": "Workload",
     "harness.history.history": "History dump_jsonl",
