@@ -29,6 +29,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.injection.chain_guard import CHAIN_ROLES
 from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.base import NodeFaultNemesis, get_action_nodes
 from weaklink.nemesis.membership import MAX_ATTEMPTS, ActionGenerator, KillAndWipeNemesis
@@ -36,7 +37,6 @@ from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 from weaklink.nemesis.process import ProcessNemesis
 
 HEAL_DISK = "heal-disk"
-_CHAIN_ROLES = ("head", "middle", "tail")
 
 
 class DiskNemesis(NodeFaultNemesis):
@@ -118,17 +118,7 @@ def make_torn_write_nemesis() -> ProcessNemesis:
 
 
 def _has_chains(view: ClusterView) -> bool:
-    return any(role.name in _CHAIN_ROLES for role in view.roles.values())
-
-
-def _is_alone_in_chain(node: NodeId, view: ClusterView) -> bool:
-    """Return whether a chain has shrunk to `node`. Unlike a quorum, it needs no majority."""
-    members = {name: role for name, role in view.roles.items() if role.name in _CHAIN_ROLES}
-    own = members.pop(node, None)
-    return own is not None and not any(
-        name in view.up and role.group == own.group and role.epoch >= own.epoch
-        for name, role in members.items()
-    )
+    return any(role.name in CHAIN_ROLES for role in view.roles.values())
 
 
 class CorruptionNemesis:
@@ -198,9 +188,6 @@ class CorruptionNemesis:
             self._kill_nemesis.skip_reason = (
                 "too few other nodes are running for a corrupted node to rejoin"
             )
-        elif any(_is_alone_in_chain(node, view) for node in replicas):
-            self._kill_nemesis.skip_reason = "no other node of the chain has a copy of the data"
-            return []
         return replicas[: max(0, tolerated_failures)]
 
     def _corrupt(self, nodes: Sequence[NodeId], view: ClusterView, rng: Random) -> ActionGenerator:

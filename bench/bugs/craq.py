@@ -35,7 +35,6 @@ from bench.bugs.craq_features import (
     LocksNothing,
     LocksOnlyWrites,
     MovesLockedKeys,
-    MovesOneKeyPerChunk,
     NewHeadAborts,
     OrdersBeforeCatchUp,
     QueriesTailDuringMove,
@@ -718,10 +717,8 @@ def _is_chain_message(effect: Effect) -> bool:
     )
 
 
-class UnbatchedLink(SuccessorLink):
-    """Sends one entry per message."""
-
-    max_batch_entries = 1
+def _patch_limits(**limits: int) -> SystemPatch:
+    return lambda system: copy_with(system, limits=replace(system.limits, **limits))
 
 
 class ResendsSoon(SuccessorLink):
@@ -1184,7 +1181,7 @@ VARIANTS: dict[str, SeededVariant] = {
         "every message between replicas is sent twice", patch_node(DuplicatesChainMessages)
     ),
     "one-by-one": harmless_variant(
-        "each message carries one entry", patch_node(link_type=UnbatchedLink)
+        "each message carries one entry", _patch_limits(update_entries=1)
     ),
     "resends-soon": harmless_variant(
         "entries are retransmitted after 30 ms", patch_node(link_type=ResendsSoon)
@@ -1212,7 +1209,7 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "moves-by-ones": harmless_variant(
         "each migration chunk carries one key",
-        patch_node(migration_type=MovesOneKeyPerChunk),
+        _patch_limits(migration_chunk=1),
     ),
     "delivers-twice": harmless_variant(
         "every migration chunk is sent twice",

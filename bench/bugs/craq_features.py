@@ -346,12 +346,6 @@ class RenewsLeaving(ElectedManager):
 # --- harmless variants
 
 
-class MovesOneKeyPerChunk(SlotMigrator):
-    """Sends one key or deduplication record per chunk."""
-
-    chunk_size = 1
-
-
 class DeliversTwice(SlotMigrator):
     """Sends every chunk twice."""
 

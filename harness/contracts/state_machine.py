@@ -111,7 +111,8 @@ class ReportState(Struct, frozen=True, gc=False):
     - "role" updates `ClusterView.roles`. The data is `{"role": "leader", "epoch": term}`, plus a
       "group" number if the system has several replica groups.
     - "members" updates `ClusterView.members`. The data is `{"members": ["n1", ...], "epoch":
-      configuration_number}`.
+      configuration_number}`. With chain replication, "chains" lists the members of each chain that
+      have all its data, now or after a reconfiguration that has begun.
     - "state" announces a state that can trigger a fault. The data is `{"state": "joining"}`.
 
     Attributes:

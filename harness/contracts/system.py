@@ -151,6 +151,8 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
         internal_constants: The options that change no guarantee, such as the size of a window,
             each with the values that generated plans try.
         excluded_faults: The fault kinds that generated plans must not use, each with the reason.
+        chains: For chain replication, the initial members of each chain. Faults then keep the data
+            of one member of each chain, instead of a majority's.
         demotes_wiped_members: Whether a member that lost its disk leaves the reported members
             until it has caught up. Faults then know when another member can be wiped safely.
         linearizable_read_mode: If the system is configured to permit stale reads, the `read_mode`
@@ -166,6 +168,7 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
     tolerated_faults: Mapping[str, FaultLimit] = {}
     internal_constants: Mapping[str, Sequence[int]] = {}
     excluded_faults: Mapping[str, str] = {}
+    chains: tuple[tuple[NodeId, ...], ...] = ()
     demotes_wiped_members: bool = False
     linearizable_read_mode: str = ""
 

@@ -173,11 +173,13 @@ class MembershipTracker:
 
     Attributes:
         departures: How often each node has left the voting members.
+        chains: All the chains that were reported for the highest epoch.
     """
 
     def __init__(self, nodes: Collection[NodeId], triggers: TriggerSet | None = None) -> None:
         self.current: tuple[NodeId, ...] = ()
         self.departures: Counter[NodeId] = Counter()
+        self.chains: set[tuple[NodeId, ...]] = set()
         self._nodes = frozenset(nodes)
         self._epoch = -1
         self._triggers = triggers
@@ -185,6 +187,9 @@ class MembershipTracker:
     def on_membership_report(self, data: Mapping[str, Any]) -> None:
         """Adopt the "members" list that a node has reported, unless its "epoch" is outdated."""
         if int(data["epoch"]) >= self._epoch and self._nodes.issuperset(data["members"]):
+            if int(data["epoch"]) > self._epoch:
+                self.chains.clear()
+            self.chains.update(tuple(chain) for chain in data.get("chains", ()))
             self._epoch = int(data["epoch"])
             before = {*self.current} or self._nodes
             self.current = tuple(str(node) for node in data["members"])

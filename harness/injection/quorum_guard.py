@@ -47,9 +47,9 @@ class QuorumGuard:
         nodes at once does so on purpose, and is not restricted.
         """
         self._check_demotions(view)
-        erases, removes = _find_erased([action]), _find_subjects(REMOVE_NODE, [action])
+        erases, removes = find_erased([action]), _find_subjects(REMOVE_NODE, [action])
         affected = (erases | removes).intersection(view.nodes) - self._removed
-        if not affected or 2 * len(_find_erased(planned)) >= len(view.nodes):
+        if not affected or 2 * len(find_erased(planned)) >= len(view.nodes):
             return ""
         lost = self._find_members_without_data().intersection(view.nodes)
         leaving = self.possibly_removed | _find_subjects(REMOVE_NODE, self._in_progress)
@@ -82,7 +82,7 @@ class QuorumGuard:
             if self._demotes_wiped_members and action.node in (view.members or view.nodes):
                 self._departures_at_wipe[action.node] = self._departures.get(action.node, 0)
         else:
-            self._corrupted |= _find_erased([action])
+            self._corrupted |= find_erased([action])
 
     def _check_demotions(self, view: ClusterView) -> None:
         """Stop protecting a system that elects a wiped member, since that would hide its bug."""
@@ -95,11 +95,11 @@ class QuorumGuard:
         return {node for node, count in wipes if self._departures.get(node, 0) == count}
 
     def _find_members_without_data(self) -> set[NodeId]:
-        erased = self._find_wiped_members() | self._corrupted | _find_erased(self._in_progress)
+        erased = self._find_wiped_members() | self._corrupted | find_erased(self._in_progress)
         return erased - self._removed
 
 
-def _find_erased(actions: Iterable[Action]) -> set[NodeId]:
+def find_erased(actions: Iterable[Action]) -> set[NodeId]:
     """Return the nodes that lose all their data through `actions`."""
     return {
         action.node

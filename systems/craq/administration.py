@@ -7,6 +7,13 @@
 
 `CraqAdminClient` repeats a request until it is done. The manager records the requested change in
 the layout first, so that a successor can complete it.
+
+Two rules keep a late copy of a request from undoing a later operation:
+
+- A request changes only the layout version that it names, like a compare-and-set.
+- An operation is done only after it has written a layout, even if it had nothing to change. That
+  write disables all requests of earlier operations, including those that timed out. A deposed
+  manager cannot write, so it cannot report success from its outdated layout.
 """
 
 from __future__ import annotations
@@ -62,6 +69,33 @@ def decide_admin_request(
         else AdminDecision(error=f"unknown admin operation {f}")
     )
     return replace(decision, value=list(layout.members())) if f.endswith("-node") else decision
+
+
+def fence_admin_decision(
+    decision: AdminDecision, layout: ClusterLayout, client: str, request: CraqAdminRequest
+) -> AdminDecision:
+    """Apply the module docstring's rules for late requests to a decision.
+
+    Args:
+        decision: The result of `decide_admin_request`.
+        layout: The current cluster layout.
+        client: The sender of the request.
+        request: The request.
+
+    Returns:
+        The decision that the manager must carry out.
+    """
+    if decision.done and layout.last_admin_ops.get(client) == request.id:
+        return decision
+    if request.layout_version != layout.version:
+        return AdminDecision()
+    next_layout = decision.next_layout
+    if decision.done:
+        next_layout = replace(layout, version=layout.version + 1)
+    if next_layout is None:
+        return decision
+    next_layout = replace(next_layout, last_admin_ops=layout.last_admin_ops | {client: request.id})
+    return replace(decision, done=False, next_layout=next_layout)
 
 
 def _remove_node(
@@ -209,28 +243,36 @@ class CraqAdminClient:
     def __init__(self, managers: Sequence[NodeId]) -> None:
         self._managers = tuple(managers)
         self._manager_index = 0
-        self._request_id = 0
+        self._operation_id = 0
 
     def run(self, op: Op, now: Nanos) -> Generator[SendAndWait | Sleep, ReceivedReply | None, Op]:
         """Send `op` to the managers until it is done or rejected (see harness.client.coroutine)."""
+        self._operation_id += 1
+        layout_version = 0
         started_value = None
         while True:
-            self._request_id += 1
             manager = self._managers[self._manager_index]
-            reply = yield SendAndWait(
-                manager, CraqAdminRequest(self._request_id, op.f, op.value), ADMIN_REPLY_TIMEOUT
-            )
-            response: CraqAdminReply | None = None if reply is None else reply.message
-            if response is None or not response.is_leader:
-                self._manager_index = (self._manager_index + 1) % len(self._managers)
+            request = CraqAdminRequest(self._operation_id, op.f, op.value, layout_version)
+            reply = yield SendAndWait(manager, request, ADMIN_REPLY_TIMEOUT)
+            if reply is None:
+                self._skip_manager()
+                continue
+            response: CraqAdminReply = reply.message
+            if not response.is_leader or response.layout_version < layout_version:
+                self._skip_manager()
             elif response.error:
                 return fail(op, ["refused", response.error])
             elif response.done:
-                return ok(op, response.value or started_value or response.value, node=manager)
+                return ok(op, response.value or started_value or response.value, node=reply.source)
             elif response.value:
                 started_value = response.value
-            if response is not None:
+            if response.layout_version > layout_version:
+                layout_version = response.layout_version
+            else:
                 yield Sleep(ADMIN_POLL_INTERVAL)
+
+    def _skip_manager(self) -> None:
+        self._manager_index = (self._manager_index + 1) % len(self._managers)
 
 
 class CraqAdminRouter:

@@ -29,9 +29,6 @@ from weaklink.systems.craq.message import (
 )
 from weaklink.systems.craq.read_path import CraqReadPath
 
-MAX_CATCH_UP_ENTRIES = 256  # Per CatchUpReply.
-MAX_JOIN_LAG = 64  # A spare may join once it is at most this many entries behind.
-
 
 class ReplicaCatchUp:
     """The part of a node that fetches missing log entries and supplies them to other nodes."""
@@ -197,7 +194,7 @@ class ReplicaCatchUp:
             return []
         common_seq = store.common_prefix_length(request.epoch_ends)
         entries = self._select_entries(
-            store.log[common_seq : min(common_seq + MAX_CATCH_UP_ENTRIES, end_seq)]
+            store.log[common_seq : min(common_seq + node.limits.catch_up_entries, end_seq)]
         )
         return [
             Send(
@@ -241,7 +238,7 @@ class ReplicaCatchUp:
             return effects + (
                 self._become_synced(now) if is_complete else [self._make_catch_up_request()]
             )
-        if reply.last_seq - store.last_seq > MAX_JOIN_LAG:
+        if reply.last_seq - store.last_seq > node.limits.join_lag:
             return [*effects, self._make_catch_up_request()]
         if self.caught_up_epoch != node.epoch:
             self.caught_up_epoch = node.epoch

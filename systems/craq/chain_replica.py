@@ -22,6 +22,7 @@ from weaklink.systems.craq.cluster_config import (
     NO_CHAIN,
     ChainPosition,
     ClusterLayout,
+    CraqLimits,
     CraqTimeouts,
 )
 from weaklink.systems.craq.message import (
@@ -56,10 +57,10 @@ class SuccessorLink:
     a prefix of this node's.
     """
 
-    max_batch_entries = 64  # Per message.
     resend_timeout: Nanos = 150 * MS  # Retransmit after this time without an Ack.
 
-    def __init__(self, successor: NodeId, epoch: int) -> None:
+    def __init__(self, successor: NodeId, epoch: int, max_batch_entries: int) -> None:
+        self.max_batch_entries = max_batch_entries  # Per message.
         self.successor = successor
         self.epoch = epoch
         self.next_seq = 0  # The next entry to send; 0 until the link is open.
@@ -117,6 +118,9 @@ class SuccessorLink:
         `committed_seq` is the last entry that this node knows to be committed. Once the whole log
         is committed and acknowledged, an open link sends nothing.
         """
+        # The clock may have been set back.
+        self._last_activity_at = min(self._last_activity_at, now)
+        self._last_rewind_at = min(self._last_rewind_at, now)
         if not self.next_seq:
             return [Send(self.successor, Update(self.epoch, ()))]
         # A joining tail lacks entries that this node committed while it was the tail.
@@ -139,11 +143,16 @@ class ChainReplica:
     store_type: type[VersionedStore] = VersionedStore
     link_type: type[SuccessorLink] = SuccessorLink
 
-    def __init__(self, node_id: NodeId, timeouts: CraqTimeouts, rng: Random) -> None:
+    def __init__(
+        self, node_id: NodeId, timeouts: CraqTimeouts, rng: Random, limits: CraqLimits
+    ) -> None:
         self.node_id = node_id
         self.timeouts = timeouts
+        self.limits = limits
         # Distinguishes this incarnation's messages from those of earlier ones.
         self.incarnation = rng.getrandbits(40)
+        self.disk_id = self.incarnation + 1  # Unless the disk has an ID already. Never NO_DISK.
+        self.last_message_at: Nanos = 0  # Lets the invariants read this node's clock.
         self.store = self.store_type()
         self.layout = ClusterLayout()
         self.position = ChainPosition(node_id, self.layout)

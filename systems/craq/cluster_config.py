@@ -23,6 +23,7 @@ from weaklink.harness.history.node_state import NodeId
 
 NUM_SLOTS = 64
 NO_CHAIN = -1  # The chain ID that stands for no chain.
+NO_DISK = 0  # The disk ID of a node that has yet to be registered.
 HEAD, MIDDLE, TAIL = JOIN_POSITIONS = ("head", "middle", "tail")  # Where a node can join.
 
 
@@ -38,6 +39,11 @@ class ChainConfig(Struct, frozen=True, array_like=True):
     epoch: int = 0
     nodes: tuple[NodeId, ...] = ()
     joining: NodeId = ""
+
+    @property
+    def full_members(self) -> tuple[NodeId, ...]:
+        """The members that are not joining."""
+        return tuple(node for node in self.nodes if node != self.joining)
 
     def describe_nodes(self) -> str:
         """List the members from head to tail, with a joining member in parentheses."""
@@ -72,6 +78,8 @@ class ClusterLayout(Struct, frozen=True, tag=str.lower, array_like=True):
         removed: The nodes that an administrator removed. They must leave their chains, and are not
             used as spares.
         migration: The active migration, if any. Its slots belong to the source until it finishes.
+        last_admin_ops: The ID of each client's last admin operation that wrote a layout.
+        disks: The ID of the disk with which each node last entered a chain.
     """
 
     version: int = 0
@@ -80,6 +88,20 @@ class ClusterLayout(Struct, frozen=True, tag=str.lower, array_like=True):
     target_lengths: tuple[int, ...] = ()
     removed: tuple[NodeId, ...] = ()
     migration: SlotMigration | None = None
+    last_admin_ops: dict[str, int] = {}
+    disks: dict[NodeId, int] = {}
+
+    def get_disk_id(self, node: NodeId) -> int:
+        """Return the ID of the disk with which `node` last entered a chain, or NO_DISK."""
+        return self.disks.get(node, NO_DISK)
+
+    def accepts_disk(self, node: NodeId, disk_id: int) -> bool:
+        """Return whether `node` may take its place with this disk. A spare may have any disk."""
+        return self.get_disk_id(node) == disk_id or self.chain_id_for_node(node) is None
+
+    def with_disks(self, disks: dict[NodeId, int]) -> ClusterLayout:
+        """Return this version of the layout, with the disk IDs of some nodes replaced."""
+        return replace(self, disks=self.disks | disks)
 
     def chain_id_for_key(self, key: Any) -> int:
         """Return the ID of the chain that owns `key`, or NO_CHAIN if no layout is known."""
@@ -316,3 +338,12 @@ class CraqTimeouts(Struct, frozen=True):
         The wait allows for drift of the lease holder's clock, and includes a safety margin.
         """
         return round(self.lease * (1 + self.drift)) + self.lease_margin
+
+
+class CraqLimits(Struct, frozen=True):
+    """The sizes of transfers between replicas. See the options of the same names."""
+
+    update_entries: int = 64
+    catch_up_entries: int = 256
+    join_lag: int = 64
+    migration_chunk: int = 32

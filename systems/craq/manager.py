@@ -12,6 +12,10 @@
 - At most one member is joining, and it is never left as the only member. The manager waits for a
   synced member instead. A chain therefore survives the restart of its last synced member, but not
   its permanent loss. A joining node may be the head; it then copies from its successor.
+- A member with another disk than the layout names has failed. Heartbeats may predate such a loss,
+  so an eviction first probes that a surviving full member still has its disk.
+- The members of the initial layout register their disks with their first heartbeat. They cannot
+  have lost anything until then, because a chain commits nothing without all its members.
 """
 
 from __future__ import annotations
@@ -20,28 +24,49 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import combinations
 from typing import Any
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.state_machine import Effect, Persist, ReportState, Send, SetTimer
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.craq.administration import AdminDecision, decide_admin_request
+from weaklink.systems.craq.administration import (
+    AdminDecision,
+    decide_admin_request,
+    fence_admin_decision,
+)
 from weaklink.systems.craq.cluster_config import (
+    NO_DISK,
     TAIL,
     ChainConfig,
     ClusterLayout,
     CraqTimeouts,
     insert_node,
 )
-from weaklink.systems.craq.message import CraqAdminReply, CraqAdminRequest, LeaseGrant, LeaseRequest
+from weaklink.systems.craq.message import (
+    CraqAdminReply,
+    CraqAdminRequest,
+    DiskProbe,
+    DiskProbeReply,
+    LeaseGrant,
+    LeaseRequest,
+)
 
 TICK_INTERVAL: Nanos = 50 * MS
 # Extra time for nodes to contact the manager when the cluster first starts.
 STARTUP_GRACE_PERIOD: Nanos = 3 * SECOND
 
 
+class _ProposedEviction(Struct):
+    """A layout without some members, which awaits a survivor's reply to a DiskProbe."""
+
+    probe_id: int
+    layout: ClusterLayout
+    is_confirmed: bool = False
+
+
 class ChainManager:
     """The state machine of a single, unreplicated manager that stores the layout on its disk.
-
-    `nodes` lists all replicas, including spares.
 
     `nodes` lists all replicas, including spares. `initial_layout` is published if the manager
     starts with an empty disk.
@@ -68,6 +93,7 @@ class ChainManager:
         self.lease_requests: dict[NodeId, LeaseRequest] = {}  # The latest from each node.
         self.evicting: frozenset[NodeId] = frozenset()  # Their leases are no longer renewed.
         self.last_tick_at: Nanos = 0
+        self._proposals: dict[int, _ProposedEviction] = {}  # By chain ID.
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
         """Recover the last layout in the persisted `records`, or publish the initial layout."""
@@ -81,9 +107,11 @@ class ChainManager:
         return [*self.publish_layout(self.initial_layout, now), SetTimer("tick", TICK_INTERVAL)]
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
-        """Handle a lease request or an admin request."""
+        """Handle a lease request, the reply to a probe, or an admin request."""
         if isinstance(message, LeaseRequest):
             return self._on_lease_request(source, message, now)
+        if isinstance(message, DiskProbeReply):
+            return self._on_probe_reply(source, message, now)
         return (
             self._on_admin_request(source, message, now)
             if isinstance(message, CraqAdminRequest)
@@ -97,7 +125,17 @@ class ChainManager:
             self.last_healthy_at = {
                 node: max(healthy_at, now) for node, healthy_at in self.last_healthy_at.items()
             }
+        self._clamp_timestamps(now)
         return [SetTimer("tick", TICK_INTERVAL), *self._reconfigure(now)]
+
+    def _clamp_timestamps(self, now: Nanos) -> None:
+        """Keep a clock that was set back from postponing evictions until it has caught up."""
+        for node in self.nodes:
+            if self.last_granted_at[node] > now:
+                self.last_granted_at[node] = now
+            if self.last_healthy_at[node] > now:
+                grace = 0 if node in self.layout.disks else self.startup_grace_period
+                self.last_healthy_at[node] = min(self.last_healthy_at[node], now + grace)
 
     def dump(self) -> None:
         """Return None, because a manager stores no replicated data."""
@@ -122,6 +160,10 @@ class ChainManager:
     def _on_lease_request(self, node: NodeId, request: LeaseRequest, now: Nanos) -> list[Effect]:
         """Record a node's heartbeat, and reply with the layout and, if permitted, a lease."""
         self.lease_requests[node] = request
+        if not self.layout.accepts_disk(node, request.disk_id):
+            # Without waiting for the next tick, once a single write can register all members.
+            has_heard_all = all(member in self.lease_requests for member in self.layout.members())
+            return self._register_disks(now) if has_heard_all else []
         if request.sent_at - request.last_acked_at < self.timeouts.failure_timeout:
             self.last_healthy_at[node] = now
         effects = [
@@ -157,6 +199,48 @@ class ChainManager:
             return []
         return self.publish_layout(self.layout.with_migration_finished(), now)
 
+    # -- disks --
+
+    def _register_disks(self, now: Nanos) -> list[Effect]:
+        """Publish the disk IDs of the initial members that have reported for the first time."""
+        layout = self.layout
+        disks = {
+            node: request.disk_id
+            for node, request in self.lease_requests.items()
+            if layout.get_disk_id(node) == NO_DISK
+            and not layout.accepts_disk(node, request.disk_id)
+        }
+        if not disks:
+            return []
+        return self.publish_layout(
+            replace(layout, version=layout.version + 1).with_disks(disks), now
+        )
+
+    def _probe_survivors(self, chain_id: int, layout: ClusterLayout, now: Nanos) -> list[Effect]:
+        """Return the probes that must be answered before `layout` is published, if any."""
+        config = layout.chains[chain_id]
+        if set(config.nodes).issuperset(self.layout.chains[chain_id].nodes):
+            return []
+        effects: list[Effect] = []
+        proposal = self._proposals.get(chain_id)
+        if proposal is None or proposal.layout != layout:
+            proposal = _ProposedEviction(now, layout)
+            self._proposals[chain_id] = proposal
+            effects.append(self._report_members(layout))
+        if not proposal.is_confirmed:
+            effects += [Send(node, DiskProbe(proposal.probe_id)) for node in config.full_members]
+        return effects
+
+    def _on_probe_reply(self, node: NodeId, reply: DiskProbeReply, now: Nanos) -> list[Effect]:
+        chain_id = self.layout.chain_id_for_node(node)
+        if chain_id is None or not self.layout.accepts_disk(node, reply.disk_id):
+            return []
+        proposal = self._proposals.get(chain_id)
+        if proposal is None or proposal.probe_id != reply.id or proposal.is_confirmed:
+            return []
+        proposal.is_confirmed = True
+        return self._reconfigure(now)
+
     # -- administration --
 
     def _on_admin_request(
@@ -169,8 +253,11 @@ class ChainManager:
             decision = decide_admin_request(
                 self.layout, self.initial_layout, request.f, request.value
             )
+        decision = fence_admin_decision(decision, self.layout, source, request)
         effects = self.publish_layout(decision.next_layout, now) if decision.next_layout else []
-        reply = CraqAdminReply(request.id, True, decision.done, decision.error, decision.value)
+        reply = CraqAdminReply(
+            request.id, True, decision.done, decision.error, decision.value, self.layout.version
+        )
         return [*effects, Send(source, reply)]
 
     # -- layouts --
@@ -181,6 +268,8 @@ class ChainManager:
         A failed node gets no new leases, and is removed once its last lease has expired. Each call
         changes at most one chain. Return the effects that publish the new layout, if any.
         """
+        if registration := self._register_disks(now):
+            return registration
         layout = self.layout
         survivors_by_chain = [self._select_survivors(config, now) for config in layout.chains]
         self.evicting = frozenset(
@@ -189,10 +278,14 @@ class ChainManager:
             for node in config.nodes
             if node not in survivors
         )
+        effects: list[Effect] = []
         for chain_id, survivors in enumerate(survivors_by_chain):
             if next_layout := self._next_layout(chain_id, survivors, now):
-                return self.publish_layout(next_layout, now)
-        return []
+                probes = self._probe_survivors(chain_id, next_layout, now)
+                if not probes:
+                    return effects + self.publish_layout(next_layout, now)
+                effects += probes
+        return effects
 
     def _next_layout(
         self, chain_id: int, survivors: tuple[NodeId, ...], now: Nanos
@@ -283,7 +376,7 @@ class ChainManager:
             if self._is_healthy(node, now) and self._are_fully_connected((*config.nodes, node)):
                 return self.layout.with_new_epoch(
                     chain_id, insert_node(config.nodes, node, self.join_position), node
-                )
+                ).with_disks({node: request.disk_id})
         return None
 
     def publish_layout(self, layout: ClusterLayout, now: Nanos) -> list[Effect]:
@@ -303,10 +396,16 @@ class ChainManager:
         reports the cluster's members, and sends the current layout to all nodes.
         """
         version = self.layout.version
-        # Includes spares.
-        members = [node for node in self.nodes if node not in self.layout.removed]
         effects: list[Effect] = [ReportState("role", {"role": role, "epoch": version})]
         if role == "manager":
-            effects.append(ReportState("members", {"members": members, "epoch": version}))
+            effects.append(self._report_members(self.layout))
             effects += [Send(node, LeaseGrant(self.layout)) for node in self.nodes]
         return effects
+
+    def _report_members(self, layout: ClusterLayout) -> ReportState:
+        """Report the members, including spares, and the chains of a current or proposed layout."""
+        members = [node for node in self.nodes if node not in layout.removed]
+        chains = [list(config.full_members) for config in layout.chains]
+        return ReportState(
+            "members", {"members": members, "epoch": self.layout.version, "chains": chains}
+        )

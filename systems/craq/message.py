@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.craq.cluster_config import ClusterLayout
+from weaklink.systems.craq.cluster_config import NO_DISK, ClusterLayout
 
 KEY_MIGRATED = -1  # Replaces the version in a VersionReply if the key has moved to another chain.
 
@@ -169,11 +169,16 @@ class NotReady(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
 
 
 class CraqAdminRequest(Struct, frozen=True, tag=str.lower, array_like=True):
-    """A request to change the layout; see systems.craq.administration."""
+    """A request to change the layout; see systems.craq.administration.
+
+    All requests of one operation have the same `id`. A request can change only the layout whose
+    version is `layout_version`.
+    """
 
     id: int
     f: str
     value: Any
+    layout_version: int = 0
 
 
 class CraqAdminReply(Struct, frozen=True, tag=str.lower, array_like=True):
@@ -184,6 +189,7 @@ class CraqAdminReply(Struct, frozen=True, tag=str.lower, array_like=True):
     done: bool = False
     error: str = ""
     value: Any = None
+    layout_version: int = 0
 
 
 # Along the chain
@@ -362,6 +368,7 @@ class LeaseRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=True
         is_caught_up: Whether the sender, as a spare or a joining node, has caught up.
         finished_migration: The ID of the migration that the sender's chain has fully taken over, or
             0.
+        disk_id: The ID of the sender's disk.
     """
 
     epoch: int
@@ -371,6 +378,7 @@ class LeaseRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=True
     reachable_peers: tuple[NodeId, ...]
     is_caught_up: bool
     finished_migration: int = 0
+    disk_id: int = NO_DISK
 
 
 class LeaseGrant(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
@@ -383,6 +391,19 @@ class LeaseGrant(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
     incarnation: int = 0
     requested_at: Nanos = 0
     duration: Nanos = 0
+
+
+class DiskProbe(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """The manager's request for a member's disk ID, before it evicts other members."""
+
+    id: int
+
+
+class DiskProbeReply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """The reply to the DiskProbe with the same `id`."""
+
+    id: int
+    disk_id: int
 
 
 class PeerHeartbeat(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
@@ -413,6 +434,8 @@ CraqMessage = (
     | MigrationAck
     | LeaseRequest
     | LeaseGrant
+    | DiskProbe
+    | DiskProbeReply
     | PeerHeartbeat
 )
 
@@ -443,4 +466,10 @@ class LayoutVersionRecord(Struct, frozen=True, gc=False, tag=str.lower, array_li
     chain_id: int
 
 
-CraqRecord = AppendRecord | TruncateRecord | LayoutVersionRecord | ClusterLayout
+class DiskRecord(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """The random ID that a node gives to an empty disk."""
+
+    disk_id: int
+
+
+CraqRecord = DiskRecord | AppendRecord | TruncateRecord | LayoutVersionRecord | ClusterLayout

@@ -29,6 +29,8 @@ Differences from the papers:
 - *Multi-chain transactions*: see systems.craq.two_phase_commit.
 - *Entries are persisted before they are forwarded*, so a node that restarts before the manager
   evicts it remains a member.
+- *Disks have IDs*, and the layout names each member's disk. A node that has lost its disk ignores
+  the layouts in which it is a member. The manager evicts it, and it then joins like any spare.
 """
 
 from __future__ import annotations
@@ -49,6 +51,7 @@ from weaklink.systems.craq.cluster_config import (
     ChainConfig,
     ChainPosition,
     ClusterLayout,
+    CraqLimits,
     CraqTimeouts,
 )
 from weaklink.systems.craq.message import (
@@ -57,6 +60,9 @@ from weaklink.systems.craq.message import (
     CatchUpReply,
     CatchUpRequest,
     ChainEntry,
+    DiskProbe,
+    DiskProbeReply,
+    DiskRecord,
     LayoutVersionRecord,
     LeaseGrant,
     LeaseRequest,
@@ -102,8 +108,9 @@ class CraqNode(ChainReplica):
         *,
         apportioned: bool = True,
         staleness_bound: StalenessBound | None = None,
+        limits: CraqLimits = CraqLimits(),
     ) -> None:
-        super().__init__(node_id, timeouts, rng)
+        super().__init__(node_id, timeouts, rng, limits)
         self.all_nodes = tuple(all_nodes)
         self.peers = tuple(node for node in all_nodes if node != node_id)
         self.managers = tuple(managers)
@@ -146,6 +153,8 @@ class CraqNode(ChainReplica):
             elif type(record) is TruncateRecord:
                 del log[record.last_seq :]
                 committed_seq = min(committed_seq, record.last_seq)
+            elif type(record) is DiskRecord:
+                self.disk_id = record.disk_id
             else:
                 self.min_layout_version = record.layout_version
                 if record.chain_id != self.log_chain_id:
@@ -155,7 +164,8 @@ class CraqNode(ChainReplica):
         self.read_path.reset(self.store.last_seq)
         self.last_heard_at = dict.fromkeys(self.peers, now)
         self.last_acked_at = now - 1  # So that the grant for a request sent now counts as newer.
-        return self.on_timer("tick", now)
+        effects: list[Effect] = [] if records else [Persist(DiskRecord(self.disk_id))]
+        return [*effects, *self.on_timer("tick", now)]
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
         """Handle a message from a client, a manager or another replica.
@@ -164,11 +174,14 @@ class CraqNode(ChainReplica):
         an older epoch is dropped. A message from a newer epoch makes this node ask the managers for
         the current cluster layout.
         """
+        self.last_message_at = now
         kind = type(message)
         if kind is Request:
             return self._on_request(message, now)
         if kind is LeaseGrant:
             return self._on_lease_grant(message, now)
+        if kind is DiskProbe:
+            return [Send(source, DiskProbeReply(message.id, self.disk_id))]
         self.last_heard_at[source] = now
         if kind is PeerHeartbeat:
             return self._refresh_layout(now) if message.layout_version > self.layout.version else ()
@@ -184,6 +197,7 @@ class CraqNode(ChainReplica):
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Renew the lease, send heartbeats, and retry any work that is outstanding."""
+        self._clamp_timestamps(now)
         heartbeat = PeerHeartbeat(self.layout.version)
         effects: list[Effect] = [
             SetTimer("tick", self.timeouts.heartbeat),
@@ -196,6 +210,14 @@ class CraqNode(ChainReplica):
         if self.store.open_txns and self.is_active_head:
             effects += self.two_phase_commit.tick(now)
         return effects + self.migrator.advance(now) if self.layout.migration else effects
+
+    def _clamp_timestamps(self, now: Nanos) -> None:
+        """Keep a clock that was set back from postponing timeouts until it has caught up."""
+        if self.last_acked_at > now:
+            self.last_acked_at = now - 1
+        for peer, heard_at in self.last_heard_at.items():
+            if heard_at > now:
+                self.last_heard_at[peer] = now
 
     def dump(self) -> NodeState:
         """Return the committed log and state, for comparison with the other nodes of the chain."""
@@ -337,6 +359,7 @@ class CraqNode(ChainReplica):
             reachable,
             is_caught_up,
             finished_migration,
+            self.disk_id,
         )
         return [Send(manager, request) for manager in self.managers]
 
@@ -353,7 +376,14 @@ class CraqNode(ChainReplica):
 
         The lease counts from when this node requested it.
         """
+        if not grant.layout.accepts_disk(self.node_id, self.disk_id):
+            # A manager that has just started needs a request to learn the ID of this disk.
+            return self.request_lease(now)
+        is_first_layout = not self.min_layout_version
         effects = self._adopt_layout(grant.layout, now)
+        if is_first_layout:  # The requests so far only registered the disk.
+            self.last_acked_at = max(self.last_acked_at, now - 1)
+            effects += self.request_lease(now)
         if grant.incarnation == self.incarnation and grant.requested_at > self.last_acked_at:
             self.last_acked_at = grant.requested_at
             if grant.duration and grant.layout.version == self.layout.version:
@@ -397,7 +427,9 @@ class CraqNode(ChainReplica):
         self.is_synced = position.is_member and config.joining != self.node_id
         self.has_compared_logs = False
         self.catch_up.deferred_sync = None
-        self.link = self.link_type(position.successor, self.epoch) if position.successor else None
+        self.link = None
+        if position.successor:
+            self.link = self.link_type(position.successor, self.epoch, self.limits.update_entries)
         # Clients must retry reads that await the old tail's reply, and updates of locked keys.
         waiting = [
             *self.read_path.take_pending_reads(),

@@ -47,10 +47,9 @@ MIGRATION_MESSAGES = (MigrationChunk, MigrationAck)
 class SlotMigrator:
     """The part of a node that tracks slot ownership and takes part in the active migration."""
 
-    chunk_size = 32  # Keys or requests per chunk.
-
     def __init__(self, node: ChainReplica) -> None:
         self.node = node
+        self.chunk_size = node.limits.migration_chunk
         self.acked_progress = (0, 0)  # (migration ID, chunks that the target has acknowledged)
         # The ID of the last migration whose completion triggered an immediate report to the
         # manager.

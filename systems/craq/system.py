@@ -18,6 +18,7 @@ from weaklink.harness.base.options import (
     Period,
 )
 from weaklink.harness.client.coroutine import ClientCoroutine, CoroutineClient, SendAndWait, Sleep
+from weaklink.harness.contracts.fault_tolerance import LivenessRule
 from weaklink.harness.contracts.state_machine import ClientStateMachine, NodeStateMachine
 from weaklink.harness.contracts.system import (
     MAX_NODES,
@@ -39,16 +40,21 @@ from weaklink.systems.craq.cluster_config import (
     NO_CHAIN,
     NUM_SLOTS,
     ClusterLayout,
+    CraqLimits,
     CraqTimeouts,
     initial_layout,
 )
 from weaklink.systems.craq.invariants import ChainInvariants
+from weaklink.systems.craq.liveness import CraqLiveness
 from weaklink.systems.craq.manager import ChainManager
 from weaklink.systems.craq.message import CraqMessage, CraqRecord, Redirect, Reply, Request
 from weaklink.systems.craq.node import CraqNode
 from weaklink.systems.craq.read_path import BOUNDED, STRONG, StalenessBound
+from weaklink.systems.craq.tolerated_faults import declare_craq_faults
 from weaklink.systems.craq.update_evaluation import TXN
 from weaklink.systems.craq.zookeeper_coordination import ElectedManager, RegisteredCraqNode
+from weaklink.systems.raft.liveness import RaftLiveness
+from weaklink.systems.raft.raft import RaftTimeouts
 from weaklink.systems.zookeeper.server import ZooKeeperServer
 from weaklink.systems.zookeeper.state_machine import ZooKeeperStateMachine
 from weaklink.systems.zookeeper.system import TICKS_PER_SESSION_TIMEOUT, BundledZooKeeper
@@ -57,6 +63,9 @@ OPERATIONS = frozenset({"read", "write", "cas", "append", "increment", "txn"})
 # The timeout of an admin operation, as a multiple of the normal timeout.
 ADMIN_TIMEOUT_FACTOR = 4
 RETRY_BACKOFF: Nanos = 20 * MS  # After a node rejects a request.
+# A request to the ensemble takes up to 10 messages and syncs, and gets a quarter of the timeout.
+DELAYS_PER_SESSION_TIMEOUT = 40
+DEFAULT_LIMITS = CraqLimits()
 
 
 class CraqOptions(Options):
@@ -80,6 +89,10 @@ class CraqOptions(Options):
         ensemble: The number of coordination servers (z1, z2, ...), which store the layout. With 0,
             a single manager stores it on its own disk.
         session_timeout: The timeout of sessions at the coordination service.
+        update_entries: The maximum number of log entries in a message to the successor.
+        catch_up_entries: The maximum number of log entries in a message to a spare or a new head.
+        join_lag: The number of entries by which a spare may be behind when it joins a chain.
+        migration_chunk: The maximum number of keys and client records in a message of a shard move.
         bug: The name of a seeded bug, which the runner injects. Requires a source checkout.
     """
 
@@ -99,6 +112,10 @@ class CraqOptions(Options):
     managers: Annotated[int, Meta(ge=1, le=MAX_NODES)] = 2
     ensemble: Annotated[int, Meta(ge=0, le=MAX_NODES)] = 3
     session_timeout: Period = 1500 * MS
+    update_entries: Annotated[int, Meta(ge=1)] = DEFAULT_LIMITS.update_entries
+    catch_up_entries: Annotated[int, Meta(ge=1)] = DEFAULT_LIMITS.catch_up_entries
+    join_lag: Annotated[int, Meta(ge=0)] = DEFAULT_LIMITS.join_lag
+    migration_chunk: Annotated[int, Meta(ge=1)] = DEFAULT_LIMITS.migration_chunk
     bug: str | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
@@ -160,6 +177,12 @@ class Craq(StateMachineSystem):
             Request: CarriedOperations("f", OPERATIONS),
             **BundledZooKeeper.capabilities.carried_operations,
         },
+        internal_constants={
+            "update_entries": (1, 2, 5),
+            "catch_up_entries": (16, 50),
+            "join_lag": (0, 2, 1000),
+            "migration_chunk": (1, 2, 5),
+        },
     )
     message = CraqMessage | BundledZooKeeper.message
     record = CraqRecord | BundledZooKeeper.record
@@ -173,7 +196,12 @@ class Craq(StateMachineSystem):
         self.initial_layout = initial_layout(self.nodes, chains, spares)
         hints = dict.fromkeys(MIGRATION_OPERATIONS, "`chains: 2` or more") if chains == 1 else {}
         self.supports = self.supports.difference(hints)
-        self.capabilities = replace(self.capabilities, shards=chains, enabling_options=hints)
+        self.capabilities = replace(
+            self.capabilities,
+            shards=chains,
+            enabling_options=hints,
+            chains=tuple(config.nodes for config in self.initial_layout.chains),
+        )
         self.join_position = options.join
         self.manager_nodes = node_names(options.managers, "m")
         self.zookeeper_servers = node_names(ensemble, "z")
@@ -190,6 +218,9 @@ class Craq(StateMachineSystem):
         self.staleness_bound = (
             None if is_strong else StalenessBound(options.bound, options.bound_versions)
         )
+        self.capabilities = declare_craq_faults(
+            self.capabilities, self.staleness_bound, options.lease_margin
+        )
         self.timeout = options.timeout
         self.timeouts = CraqTimeouts(
             options.heartbeat,
@@ -197,6 +228,12 @@ class Craq(StateMachineSystem):
             options.failure_timeout,
             options.drift,
             options.lease_margin,
+        )
+        self.limits = CraqLimits(
+            options.update_entries,
+            options.catch_up_entries,
+            options.join_lag,
+            options.migration_chunk,
         )
 
     def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
@@ -220,7 +257,9 @@ class Craq(StateMachineSystem):
             else {}
         )
         read_options = {"apportioned": self.apportioned, "staleness_bound": self.staleness_bound}
-        replica: NodeStateMachine = self.node_type(*args, **read_options, **zookeeper_options)
+        replica: NodeStateMachine = self.node_type(
+            *args, limits=self.limits, **read_options, **zookeeper_options
+        )
         return replica
 
     def _make_zookeeper_server(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
@@ -243,6 +282,26 @@ class Craq(StateMachineSystem):
     def invariants(self) -> InvariantChecker:
         """Return a checker for the safety invariants of the chains' layouts and logs."""
         return ChainInvariants()
+
+    def liveness(self) -> LivenessRule:
+        """Return the rule for when the chains must make progress."""
+        ensemble = None
+        if self.zookeeper_servers:
+            # The old manager's session must expire, and so may one that its successor abandoned.
+            ensemble = RaftLiveness(
+                self.zookeeper_servers,
+                RaftTimeouts(),
+                client_time=2 * self.session_timeout,
+                delay_limits=[self.session_timeout // DELAYS_PER_SESSION_TIMEOUT],
+            )
+        return CraqLiveness(
+            self.manager_nodes,
+            self.initial_layout,
+            self.timeouts,
+            self.limits,
+            self.timeout,
+            ensemble,
+        )
 
 
 class CraqClient:

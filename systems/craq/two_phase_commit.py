@@ -123,6 +123,8 @@ class TwoPhaseCommit:
 
         This recovers from lost messages and from a change of head.
         """
+        # The clock may have been set back.
+        self.started_at = {txn_id: min(time, now) for txn_id, time in self.started_at.items()}
         effects: list[Effect] = []
         for txn_id, entry in list(self.node.store.open_txns.items()):
             assert entry.txn_phase is not None

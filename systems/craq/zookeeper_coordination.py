@@ -46,6 +46,7 @@ from weaklink.systems.zookeeper.message import (
 
 LEADER_PATH, CONFIG_PATH, NODES_PATH = "/manager", "/config", "/nodes"
 CAMPAIGN_TIMER, REGISTER_TIMER = "stand", "register"
+WATCH_TIMER = "watch"
 CAMPAIGN_RETRY_DELAY: Nanos = 100 * MS
 REGISTER_RETRY_DELAY: Nanos = 200 * MS
 ZK_TIMER_PREFIX = "ensemble "  # Marks the embedded client's timers.
@@ -81,6 +82,14 @@ class EmbeddedZkClient:
         self._on_event = on_event
         self._process_ids = count()
         self._callbacks: dict[Any, OpCallback] = {}
+        self._client_time: Nanos = 0
+        self._clock_offset: Nanos = 0
+
+    def _advance_clock(self, now: Nanos) -> Nanos:
+        """Return the time for the client, whose timeouts need a clock that never goes back."""
+        self._clock_offset = max(self._clock_offset, self._client_time - now)
+        self._client_time = now + self._clock_offset
+        return self._client_time
 
     def start(self, now: Nanos) -> None:
         """Create the ZooKeeper client. Call this before any other method.
@@ -107,17 +116,19 @@ class EmbeddedZkClient:
         process = next(self._process_ids)
         self._callbacks[process] = callback
         return self._translate_effects(
-            self._client.invoke(invoke(f, value, process=process), now), now
+            self._client.invoke(invoke(f, value, process=process), self._advance_clock(now)), now
         )
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> list[Effect]:
         """Handle a message from a ZooKeeper server."""
-        return self._translate_effects(self._client.receive(source, message, now), now)
+        return self._translate_effects(
+            self._client.receive(source, message, self._advance_clock(now)), now
+        )
 
     def on_timer(self, name: str, now: Nanos) -> list[Effect]:
         """Pass a timer event to the ZooKeeper client. `owns_timer(name)` must be true."""
         return self._translate_effects(
-            self._client.on_timer(name.removeprefix(ZK_TIMER_PREFIX), now), now
+            self._client.on_timer(name.removeprefix(ZK_TIMER_PREFIX), self._advance_clock(now)), now
         )
 
     @staticmethod
@@ -266,6 +277,8 @@ class ElectedManager(ChainManager):
             return self._zookeeper.on_timer(name, now)
         if name == CAMPAIGN_TIMER:
             return () if self.is_leader else self._campaign(now)
+        if name == WATCH_TIMER:
+            return self._watch_nodes(now) if self.is_leader else ()
         if not self.is_leader:
             self.last_tick_at = now
             return [SetTimer("tick", TICK_INTERVAL)]
@@ -390,6 +403,7 @@ class ElectedManager(ChainManager):
 
     def _renew_lease(self, now: Nanos) -> list[Effect]:
         """Rewrite the leader's znode when due, and extend this manager's lease on success."""
+        self._last_renewal_at = min(self._last_renewal_at, now)  # The clock may have gone back.
         if self._is_renewing or now - self._last_renewal_at < self.timeouts.lease // 3:
             return []
         self._last_renewal_at, self._is_renewing = now, True
@@ -432,7 +446,8 @@ class ElectedManager(ChainManager):
                 return self._zookeeper.submit(
                     "create", [NODES_PATH, None], self._on_nodes_path_created, now
                 )
-            return []
+            # Without the watch, a deregistered replica would never count as healthy again.
+            return [SetTimer(WATCH_TIMER, REGISTER_RETRY_DELAY)]
         registered = frozenset(op.value[0])
         self.deregistered = (self.deregistered | self._registered) - registered
         self._registered = registered

@@ -110,6 +110,7 @@ class MembershipReport(Struct, frozen=True, tag=True):
 
     members: list[NodeId]
     epoch: int
+    chains: list[list[NodeId]] = []
 
 
 class ConnectionRejected(Struct, frozen=True, tag=True):

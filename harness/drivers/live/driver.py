@@ -45,8 +45,8 @@ from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.history.op import Op, observation
+from weaklink.harness.injection.chain_guard import make_data_guard
 from weaklink.harness.injection.executor import NemesisExecutor, ResultCallback
-from weaklink.harness.injection.quorum_guard import QuorumGuard
 
 _SIGNAL_POLL_INTERVAL_S = 0.2
 _STATUS_INTERVAL_S = 0.25
@@ -170,10 +170,7 @@ class _LiveRun:
         return NemesisExecutor(
             config.nemesis,
             random_stream(config.seed, "nemesis"),
-            QuorumGuard(
-                self._cluster.members.departures,
-                demotes_wiped_members=config.system.capabilities.demotes_wiped_members,
-            ),
+            make_data_guard(config.system.capabilities, self._cluster.members),
             get_view=self._cluster.view,
             get_time=self._clock.now,
             apply=self._apply,

@@ -238,7 +238,7 @@ class NodeRuntime:
                 self.channel.send(control_channel.TriggerReport(effect.data["state"]))
             elif effect.kind == "members":
                 report = control_channel.MembershipReport(
-                    effect.data["members"], effect.data["epoch"]
+                    effect.data["members"], effect.data["epoch"], effect.data.get("chains", [])
                 )
                 self.channel.send(report)
 

@@ -203,7 +203,9 @@ class StateMachineCluster(LiveCluster):
         elif isinstance(message, control_channel.TriggerReport):
             self.roles.report_trigger(member.name, message.state, message.description)
         elif isinstance(message, control_channel.MembershipReport):
-            self.members.on_membership_report({"members": message.members, "epoch": message.epoch})
+            self.members.on_membership_report(
+                {"members": message.members, "epoch": message.epoch, "chains": message.chains}
+            )
         elif isinstance(message, control_channel.ConnectionRejected):
             self._rejected_connections += 1
         else:

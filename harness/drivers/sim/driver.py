@@ -57,8 +57,8 @@ from weaklink.harness.injection.actions import (
     choose_admin_node,
     skip_reason,
 )
+from weaklink.harness.injection.chain_guard import make_data_guard
 from weaklink.harness.injection.executor import NemesisExecutor, ResultCallback
-from weaklink.harness.injection.quorum_guard import QuorumGuard
 
 _STATUS_INTERVAL = 8_192  # Events between two calls of `on_status`.
 _LIVELOCK_EVENTS = 100_000  # More events than this at a single instant count as a livelock.
@@ -153,10 +153,7 @@ class SimRun:
         self._nemesis = NemesisExecutor(
             config.nemesis,
             random_stream(config.seed, "nemesis"),
-            QuorumGuard(
-                self.cluster.members.departures,
-                demotes_wiped_members=config.system.capabilities.demotes_wiped_members,
-            ),
+            make_data_guard(config.system.capabilities, self.cluster.members),
             get_view=self.cluster.view,
             get_time=self.time,
             apply=self._apply,

@@ -11,6 +11,7 @@ from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.state_machine import Effect, Persist, Send
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.cluster_config import (
+    NO_DISK,
     ChainConfig,
     ClusterLayout,
     CraqTimeouts,
@@ -69,6 +70,7 @@ class ManualChain:
         """Start a node from its persisted records."""
         rng = Random(f"{name}/{len(self.disks[name])}/{self.now}")
         node = CraqNode(name, self.names, ("m1",), DEFAULT_TIMEOUTS, rng, **self.options)
+        node.disk_id = NO_DISK  # The layouts of the tests name no disks.
         self.nodes[name] = node
         self.apply_effects(name, node.start(tuple(self.disks[name]), self.now))
 

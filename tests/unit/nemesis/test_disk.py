@@ -14,13 +14,11 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.nemesis import (
-    ClusterView,
     CorruptRecord,
     FillDisk,
     HealDisk,
     KillNode,
     PowerFailure,
-    Role,
     SlowDisk,
     StartNode,
     WipeNode,
@@ -121,14 +119,6 @@ def test_corrupted_node_stays_down_until_removal_succeeds() -> None:
         "remove-node n1" in report.reason and "n1" not in cluster.up and not cluster.wiped_members
     )
     assert cluster.inject_fault(fault, "heal-disk").evidence["wiped"] == 1 and cluster.is_healed
-
-
-@pytest.mark.parametrize(("tail_epoch", "is_corrupted"), [(2, True), (1, False)])
-def test_last_member_of_a_chain_is_not_corrupted(tail_epoch: int, is_corrupted: bool) -> None:
-    nodes = ("n1", "n2", "n3")
-    roles = {"n1": Role("head", 2), "n2": Role("tail", tail_epoch), "n3": Role("spare", 2)}
-    view = ClusterView(nodes, (), frozenset(nodes), frozenset(), roles)
-    assert CorruptionNemesis()._limit_to_minority(["n1"], view) == ["n1"] * is_corrupted
 
 
 def test_corrupting_last_record_needs_no_membership_change() -> None:

@@ -119,7 +119,8 @@ def test_manager_rejects_unknown_node() -> None:
 
 def send_admin_request(fixture: ManagerFixture, f: str, node: str) -> CraqAdminReply:
     """Send an admin request to the manager, and return its reply."""
-    effects = list(fixture.manager.receive("admin", CraqAdminRequest(1, f, node), fixture.now))
+    request = CraqAdminRequest(1, f, node, fixture.manager.layout.version)
+    effects = list(fixture.manager.receive("admin", request, fixture.now))
     responses = [e.message for e in effects if isinstance(e, Send) and e.to == "admin"]
     fixture.apply_effects([e for e in effects if not (isinstance(e, Send) and e.to == "admin")])
     (response,) = responses
@@ -154,10 +155,8 @@ def test_admin_client_polls_until_change_is_done() -> None:
     admin = AdminClientFixture()
     admin.receive(CraqAdminReply(1, True))
     admin.apply_effects(admin.client.on_timer("script", 41 * MS))
-    admin.receive(CraqAdminReply(2, True, True, "", ["n1", "n3"]))
-    assert admin.sent == [
-        (m, CraqAdminRequest(i, "remove-node", "n2")) for i, m in ((1, "m1"), (2, "m1"))
-    ]
+    admin.receive(CraqAdminReply(1, True, True, "", ["n1", "n3"]))
+    assert admin.sent == [("m1", CraqAdminRequest(1, "remove-node", "n2"))] * 2
     assert admin.completion is not None
     assert (admin.completion.type, admin.completion.value) == ("ok", ["n1", "n3"])
 
@@ -188,7 +187,7 @@ def test_admin_client_reports_range_of_move_that_ended_between_polls() -> None:
     admin = AdminClientFixture()
     admin.receive(CraqAdminReply(1, True, value=[3, 9, 0, 1]))
     admin.apply_effects(admin.client.on_timer("script", 41 * MS))
-    admin.receive(CraqAdminReply(2, True, True, value=[]))
+    admin.receive(CraqAdminReply(1, True, True, value=[]))
     assert admin.completion is not None and admin.completion.value == [3, 9, 0, 1]
 
 

@@ -49,6 +49,7 @@ def _install_buggy_node(chain: ManualChain, name: str) -> AcceptsGaps:
     chain.now += 1 * MS
     old = chain[name]
     node = AcceptsGaps(name, chain.names, ("m1",), old.timeouts, random_stream(1, name))
+    node.disk_id = old.disk_id
     chain.nodes[name] = node
     chain.apply_effects(name, node.start((), chain.now))
     chain.grant_config(ChainConfig(1, chain.names), name)

@@ -9,12 +9,22 @@ import pytest
 from tests.support.builders.craq_chains import single_chain_layout
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.state_machine import Persist, Send
-from weaklink.systems.craq.cluster_config import ChainConfig, CraqTimeouts, initial_layout
+from weaklink.systems.craq.cluster_config import NO_DISK, ChainConfig, CraqTimeouts, initial_layout
 from weaklink.systems.craq.manager import STARTUP_GRACE_PERIOD, TICK_INTERVAL, ChainManager
-from weaklink.systems.craq.message import LeaseGrant, LeaseRequest
+from weaklink.systems.craq.message import DiskProbe, DiskProbeReply, LeaseGrant, LeaseRequest
 
 TIMES = CraqTimeouts()
 ALL_NODES = ("n1", "n2", "n3")
+
+
+def tick_and_answer_probes(manager: ChainManager, now: int) -> list[Any]:
+    effects: list[Any] = []
+    for effect in manager.on_timer("tick", now):
+        if isinstance(effect, Send) and isinstance(effect.message, DiskProbe):
+            effects += manager.receive(effect.to, DiskProbeReply(effect.message.id, NO_DISK), now)
+        else:
+            effects.append(effect)
+    return effects
 
 
 class ManagerFixture:
@@ -65,7 +75,7 @@ class ManagerFixture:
             self.now += TICK_INTERVAL
             for node in pinging:
                 self.ping(node, **ping_options)
-            self.apply_effects(self.manager.on_timer("tick", self.now))
+            self.apply_effects(tick_and_answer_probes(self.manager, self.now))
 
 
 def steady_manager() -> ManagerFixture:
@@ -269,7 +279,7 @@ class MultiChainManagerFixture:
                 if node not in failed:
                     ping = LeaseRequest(epoch, 1, self.now, self.now - 1, self.nodes, True)
                     list(self.manager.receive(node, ping, self.now))
-            list(self.manager.on_timer("tick", self.now))
+            tick_and_answer_probes(self.manager, self.now)
 
 
 def test_chain_that_lost_a_node_gets_a_spare_and_the_other_does_not() -> None:

@@ -12,8 +12,7 @@ from tests.support.builders.craq_chains import ManualChain, single_chain_layout
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.base.rng import random_stream
-from weaklink.systems.craq.catch_up import MAX_CATCH_UP_ENTRIES, MAX_JOIN_LAG
-from weaklink.systems.craq.cluster_config import ChainConfig
+from weaklink.systems.craq.cluster_config import ChainConfig, CraqLimits
 from weaklink.systems.craq.message import Ack, NotReady, Redirect, Reply, Update, VersionQuery
 from weaklink.systems.craq.read_path import StalenessBound
 from weaklink.systems.craq.system import Craq, CraqOptions
@@ -48,6 +47,8 @@ def read(chain: ManualChain, node_id: str = "n2", epoch: int | None = None) -> A
     return chain.client_replies[0][1] if chain.client_replies else None
 
 
+MAX_CATCH_UP_ENTRIES = CraqLimits().catch_up_entries
+MAX_JOIN_LAG = CraqLimits().join_lag
 REPLY_A = Reply(1, 1, "", "a", 1)
 
 

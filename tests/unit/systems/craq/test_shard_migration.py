@@ -25,7 +25,6 @@ from weaklink.systems.craq.message import (
     VersionedWrite,
     VersionReply,
 )
-from weaklink.systems.craq.shard_migration import SlotMigrator
 from weaklink.systems.craq.versioned_store import VersionedStore
 
 INITIAL_LAYOUT = initial_layout(("n1", "n2", "n3", "n4"), num_chains=2)  # n1 n2 | n3 n4
@@ -210,11 +209,10 @@ def test_new_source_head_completes_the_handover() -> None:
     assert chains.clean_value("n4", KEY_A) == "a"
 
 
-def test_new_target_head_receives_parts_lost_with_old_head(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(SlotMigrator, "chunk_size", 1)
+def test_new_target_head_receives_parts_lost_with_old_head() -> None:
     chains = MigratingChains()
+    for node in chains.nodes.values():
+        node.migrator.chunk_size = 1
     chains.commit_write(KEY_A, "a", client="c1")
     chains.commit_write(KEY_B, "b", client="c2")
     chains.grant_layout(MOVING_LAYOUT)
@@ -245,10 +243,11 @@ def test_duplicate_or_out_of_order_part_is_ignored() -> None:
         assert effects == [Send("n1", MigrationAck(MOVE_ID, MOVE_ID, 1))]
 
 
-def test_duplicate_delivery_ack_triggers_no_further_part(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_duplicate_delivery_ack_triggers_no_further_part() -> None:
     """Otherwise each duplicate triggers a chunk whose ack is duplicated in turn, without end."""
-    monkeypatch.setattr(SlotMigrator, "chunk_size", 1)
     chains = MigratingChains()
+    for node in chains.nodes.values():
+        node.migrator.chunk_size = 1
     for key in (KEY_A, KEY_B):
         chains.commit_write(key, "a")
     chains.grant_layout(MOVING_LAYOUT)
