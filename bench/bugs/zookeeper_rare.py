@@ -119,7 +119,7 @@ class FuzzySnapshot(ZooKeeperStateMachine):
 
     def snapshot(self) -> Iterator[bytes]:
         owned = {name: tuple(paths) for name, paths in self.tree.ephemerals.items() if paths}
-        return _encode_snapshot_chunks(self.tree.znodes, owned, dict(self.sessions))
+        return _encode_snapshot_chunks(self.tree.znodes, owned, dict(self.sessions), self.limits)
 
 
 class KeepsOldChildren(ZooKeeperStateMachine):

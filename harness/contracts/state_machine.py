@@ -113,6 +113,8 @@ class ReportState(Struct, frozen=True, gc=False):
     - "members" updates `ClusterView.members`. The data is `{"members": ["n1", ...], "epoch":
       configuration_number}`. With chain replication, "chains" lists the members of each chain that
       have all its data, now or after a reconfiguration that has begun.
+      With the capability `demotes_wiped_members`, a node adds
+      `"intact": its_name` if it is a member with its current disk.
     - "state" announces a state that can trigger a fault. The data is `{"state": "joining"}`.
 
     Attributes:

@@ -153,8 +153,8 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
         excluded_faults: The fault kinds that generated plans must not use, each with the reason.
         chains: For chain replication, the initial members of each chain. Faults then keep the data
             of one member of each chain, instead of a majority's.
-        demotes_wiped_members: Whether a member that lost its disk leaves the reported members
-            until it has caught up. Faults then know when another member can be wiped safely.
+        demotes_wiped_members: Whether a member that lost its disk does not count until it reports
+            itself as "intact". Faults then know when another member can be wiped safely.
         linearizable_read_mode: If the system is configured to permit stale reads, the `read_mode`
             that would make them linearizable. A run that is not linearizable shows it as a hint.
     """

@@ -172,13 +172,13 @@ class MembershipTracker:
     Reports that name servers outside `nodes` are ignored. Each change is passed to `triggers`.
 
     Attributes:
-        departures: How often each node has left the voting members.
+        intact_reports: How often each node has reported that it is a member with its data.
         chains: All the chains that were reported for the highest epoch.
     """
 
     def __init__(self, nodes: Collection[NodeId], triggers: TriggerSet | None = None) -> None:
         self.current: tuple[NodeId, ...] = ()
-        self.departures: Counter[NodeId] = Counter()
+        self.intact_reports: Counter[NodeId] = Counter()
         self.chains: set[tuple[NodeId, ...]] = set()
         self._nodes = frozenset(nodes)
         self._epoch = -1
@@ -186,6 +186,8 @@ class MembershipTracker:
 
     def on_membership_report(self, data: Mapping[str, Any]) -> None:
         """Adopt the "members" list that a node has reported, unless its "epoch" is outdated."""
+        if data.get("intact") in self._nodes:
+            self.intact_reports[data["intact"]] += 1
         if int(data["epoch"]) >= self._epoch and self._nodes.issuperset(data["members"]):
             if int(data["epoch"]) > self._epoch:
                 self.chains.clear()
@@ -193,7 +195,6 @@ class MembershipTracker:
             self._epoch = int(data["epoch"])
             before = {*self.current} or self._nodes
             self.current = tuple(str(node) for node in data["members"])
-            self.departures.update(before.difference(self.current))
             if self._triggers:
                 for node in sorted(before ^ {*self.current}):
                     self._triggers.on_membership_change(

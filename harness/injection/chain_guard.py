@@ -28,7 +28,7 @@ class ChainGuard(QuorumGuard):
     def __init__(
         self, members: MembershipTracker, initial_chains: Collection[tuple[NodeId, ...]]
     ) -> None:
-        super().__init__(members.departures, demotes_wiped_members=False)
+        super().__init__(members.intact_reports, demotes_wiped_members=False)
         self._members = members
         self._initial_chains = initial_chains
         self._erased: set[NodeId] = set()
@@ -71,4 +71,6 @@ def make_data_guard(capabilities: SystemCapabilities, members: MembershipTracker
     """
     if capabilities.chains:
         return ChainGuard(members, capabilities.chains)
-    return QuorumGuard(members.departures, demotes_wiped_members=capabilities.demotes_wiped_members)
+    return QuorumGuard(
+        members.intact_reports, demotes_wiped_members=capabilities.demotes_wiped_members
+    )

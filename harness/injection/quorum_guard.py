@@ -26,15 +26,18 @@ class QuorumGuard:
     """Tracks which members have lost their data, and which may have been removed.
 
     Args:
-        departures: How often each node has left the voting members. The caller keeps it up to date.
+        intact_reports: How often each node has reported that it is a member with its data. The
+            caller keeps it up to date.
         demotes_wiped_members: The system's capability of that name. Without it, the recovery of a
             wiped member cannot be observed, and is assumed to be immediate.
     """
 
-    def __init__(self, departures: Mapping[NodeId, int], *, demotes_wiped_members: bool) -> None:
-        self._departures = departures
+    def __init__(
+        self, intact_reports: Mapping[NodeId, int], *, demotes_wiped_members: bool
+    ) -> None:
+        self._intact_reports = intact_reports
         self._demotes_wiped_members = demotes_wiped_members
-        self._departures_at_wipe: dict[NodeId, int] = {}
+        self._reports_at_wipe: dict[NodeId, int] = {}
         self._corrupted: set[NodeId] = set()
         self._removed: set[NodeId] = set()
         self.possibly_removed: frozenset[NodeId] = frozenset()  # Includes `_removed`.
@@ -46,14 +49,13 @@ class QuorumGuard:
         `planned` has the known actions of the same operation. An operation that erases half of all
         nodes at once does so on purpose, and is not restricted.
         """
-        self._check_demotions(view)
         erases, removes = find_erased([action]), _find_subjects(REMOVE_NODE, [action])
         affected = (erases | removes).intersection(view.nodes) - self._removed
         if not affected or 2 * len(find_erased(planned)) >= len(view.nodes):
             return ""
-        lost = self._find_members_without_data().intersection(view.nodes)
+        lost = self._find_members_without_data(view).intersection(view.nodes)
         leaving = self.possibly_removed | _find_subjects(REMOVE_NODE, self._in_progress)
-        if affected <= lost or (removes and (removes <= leaving or not lost)):
+        if affected <= self._corrupted or (removes and (removes <= leaving | lost or not lost)):
             return ""
         # In the worst case, only the removals of the members that have their data take effect.
         intact = set(view.members or view.nodes) - lost - leaving - affected
@@ -79,24 +81,21 @@ class QuorumGuard:
         self.possibly_removed -= _find_subjects(ADD_NODE, [action])
         if isinstance(action, WipeNode):
             self._corrupted.discard(action.node)
-            if self._demotes_wiped_members and action.node in (view.members or view.nodes):
-                self._departures_at_wipe[action.node] = self._departures.get(action.node, 0)
+            if self._demotes_wiped_members:
+                self._reports_at_wipe[action.node] = self._intact_reports.get(action.node, 0)
         else:
             self._corrupted |= find_erased([action])
 
-    def _check_demotions(self, view: ClusterView) -> None:
-        """Stop protecting a system that elects a wiped member, since that would hide its bug."""
-        if not self._find_wiped_members().isdisjoint(view.nodes_with_role("leader")):
-            self._demotes_wiped_members = False
-            self._departures_at_wipe.clear()
-
-    def _find_wiped_members(self) -> set[NodeId]:
-        wipes = self._departures_at_wipe.items()
-        return {node for node, count in wipes if self._departures.get(node, 0) == count}
-
-    def _find_members_without_data(self) -> set[NodeId]:
-        erased = self._find_wiped_members() | self._corrupted | find_erased(self._in_progress)
-        return erased - self._removed
+    def _find_members_without_data(self, view: ClusterView) -> set[NodeId]:
+        lost = self._corrupted | find_erased(self._in_progress)
+        for node, count in self._reports_at_wipe.items():
+            if self._intact_reports.get(node, 0) == count:
+                lost.add(node)
+        # Once the cluster may have begun without it, a member that has never reported may be
+        # unable to prove that its empty disk is its first.
+        if self._intact_reports:
+            lost |= set(view.members or view.nodes).difference(self._intact_reports)
+        return lost - self._removed
 
 
 def find_erased(actions: Iterable[Action]) -> set[NodeId]:

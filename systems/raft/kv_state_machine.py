@@ -18,7 +18,7 @@ from msgspec.structs import asdict
 from weaklink.systems.raft.message import RaftEntry
 
 READ, WRITE, APPEND = "r", "w", "append"  # The micro-operations of a transaction.
-# Per client. This must exceed the number of requests that a client has outstanding.
+# Per client. This must be at least the number of requests that a client has outstanding.
 MAX_CACHED_RESULTS = 32
 
 _encode = msgpack.Encoder().encode
@@ -82,7 +82,8 @@ KvCommand = Put | Swap | Extend | Add | Txn
 class KvStateMachine:
     """A key-value map, with a table that deduplicates client requests."""
 
-    def __init__(self) -> None:
+    def __init__(self, cached_results: int = MAX_CACHED_RESULTS) -> None:
+        self._cached_results = cached_results
         self.values: dict[Any, Any] = {}
         self.dedup = DeduplicationTable()
         self.digest = 0
@@ -108,7 +109,7 @@ class KvStateMachine:
         if applied is None and not self.dedup.is_evicted(*request_id):
             assert entry.command is not None
             applied = AppliedRequest(position, self.execute(entry.command))
-            self.dedup.add(*request_id, applied)
+            self.dedup.add(*request_id, applied, self._cached_results)
         return applied
 
     def execute(self, command: KvCommand) -> KvResult:
@@ -252,15 +253,17 @@ class DeduplicationTable(Struct, dict=True):
         """Return whether a request is too old to be cached, and so must not be applied."""
         return seq <= self.evicted_seq.get(client, -1)
 
-    def add(self, client: str, seq: int, applied: AppliedRequest) -> None:
+    def add(
+        self, client: str, seq: int, applied: AppliedRequest, capacity: int = MAX_CACHED_RESULTS
+    ) -> None:
         """Cache the result of request number `seq` of `client`.
 
-        If the client then has too many cached results, evict its oldest.
+        If the client then has more than `capacity` cached results, evict its oldest.
         """
         self._encoded_results.pop(client, None)
         results = self.results.setdefault(client, {})
         results[seq] = applied
-        if len(results) > MAX_CACHED_RESULTS:
+        if len(results) > capacity:
             oldest = min(results)
             del results[oldest]
             self.evicted_seq[client] = max(oldest, self.evicted_seq.get(client, -1))

@@ -25,7 +25,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.base.options import OptionCode, OptionError, Options, Period
+from weaklink.harness.base.options import OptionCode, OptionError, Period
 from weaklink.harness.client.coroutine import (
     COROUTINE_TIMER,
     ClientCoroutine,
@@ -54,6 +54,7 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, ok
 from weaklink.systems.raft.invariants import RaftInvariants
 from weaklink.systems.raft.kv_state_machine import (
+    MAX_CACHED_RESULTS,
     Add,
     AppliedRequest,
     Extend,
@@ -65,6 +66,7 @@ from weaklink.systems.raft.kv_state_machine import (
     Swap,
     Txn,
 )
+from weaklink.systems.raft.limits import FUZZED_RAFT_LIMITS, Capacity, RaftLimits
 from weaklink.systems.raft.liveness import RaftLiveness
 from weaklink.systems.raft.message import (
     CommandT,
@@ -123,7 +125,7 @@ def check_spares(spares: int, nodes: int) -> None:
         raise OptionError(("spares",), message, OptionCode.OUT_OF_RANGE)
 
 
-class RaftOptions(Options):
+class RaftOptions(RaftLimits):
     """A linearizable key-value store on Raft.
 
     Attributes:
@@ -139,6 +141,7 @@ class RaftOptions(Options):
         read_mode: With `index`, the leader confirms its leadership for each read. With `lease`, it
             answers immediately while its lease is valid.
         drift: The maximum relative difference between the rates of two clocks that leases tolerate.
+        cached_results: The number of results that are kept for each client, to answer retries.
     """
 
     timeout: Period = SECOND
@@ -149,6 +152,7 @@ class RaftOptions(Options):
     spares: Annotated[int, Meta(ge=0)] = 0
     read_mode: Literal["index", "lease"] = "index"
     drift: Annotated[float, Meta(ge=0, lt=1)] = 0.1
+    cached_results: Capacity = MAX_CACHED_RESULTS
     bug: str | UnsetType = UNSET
 
 
@@ -165,11 +169,13 @@ class RaftStore(StateMachineSystem):
     capabilities = SystemCapabilities(
         states=frozenset({"snapshot"}),
         demotes_wiped_members=True,
+        internal_constants={**FUZZED_RAFT_LIMITS, "cached_results": (1, 2)},
         carried_operations={KvWrite: CarriedOperations.from_union("command", KvCommand)},
     )
 
     def __init__(self, nodes: int = 3, options: RaftOptions = RaftOptions()) -> None:
         check_spares(options.spares, nodes)
+        self.limits = options
         self.spares = options.spares
         self.nodes = node_names(nodes)
         self.timeout = options.timeout
@@ -186,9 +192,16 @@ class RaftStore(StateMachineSystem):
 
     def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
         """Create the state machine of one replica, with an empty key-value store."""
-        machine = self.machine_type()
+        machine = self.machine_type(self.limits.cached_results)
         return self.node_type(
-            node_id, self.nodes, machine, rng, self.timeouts, self.retention, spares=self.spares
+            node_id,
+            self.nodes,
+            machine,
+            rng,
+            self.timeouts,
+            self.retention,
+            spares=self.spares,
+            limits=self.limits,
         )
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
@@ -499,9 +512,12 @@ class RaftAdminClient:
         """Repeat an admin request until the leader reports that it is done or rejected."""
         self._request_id += 1
         node = self._nodes[0]
+        ticket = 0
         while True:
             reply = yield SendAndWait(
-                node, RaftAdminRequest(self._request_id, op.f, op.value), ADMIN_REPLY_TIMEOUT
+                node,
+                RaftAdminRequest(self._request_id, op.f, op.value, ticket),
+                ADMIN_REPLY_TIMEOUT,
             )
             if reply is None:
                 node = _next_node(self._nodes, node)
@@ -514,7 +530,10 @@ class RaftAdminClient:
                 return ok(
                     op, value, node=reply.source, position=self._convert_position(response.position)
                 )
-            yield Sleep(ADMIN_POLL_INTERVAL)
+            if response.ticket > ticket:
+                ticket = response.ticket
+            else:
+                yield Sleep(ADMIN_POLL_INTERVAL)
             node = response.leader or _next_node(self._nodes, node)
 
 

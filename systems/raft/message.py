@@ -35,7 +35,7 @@ class RaftConfiguration(Struct, frozen=True, array_like=True):
 
 
 class RaftEntry(Struct, Generic[CommandT], frozen=True, array_like=True, gc=False):
-    """A log entry: a client's command, a configuration, or a new leader's no-op.
+    """A log entry: a client's command, a configuration, or a no-op.
 
     `(client, seq)` identifies the request, which may appear in the log more than once. `time_ms` is
     the leader's clock when it created the entry, in milliseconds.
@@ -152,13 +152,13 @@ class TimeoutNow(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class Enroll(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """The announcement of a new disk ID to the initial members; see `RaftIdentity`."""
+    """The announcement of a new disk ID to the other nodes; see `RaftIdentity`."""
 
     disk_id: int
 
 
 class EnrollReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """The first disk ID that the sender recorded for the enrolling node, or 0 from a joiner."""
+    """The first disk ID that the sender recorded for the enrolling node, or 0 to confirm none."""
 
     disk_id: int
 
@@ -179,12 +179,14 @@ class ReadIndexReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
 class RaftAdminRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
     """A request to the leader to "add-node", "remove-node" or "transfer" leadership to `node`.
 
-    The client repeats it until the reply says that it is done.
+    The client repeats it until the reply says that it is done. `ticket` is the highest one in the
+    replies so far; see `systems.raft.admin`.
     """
 
     id: int
     action: str
     node: NodeId
+    ticket: int = 0
 
 
 class RaftAdminReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
@@ -197,6 +199,7 @@ class RaftAdminReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
         leader: The leader, if the sender knows it.
         voters: The voters in the sender's configuration.
         position: The position up to which the sender has applied its log.
+        ticket: The ticket with which to repeat the request, or 0 from a node that does not lead.
     """
 
     id: int
@@ -205,6 +208,7 @@ class RaftAdminReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
     leader: NodeId | None
     voters: tuple[NodeId, ...]
     position: int
+    ticket: int = 0
 
 
 class HardState(Struct, frozen=True, tag=True, array_like=True, gc=False):

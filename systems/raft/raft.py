@@ -43,6 +43,7 @@ from weaklink.harness.contracts.state_machine import (
     WalRecord,
 )
 from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.raft.limits import RaftLimits
 from weaklink.systems.raft.log import (
     ConfigurationLog,
     RaftLog,
@@ -79,11 +80,7 @@ FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "follower", "pre-candidate", "candi
 ELECTION_TIMER, HEARTBEAT_TIMER = "election", "heartbeat"
 UNENROLLED, FOUNDER, JOINER = "new", "first", "later"  # See RaftIdentity.
 UNKNOWN_DISK_ID = -1  # Claimed by an unenrolled node.
-MAX_PROMOTION_LAG = 64  # A learner is promoted once it is at most this many entries behind.
-MAX_BATCH_ENTRIES = 256  # Per AppendEntries.
-MAX_BATCH_BYTES = 1_000_000  # Per AppendEntries, unless its first entry is larger.
-# The maximum number of unacknowledged, non-empty AppendEntries per follower.
-MAX_INFLIGHT_APPENDS = 4
+LONG_AGO = -(2**63)  # Precedes every reading of a clock, which 0 does not after a step back.
 
 PendingReadIndex = tuple[NodeId | None, int]  # (requester, or None for this node; token)
 
@@ -124,9 +121,9 @@ class LeaderLease:
     def round_start_time(self, round_: int, now: Nanos) -> Nanos:
         """Return the time at which the leader sent its heartbeat number `round_`.
 
-        Return 0 if that time has been forgotten, because a lease based on it would have expired.
+        Return LONG_AGO if that time has been forgotten, because its lease has expired.
         """
-        return self._round_starts.get(round_, 0)
+        return self._round_starts.get(round_, LONG_AGO)
 
     def is_valid(self, sent_at: Nanos, now: Nanos) -> bool:
         """Return whether the leader's lease is still valid at `now`.
@@ -164,7 +161,7 @@ class FollowerProgress:
         self.last_heard_at = now
         self.disk_id: int | None = None  # As claimed by the follower; None until it replies.
         self.acked_round = 0
-        self.acked_round_start: Nanos = 0  # When `acked_round` began.
+        self.acked_round_start: Nanos = LONG_AGO  # When `acked_round` began.
         self.chunks_installed = 0  # Progress of the snapshot transfer, if any.
         self.has_advanced = False  # Whether the follower has progressed since the last heartbeat.
         self.last_reply = (-1, 0)  # The last (round, step) that `accept_if_newer` accepted.
@@ -267,16 +264,17 @@ class RaftIdentity:
         FOUNDER     an initial member that still has its original disk
         JOINER      any other node; it counts only if the configuration names its disk ID
 
-    An unenrolled node sends its ID to the other initial members. Each of them durably records the
-    first ID that it receives from that node, and replies with the recorded ID. The node is a
-    founder if all replies match its ID, and a joiner otherwise. A joiner confirms no ID.
+    An unenrolled node sends its ID to all other nodes, including spares, which may have the data
+    by now. Until it learns of a term, each of them durably records the first ID that it receives
+    from that node. It replies with the recorded ID. The node is a founder if all replies match its
+    ID, and a joiner otherwise. A joiner that knows of a term confirms no ID.
 
     This is safe as long as only a minority loses its disks at a time:
 
-    - All other initial members recorded a founder's ID before it voted or acknowledged anything. To
-      become a founder again after losing its disk, it would need all of them to confirm its new ID.
-      Founders have recorded the old ID and joiners confirm none, so all of them would have to be
-      unenrolled simultaneously.
+    - All other nodes recorded a founder's ID before it voted or acknowledged anything. To become a
+      founder again after losing its disk, it would need all of them to confirm its new ID. A node
+      that has kept its disk has recorded the old ID, and one that has recovered knows of a term.
+      Each of them would therefore have to be without data when it is asked.
     - The configuration names a joiner by its disk ID, and its votes and acknowledgments count only
       under that ID. Before it became a voter, a committed entry made it a learner. No candidate
       without that entry can win, and no candidate or leader with it counts the old disk's votes or
@@ -284,14 +282,17 @@ class RaftIdentity:
       incarnation that are still in flight count as if they had arrived earlier, and the new
       incarnation adds nothing to them.
 
-    The cost is that a new cluster cannot start until all initial members have been up together.
+    The cost is that a new cluster cannot start until all its nodes have been up. A majority is not
+    enough: if n1 and n2 commit an entry before n3 starts, and n1 then loses its disk, n1 and n3
+    look exactly like a new cluster in which n2 has not started.
 
     `peer_disk_ids` holds the IDs that this node has recorded for other nodes.
     """
 
     def __init__(self, raft: RaftNode[Any], initial_members: Sequence[NodeId], rng: Random) -> None:
         self._raft = raft
-        self._other_founders = tuple(node for node in initial_members if node != raft.node_id)
+        all_nodes = (*initial_members, *raft.spares)
+        self._peers = tuple(node for node in all_nodes if node != raft.node_id)
         self._is_initial_member = raft.node_id in initial_members
         self._rng = rng
         self._confirmed_by: set[NodeId] = set()
@@ -327,13 +328,13 @@ class RaftIdentity:
             self.peer_disk_ids = dict(record.peer_disk_ids)
 
     def start(self, now: Nanos) -> None:
-        """Give an empty disk a random ID, and announce the ID to the initial members.
+        """Give an empty disk a random ID, and announce the ID to the other nodes.
 
         Their replies tell this node whether it is starting for the first time or has lost an
         earlier disk. A node that already knows the answer sends no announcement.
         """
         if not self.disk_id:
-            self.disk_id = 1 + self._rng.getrandbits(44) + now
+            self.disk_id = 1 + self._rng.getrandbits(44) + abs(now)
             self._set_kind(self._initial_kind())
         if self.kind == UNENROLLED:
             self.enroll()
@@ -341,11 +342,11 @@ class RaftIdentity:
     def _initial_kind(self) -> str:
         if not self._is_initial_member:
             return JOINER
-        return UNENROLLED if self._other_founders else FOUNDER
+        return UNENROLLED if self._peers else FOUNDER
 
     def enroll(self) -> None:
-        """Send this node's disk ID to the initial members that have not yet confirmed it."""
-        for node in self._other_founders:
+        """Send this node's disk ID to the nodes that have not yet confirmed it."""
+        for node in self._peers:
             if node not in self._confirmed_by:
                 self._raft.send(node, Enroll(self.disk_id))
 
@@ -356,28 +357,31 @@ class RaftIdentity:
         If the reply differs from the peer's current ID, the peer learns that it must rejoin as a
         new member.
 
-        A node that itself joined later cannot vouch for any ID, and replies with 0.
+        Once it knows of a term, a node that joined later cannot vouch for any ID, and replies with
+        0. Before that it must, or a disk lost before the first election could leave no founders.
         """
-        if source not in self.peer_disk_ids:
+        if source not in self.peer_disk_ids and self._raft.term == 0:
             self.peer_disk_ids[source] = message.disk_id
             self._raft.effects.append(Persist(PeerIdentityRecord(source, message.disk_id)))
-        disk_id = 0 if self.kind == JOINER else self.peer_disk_ids[source]
+        disk_id = self.peer_disk_ids.get(source, 0)
+        if self.kind == JOINER and self._raft.term > 0:
+            disk_id = 0
         self._raft.send(source, EnrollReply(disk_id))
 
     def on_enroll_reply(self, source: NodeId, message: EnrollReply, now: Nanos) -> None:
         """Handle a peer's answer to this node's announcement of its disk ID.
 
         If the answer holds a different ID, this node cannot prove that it has its original disk.
-        The node must then rejoin as a new member (JOINER). Once all other initial members have
+        The node must then rejoin as a new member (JOINER). Once all other nodes have
         confirmed the ID, the node counts as an initial member (FOUNDER).
         """
-        if self.kind != UNENROLLED or source not in self._other_founders:
+        if self.kind != UNENROLLED or source not in self._peers:
             return
         if message.disk_id != self.disk_id:
             self._set_kind(JOINER)
         else:
             self._confirmed_by.add(source)
-            if len(self._confirmed_by) == len(self._other_founders):
+            if len(self._confirmed_by) == len(self._peers):
                 self._set_kind(FOUNDER)
 
     def _set_kind(self, kind: str) -> None:
@@ -399,6 +403,10 @@ class RaftElection:
     def on_leader_contact(self, now: Nanos) -> None:
         """Postpone the election timeout after a message from the leader."""
         self._last_contact = now
+
+    def on_clock_step_back(self, now: Nanos) -> None:
+        """Keep the next election within one timeout from `now`."""
+        self._last_contact = min(self._last_contact, now)
 
     @property
     def votes(self) -> frozenset[NodeId]:
@@ -432,7 +440,6 @@ class RaftElection:
         the announcement of its disk ID. Such a node repeats the announcement instead.
         """
         raft = self.raft
-        self._last_contact = min(self._last_contact, now)  # The clock may have stepped back.
         remaining = self._last_contact + self._randomized_timeout - now
         if raft.identity.kind == UNENROLLED:
             raft.identity.enroll()
@@ -862,7 +869,9 @@ class RaftReconfigurator:
             return
         config = self._config
         if node in config.learners:
-            if progress.match_index >= max(config.index, raft.commit_index - MAX_PROMOTION_LAG):
+            if progress.match_index >= max(
+                config.index, raft.commit_index - raft.limits.promotion_lag
+            ):
                 self._leader.propose_config(
                     with_voter(config, node, disk_id, self._next_index()), now
                 )
@@ -888,6 +897,11 @@ class RaftReconfigurator:
             raft.leader, self._transferee = raft.node_id, None
         else:
             raft.become_follower(raft.term, None, now)
+
+    def on_clock_step_back(self, now: Nanos) -> None:
+        """Keep the end of a leadership transfer within one election timeout from `now`."""
+        latest_deadline = now + self._leader.raft.timeouts.election
+        self._transfer_deadline = min(self._transfer_deadline, latest_deadline)
 
     def _transfer_leadership(self, node: NodeId, now: Nanos) -> bool | str:
         """Start transferring leadership to `node`.
@@ -924,7 +938,6 @@ class RaftReconfigurator:
 class RaftLeader(Generic[CommandT]):
     """A leader's state for one term. It is discarded, with any pending reads, on stepping down."""
 
-    max_batch_entries = MAX_BATCH_ENTRIES
     reconfigurator_type: type[RaftReconfigurator] = RaftReconfigurator
     lease_type: type[LeaderLease] = LeaderLease
 
@@ -937,6 +950,11 @@ class RaftLeader(Generic[CommandT]):
         self._now = now  # The latest known time.
         self.reconfigurator = self.reconfigurator_type(self, now)
         self._sync_progress(now)
+
+    @property
+    def max_batch_entries(self) -> int:
+        """The maximum number of entries in one AppendEntries."""
+        return self.raft.limits.append_batch
 
     def start(self, now: Nanos) -> None:
         """Begin acting as leader: start the heartbeat timer, and append a no-op entry.
@@ -989,7 +1007,7 @@ class RaftLeader(Generic[CommandT]):
         raft = self.raft
         index = raft.log.append(entry)
         for node, progress in self.progress.items():
-            if progress.inflight < MAX_INFLIGHT_APPENDS:
+            if progress.inflight < self.raft.limits.append_window:
                 self._send_append_entries(node, progress)
         if new_progress is not None:
             self.progress = new_progress
@@ -1013,7 +1031,8 @@ class RaftLeader(Generic[CommandT]):
         for node, progress in self.progress.items():
             progress.reset_inflight_if_stalled()
             with_entries = (
-                progress.last_heard_at >= cutoff and progress.inflight < MAX_INFLIGHT_APPENDS
+                progress.last_heard_at >= cutoff
+                and progress.inflight < self.raft.limits.append_window
             )
             self._send_append_entries(node, progress, with_entries=with_entries)
         raft.effects.append(SetTimer(HEARTBEAT_TIMER, raft.timeouts.heartbeat))
@@ -1050,7 +1069,7 @@ class RaftLeader(Generic[CommandT]):
                 self._advance_commit()
         if (
             progress.next_index <= self.raft.log.last_index
-            and progress.inflight < MAX_INFLIGHT_APPENDS
+            and progress.inflight < self.raft.limits.append_window
         ):
             self._send_append_entries(source, progress)
 
@@ -1087,6 +1106,8 @@ class RaftLeader(Generic[CommandT]):
             return None
         if progress.disk_id != message.disk_id:
             if progress.disk_id is not None:
+                if message.round <= progress.acked_round:
+                    return None  # It may be from an earlier disk, and would demote a good voter.
                 progress = self.progress[source] = FollowerProgress(
                     self.raft.log.last_index + 1, now
                 )
@@ -1172,10 +1193,10 @@ class RaftLeader(Generic[CommandT]):
     def _limit_batch_size(
         self, entries: tuple[RaftEntry[CommandT], ...]
     ) -> tuple[RaftEntry[CommandT], ...]:
-        """Return the longest prefix that fits in MAX_BATCH_BYTES, but at least one entry."""
+        """Return the longest prefix that fits in `append_bytes`, but at least one entry."""
         if len(entries) < 2:
             return entries
-        bytes_left = MAX_BATCH_BYTES
+        bytes_left = self.raft.limits.append_bytes
         for i, entry in enumerate(entries):
             bytes_left -= 0 if entry.command is None else self.raft.estimate_size(entry.command)
             if bytes_left < 0:
@@ -1205,7 +1226,9 @@ class RaftLeader(Generic[CommandT]):
             else:
                 progress = self.progress[node]
                 voter_progress.append(
-                    progress if progress.disk_id in (None, disk_id) else FollowerProgress(0, 0)
+                    progress
+                    if progress.disk_id in (None, disk_id)
+                    else FollowerProgress(0, LONG_AGO)
                 )
         return voter_progress
 
@@ -1299,7 +1322,7 @@ class RaftLeader(Generic[CommandT]):
         self._advance_round()
         for node, progress in self.progress.items():
             self._send_append_entries(
-                node, progress, with_entries=progress.inflight < MAX_INFLIGHT_APPENDS
+                node, progress, with_entries=progress.inflight < self.raft.limits.append_window
             )
         if self.raft.config.voters.keys() == {self.raft.node_id}:
             self._confirm_ready_reads()
@@ -1362,7 +1385,7 @@ class RaftNode(Generic[CommandT]):
     The owner passes in messages and timers, applies entries as `commit_index` grows, and returns
     `effects` to its driver.
 
-    `initial_members` are the cluster's original voters, which need not include this node. Call
+    `initial_members` are the cluster's original voters, and `spares` are its other nodes. Call
     `start` to recover the persisted state.
 
     Attributes:
@@ -1384,8 +1407,13 @@ class RaftNode(Generic[CommandT]):
         initial_members: Sequence[NodeId],
         rng: Random,
         timeouts: RaftTimeouts | None = None,
+        *,
+        spares: Sequence[NodeId] = (),
+        limits: RaftLimits = RaftLimits(),
     ) -> None:
         self.node_id = node_id
+        self.spares = spares
+        self.limits = limits
         self.config_log = ConfigurationLog(initial_members)
         self.identity = self.identity_type(self, initial_members, rng)
         self.rng = rng
@@ -1477,6 +1505,18 @@ class RaftNode(Generic[CommandT]):
         elif name == ELECTION_TIMER:
             self._election.on_timer(now)
         self.persist_hard_state()
+
+    def on_clock_step_back(self, now: Nanos) -> None:
+        """Move the times that now lie in the future to `now`, so that their timeouts still expire.
+
+        The lease is left as it is. It cannot be made safe, since a step may go unnoticed.
+        """
+        self._last_leader_contact = min(self._last_leader_contact, now)
+        self._election.on_clock_step_back(now)
+        if self._leader_state is not None:
+            self._leader_state.reconfigurator.on_clock_step_back(now)
+            for progress in self._leader_state.progress.values():
+                progress.last_heard_at = min(progress.last_heard_at, now)
 
     def _load_snapshot(self, snapshot: SnapshotRecord[CommandT]) -> None:
         """Restore the node's state from a persisted snapshot."""

@@ -26,7 +26,10 @@ from weaklink.harness.contracts.state_machine import (
     make_node_state,
 )
 from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.systems.raft.admin import AdminRequestFence
+from weaklink.systems.raft.limits import RaftLimits
 from weaklink.systems.raft.message import (
+    EnrollReply,
     RaftAdminReply,
     RaftAdminRequest,
     RaftConfiguration,
@@ -104,10 +107,19 @@ class ReplicatedService(NodeStateMachine):
         timeouts: RaftTimeouts | None = None,
         retention: LogRetention | None = None,
         spares: int = 0,
+        limits: RaftLimits = RaftLimits(),
     ) -> None:
         self.node_id = node_id
         initial_members = all_nodes[: len(all_nodes) - spares]
-        self.raft: RaftNode[Any] = self.raft_type(node_id, initial_members, rng, timeouts)
+        self.raft: RaftNode[Any] = self.raft_type(
+            node_id,
+            initial_members,
+            rng,
+            timeouts,
+            spares=all_nodes[len(initial_members) :],
+            limits=limits,
+        )
+        self._admin_fence = AdminRequestFence(self.raft)
         self.raft.estimate_size = machine.estimate_size
         self.machine: Any = machine
         self.retention = retention or LogRetention()
@@ -124,7 +136,8 @@ class ReplicatedService(NodeStateMachine):
         self._term_and_leader: tuple[int, NodeId | None] = (0, None)  # As last observed.
         self._snapshot_in_progress: tuple[int, Iterator[bytes], list[bytes]] | None = None
         self._handlers: dict[type, Callable[[NodeId, Any], None]] = {
-            RaftAdminRequest: self._on_admin_request
+            RaftAdminRequest: self._on_admin_request,
+            EnrollReply: self._on_enroll_reply,
         }
 
     # --- hooks for subclasses
@@ -162,6 +175,9 @@ class ReplicatedService(NodeStateMachine):
     def on_snapshot_restored(self) -> None:
         """React to a snapshot that has replaced the state machine's state."""
 
+    def on_clock_step_back(self) -> None:
+        """Move the stored times that are later than `self.now` back to it."""
+
     # --- the NodeStateMachine interface
 
     def start(self, records: Sequence[WalRecord], now: Nanos) -> Iterable[Effect]:
@@ -178,7 +194,7 @@ class ReplicatedService(NodeStateMachine):
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
         """Handle a message from a client or another node."""
-        self.now = now
+        self._set_time(now)
         handler = self._handlers.get(type(message))
         if handler is not None:
             handler(source, message)
@@ -193,7 +209,7 @@ class ReplicatedService(NodeStateMachine):
         The snapshot timer saves the next chunk of a snapshot. Any other timer is passed both to
         Raft and to the `on_service_timer` hook.
         """
-        self.now = now
+        self._set_time(now)
         if name == SNAPSHOT_TIMER:
             self._save_snapshot_chunk()
         else:
@@ -201,6 +217,13 @@ class ReplicatedService(NodeStateMachine):
             self.on_service_timer(name)
         self._process_ready()
         return self.raft.take_effects()
+
+    def _set_time(self, now: Nanos) -> None:
+        has_stepped_back = now < self.now
+        self.now = now
+        if has_stepped_back:
+            self.raft.on_clock_step_back(now)
+            self.on_clock_step_back()
 
     def dump(self) -> NodeState:
         """Return this node's applied log entries and its state machine's state.
@@ -325,18 +348,28 @@ class ReplicatedService(NodeStateMachine):
             self._report_members(entry.config)
 
     def _report_members(self, config: RaftConfiguration) -> None:
-        """Report the voters in `config` to the harness as the cluster's members."""
+        """Report the voters in the committed `config`, and whether this disk is one of them."""
         data = {"members": sorted(config.voters), "epoch": config.index}
+        if config.voters.get(self.node_id) == self.raft.identity.claimed_disk_id:
+            data["intact"] = self.node_id
         self.raft.effects.append(ReportState("members", data))
+
+    def _on_enroll_reply(self, source: NodeId, message: EnrollReply) -> None:
+        raft = self.raft
+        previous_kind = raft.identity.kind
+        raft.receive(source, message, self.now)
+        if raft.identity.kind != previous_kind:
+            self._report_members(raft.config_log.config_at(raft.commit_index))
 
     def _on_admin_request(self, source: NodeId, message: RaftAdminRequest) -> None:
         """Advance an admin request if this node is the leader, and reply with its status."""
         raft = self.raft
         result: bool | str = False
+        ticket = 0
         if message.node not in self.all_nodes:
             result = f"there is no node {message.node}"
         elif raft.is_active_leader:
-            result = raft.apply_admin_action(message.action, message.node, self.now)
+            result, ticket = self._admin_fence.advance(message, self.now)
         error = result if isinstance(result, str) else ""
         voters = tuple(sorted(raft.config.voters))
         reply_fields = (
@@ -346,6 +379,7 @@ class ReplicatedService(NodeStateMachine):
             raft.leader,
             voters,
             self.applied_position,
+            ticket,
         )
         self.send(source, RaftAdminReply(*reply_fields))
 
@@ -366,7 +400,7 @@ class ReplicatedService(NodeStateMachine):
             ]
         self._archive_entries(len(self._applied_entries))
         self._snapshot_in_progress = None
-        self._report_members(raft.config)
+        self._report_members(raft.config_log.config_at(self.last_applied))
         self.on_snapshot_restored()
 
     # --- snapshots

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
@@ -18,6 +19,10 @@ from weaklink.systems.raft.message import RaftEntry, position_to_index
 from weaklink.systems.raft.replicated_service import ReplicatedService
 from weaklink.systems.zookeeper.client import register_path
 from weaklink.systems.zookeeper.data_tree import Znode, ZnodeChange
+from weaklink.systems.zookeeper.limits import (
+    DEFAULT_LIMITS,
+    ZooKeeperLimits,
+)
 from weaklink.systems.zookeeper.message import (
     CHILD_WATCH,
     DATA_WATCH,
@@ -54,9 +59,6 @@ from weaklink.systems.zookeeper.state_machine import (
     ZooKeeperStateMachine,
 )
 
-MAX_OUT_OF_ORDER_REQUESTS = 1000  # Buffered by a server, per connection.
-MAX_RESENT_ITEMS = 100  # Stream items per retransmission.
-MAX_OUT_OF_ORDER_WRITES = 1000  # Buffered by the leader, per session.
 SESSION_TIMER = "sessions"
 
 
@@ -92,7 +94,9 @@ class ClientConnection:
         timeout: Nanos,
         request: ConnectRequest,
         now: Nanos,
+        limits: ZooKeeperLimits = DEFAULT_LIMITS,
     ) -> None:
+        self._limits = limits
         self.client = client
         self.connect_response = response
         self.session = response.session
@@ -116,7 +120,7 @@ class ClientConnection:
         releases the buffered requests after it.
         """
         if request.seq > self.next_seq:
-            if len(self._out_of_order) < MAX_OUT_OF_ORDER_REQUESTS:
+            if len(self._out_of_order) < self._limits.reorder_buffer:
                 self._out_of_order[request.seq] = request
             return []
         enqueued: list[QueuedZkRequest] = []
@@ -181,14 +185,9 @@ class ClientConnection:
     def unacked_items(self) -> list[StreamItem]:
         """Return the oldest replies and notifications that the client has not acknowledged.
 
-        At most MAX_RESENT_ITEMS are returned.
+        At most `resend_batch` are returned.
         """
-        unacked = self._unacked
-        return (
-            list(unacked)
-            if len(unacked) <= MAX_RESENT_ITEMS
-            else [unacked[i] for i in range(MAX_RESENT_ITEMS)]
-        )
+        return list(islice(self._unacked, self._limits.resend_batch))
 
 
 class LeaderSessionTracker:
@@ -239,7 +238,7 @@ class LeaderSessionTracker:
             return
         if write.prev_write_seq != last_seq:
             buffered = self._out_of_order.setdefault(session_id, {})
-            if len(buffered) < MAX_OUT_OF_ORDER_WRITES:
+            if len(buffered) < self._machine.limits.reorder_buffer:
                 buffered[write.prev_write_seq] = write
             return
         next_write: ForwardedWrite | None = write
@@ -282,6 +281,12 @@ class LeaderSessionTracker:
         """
         self._started_at = now
         self._last_heard_at.clear()
+
+    def on_clock_step_back(self, now: Nanos) -> None:
+        """Keep the expiry of each silent session within its timeout from `now`."""
+        self._started_at = min(self._started_at, now)
+        for session_id, heard_at in self._last_heard_at.items():
+            self._last_heard_at[session_id] = min(heard_at, now)
 
     def remove_session(self, session_id: str) -> None:
         """Forget a session that has ended."""
@@ -424,7 +429,9 @@ class ZooKeeperServer(ReplicatedService):
         """
         response = ConnectResponse(request.connection_id, session, self.applied_position)
         timeout = request.timeout_ms * MS
-        connection = self.connection_type(source, response, timeout, request, self.now)
+        connection = self.connection_type(
+            source, response, timeout, request, self.now, self.machine.limits
+        )
         self.connections[session] = connection
         self.send(source, response)
         self.watches.remove_session(session)
@@ -764,6 +771,14 @@ class ZooKeeperServer(ReplicatedService):
         for connection in list(self.connections.values()):
             self._detach_session(connection.session)
             self.send(connection.client, SessionRejected(connection.connection_id, "moved"))
+
+    def on_clock_step_back(self) -> None:
+        """Count the silence of clients from now, or their sessions would outlive them."""
+        self._last_tick_at = min(self._last_tick_at, self.now)
+        for connection in self.connections.values():
+            connection.last_heard_at = min(connection.last_heard_at, self.now)
+        if self.session_tracker is not None:
+            self.session_tracker.on_clock_step_back(self.now)
 
     def on_service_timer(self, name: str) -> None:
         """Do the periodic upkeep of client sessions, if `name` is the session timer.

@@ -22,6 +22,10 @@ from weaklink.systems.zookeeper.data_tree import (
     ZnodeChange,
     write_size,
 )
+from weaklink.systems.zookeeper.limits import (
+    DEFAULT_LIMITS,
+    ZooKeeperLimits,
+)
 from weaklink.systems.zookeeper.message import (
     AttachSession,
     Close,
@@ -42,9 +46,6 @@ SESSION_EXPIRED = ZkFailure("SessionExpired")
 SESSION_MOVED = ZkFailure("SessionMoved")
 OUT_OF_ORDER = ZkFailure("OutOfOrder")  # The session's previous write was lost.
 
-MAX_CACHED_RESULTS = 128  # Per session; must exceed a client's outstanding writes.
-MAX_ZNODES_PER_CHUNK = 5_000
-MAX_SESSIONS_PER_CHUNK = 100
 MAX_CHUNK_BYTES = 500_000  # An approximate limit on the znode data in a chunk.
 
 
@@ -60,7 +61,7 @@ class ReplicatedSession(CachedEncoding, frozen=True):
     """The replicated state of an open session.
 
     `connection_id` identifies its current connection, to `server`. `recent_writes` caches the last
-    MAX_CACHED_RESULTS results, for duplicate requests.
+    results, for duplicate requests.
     """
 
     timeout_ms: int
@@ -82,7 +83,10 @@ class ZooKeeperStateMachine:
 
     tree_type: type[DataTree] = DataTree
 
-    def __init__(self, tree_limit: int = DEFAULT_MAX_TREE_BYTES) -> None:
+    def __init__(
+        self, tree_limit: int = DEFAULT_MAX_TREE_BYTES, limits: ZooKeeperLimits = DEFAULT_LIMITS
+    ) -> None:
+        self.limits = limits
         self.tree = self.tree_type(tree_limit)
         self.sessions: dict[str, ReplicatedSession] = {}
         self.ended_session: str | None = None
@@ -153,7 +157,7 @@ class ZooKeeperStateMachine:
             self._end_session(session_id, zxid)
             return AppliedWrite(seq, zxid, ZkSuccess())
         applied = AppliedWrite(seq, zxid, self.apply_write(txn.op, zxid, time_ms, session_id))
-        recent_writes = (*session.recent_writes, applied)[-MAX_CACHED_RESULTS:]
+        recent_writes = (*session.recent_writes, applied)[-self.limits.cached_results :]
         self._put_session(
             session_id,
             ReplicatedSession(
@@ -270,7 +274,9 @@ class ZooKeeperStateMachine:
         ephemerals = {
             session_id: tuple(paths) for session_id, paths in self.tree.ephemerals.items() if paths
         }
-        return _encode_snapshot_chunks(dict(self.tree.znodes), ephemerals, dict(self.sessions))
+        return _encode_snapshot_chunks(
+            dict(self.tree.znodes), ephemerals, dict(self.sessions), self.limits
+        )
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state with the chunks that `snapshot` produced."""
@@ -304,6 +310,7 @@ def _encode_snapshot_chunks(
     znodes: dict[str, Znode],
     ephemerals: dict[str, tuple[str, ...]],
     sessions: dict[str, ReplicatedSession],
+    limits: ZooKeeperLimits,
 ) -> Iterator[bytes]:
     """Yield the chunks of a snapshot.
 
@@ -311,10 +318,10 @@ def _encode_snapshot_chunks(
     their ephemeral paths. The remaining chunks contain the znodes.
     """
     session_ids = list(dict.fromkeys((*sessions, *ephemerals)))
-    starts = range(0, len(session_ids), MAX_SESSIONS_PER_CHUNK)
+    starts = range(0, len(session_ids), limits.chunk_sessions)
     yield _encode(len(starts))
     for start in starts:
-        batch = session_ids[start : start + MAX_SESSIONS_PER_CHUNK]
+        batch = session_ids[start : start + limits.chunk_sessions]
         yield _encode(
             {
                 session_id: sessions[session_id].encoded
@@ -330,7 +337,7 @@ def _encode_snapshot_chunks(
     for item in znodes.items():
         chunk.append(item)
         size += item[1].data_length
-        if len(chunk) >= MAX_ZNODES_PER_CHUNK or size >= MAX_CHUNK_BYTES:
+        if len(chunk) >= limits.chunk_znodes or size >= MAX_CHUNK_BYTES:
             yield _encode(chunk)
             chunk, size = [], 0
     yield _encode(chunk)

@@ -53,7 +53,7 @@ from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.base.options import Options, Period
+from weaklink.harness.base.options import Period
 from weaklink.harness.contracts.fault_tolerance import LivenessRule
 from weaklink.harness.contracts.state_machine import ClientStateMachine, NodeStateMachine
 from weaklink.harness.contracts.system import (
@@ -79,6 +79,10 @@ from weaklink.systems.raft.replicated_service import LogRetention
 from weaklink.systems.raft.tolerated_faults import declare_raft_faults
 from weaklink.systems.zookeeper.client import ZkSessionClient
 from weaklink.systems.zookeeper.data_tree import DEFAULT_MAX_TREE_BYTES
+from weaklink.systems.zookeeper.limits import (
+    FUZZED_ZOOKEEPER_LIMITS,
+    ZooKeeperLimits,
+)
 from weaklink.systems.zookeeper.message import (
     ConnectRequest,
     ConnectResponse,
@@ -110,7 +114,7 @@ OPERATIONS = frozenset(
 TICKS_PER_SESSION_TIMEOUT = 6
 
 
-class ZooKeeperOptions(Options):
+class ZooKeeperOptions(ZooKeeperLimits):
     """A ZooKeeper-like coordination service on the bundled Raft log.
 
     Attributes:
@@ -163,6 +167,7 @@ class BundledZooKeeper(StateMachineSystem):
     capabilities = SystemCapabilities(
         states=frozenset({"snapshot"}),
         demotes_wiped_members=True,
+        internal_constants=FUZZED_ZOOKEEPER_LIMITS,
         carried_operations={
             SessionRequest: CarriedOperations.from_union("body", ZkWrite | ZkQuery | Sync),
             ForwardedWrite: CarriedOperations.from_union("op", ZkWrite),
@@ -172,6 +177,7 @@ class BundledZooKeeper(StateMachineSystem):
     def __init__(self, nodes: int = 3, options: ZooKeeperOptions = ZooKeeperOptions()) -> None:
         check_spares(options.spares, nodes)
         self.nodes = node_names(nodes)
+        self.limits: ZooKeeperLimits = options
         self.spares = options.spares
         self.read_mode = options.read_mode
         self.capabilities = declare_raft_faults(
@@ -193,11 +199,12 @@ class BundledZooKeeper(StateMachineSystem):
         return self.node_type(
             node_id,
             self.nodes,
-            self.machine_type(self.tree_limit),
+            self.machine_type(self.tree_limit, self.limits),
             rng,
             self.timeouts,
             self.retention,
             spares=self.spares,
+            limits=self.limits,
             tick=self.session_timeout // TICKS_PER_SESSION_TIMEOUT,
         )
 

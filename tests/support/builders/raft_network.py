@@ -52,6 +52,9 @@ class RaftTestCluster:
         self.up: dict[str, ReplicatedService] = {}
         self.disks: dict[str, list[WalRecord]] = {n: [] for n in self.system.nodes}
         self.isolated: set[str] = set()  # Nodes that can neither send nor receive.
+        self.cut_links: set[tuple[str, str]] = set()
+        self.clock_offset: Nanos = 0  # Of all nodes.
+        self.checks_invariants = True
         self.client_replies: list[tuple[str, str, Any]] = []  # node, client, message
         self.delivered_counts: dict[type, int] = {}  # messages delivered between nodes, by type
         self.state_reports: list[tuple[str, ReportState]] = []
@@ -70,7 +73,9 @@ class RaftTestCluster:
         self.start_count += 1
         replica = self.system.node(node, Random(f"{node}/{self.start_count}"))
         self.up[node] = replica
-        self._apply_effects(node, replica.start(list(self.disks[node]), self.now))
+        self._apply_effects(
+            node, replica.start(list(self.disks[node]), self.now + self.clock_offset)
+        )
 
     def kill(self, node: str) -> None:
         del self.up[node]
@@ -104,7 +109,8 @@ class RaftTestCluster:
         while self._queue and self._queue[0][0] <= end:
             self.now, _, callback = heappop(self._queue)
             callback()
-            self._invariants.check(self.up)
+            if self.checks_invariants:
+                self._invariants.check(self.up)
             if until():
                 return True
         self.now = end
@@ -130,7 +136,9 @@ class RaftTestCluster:
 
     def send(self, node: str, message: Any, client: str = "c1") -> None:
         if node in self.up:
-            self._apply_effects(node, self.up[node].receive(client, message, self.now))
+            self._apply_effects(
+                node, self.up[node].receive(client, message, self.now + self.clock_offset)
+            )
 
     def write(self, count: int = 1, duration: Nanos = 20_000 * MS) -> None:
         """Write x = 1, 2, ... through the leader, retrying each until it is acknowledged."""
@@ -154,11 +162,19 @@ class RaftTestCluster:
         while not any(reply.done or reply.error for reply in replies):
             assert self.now < end, f"{operation} {node} timed out"
             if self.leader is not None:
-                self.send(self.leader, RaftAdminRequest(self.seq, operation, node), "admin")
+                ticket = max((reply.ticket for reply in replies), default=0)
+                self.send(self.leader, RaftAdminRequest(self.seq, operation, node, ticket), "admin")
             self.run(40 * MS)
             admin_replies = [m for _, _, m in self.client_replies if isinstance(m, RaftAdminReply)]
             replies = [m for m in admin_replies if m.id == self.seq]
         return next(reply for reply in replies if reply.done or reply.error)
+
+    def prepare_admin_request(self, leader: str, operation: str, node: str) -> RaftAdminRequest:
+        """Get a ticket from `leader`, and return the request that a client would send next."""
+        self.seq += 1
+        self.send(leader, RaftAdminRequest(self.seq, operation, node), "admin")
+        _, _, reply = self.client_replies.pop()
+        return RaftAdminRequest(self.seq, operation, node, reply.ticket)
 
     def voters(self, node: str | None = None) -> list[str]:
         """Return the voters in the configuration of `node` (default: the leader)."""
@@ -197,7 +213,9 @@ class RaftTestCluster:
         def fire() -> None:
             if self._timers.get(key) == timer_id:
                 del self._timers[key]
-                self._apply_effects(node, self.up[node].on_timer(timer.name, self.now))
+                self._apply_effects(
+                    node, self.up[node].on_timer(timer.name, self.now + self.clock_offset)
+                )
 
         timer_id = self._timers[key] = self._schedule(timer.delay, fire)
 
@@ -213,9 +231,13 @@ class RaftTestCluster:
                 self._schedule(delay, lambda: self._deliver(node, send.to, send.message))
 
     def _deliver(self, source: str, target: str, message: Any) -> None:
+        if (source, target) in self.cut_links:
+            return
         if target in self.up and not {source, target} & self.isolated:
             self.delivered_counts[type(message)] = self.delivered_counts.get(type(message), 0) + 1
-            self._apply_effects(target, self.up[target].receive(source, message, self.now))
+            self._apply_effects(
+                target, self.up[target].receive(source, message, self.now + self.clock_offset)
+            )
 
 
 def state_digests(cluster: RaftTestCluster, nodes: Sequence[str] | None = None) -> set[int]:

@@ -9,7 +9,7 @@ from random import Random
 from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
-from weaklink.harness.contracts.nemesis import Action, ActionResult, ClusterView, Role, WipeNode
+from weaklink.harness.contracts.nemesis import Action, ActionResult, ClusterView, WipeNode
 from weaklink.harness.injection.quorum_guard import QuorumGuard
 from weaklink.nemesis.membership import make_remove_action
 
@@ -49,11 +49,11 @@ def test_guard_agrees_with_enumeration_of_possible_configurations(seeds: Seeds) 
                 wiped, leaving = after
 
 
-def test_wiped_member_counts_as_empty_until_it_is_demoted() -> None:
-    departures: Counter[str] = Counter()
-    guard = QuorumGuard(departures, demotes_wiped_members=True)
+def test_wiped_member_counts_as_empty_until_it_reports_its_data() -> None:
+    reports = Counter(NODES)
+    guard = QuorumGuard(reports, demotes_wiped_members=True)
     assert [try_action(guard, WipeNode(node)) for node in NODES[:3]] == [True, True, False]
-    departures["n1"] += 1
+    reports["n1"] += 1
     assert try_action(guard, WipeNode("n3"))
 
 
@@ -69,9 +69,13 @@ def test_one_injection_may_wipe_a_majority() -> None:
     assert not guard.skip_reason(wipes[2], wipes, VIEW)
 
 
-def test_system_that_elects_a_wiped_member_is_not_protected() -> None:
-    guard = QuorumGuard({}, demotes_wiped_members=True)
-    assert try_action(guard, WipeNode("n1")) and try_action(guard, WipeNode("n2"))
-    for leader, is_skipped in (("n4", True), ("n1", False)):
-        view = replace(VIEW, roles={leader: Role("leader", 2)})
-        assert bool(guard.skip_reason(WipeNode("n3"), (), view)) == is_skipped
+def test_member_that_missed_the_start_of_the_cluster_counts_as_empty() -> None:
+    guard = QuorumGuard(Counter(NODES[:4]), demotes_wiped_members=True)
+    assert [try_action(guard, WipeNode(node)) for node in NODES[:2]] == [True, False]
+
+
+def test_wiped_learner_counts_as_empty_because_its_promotion_may_be_in_the_log() -> None:
+    guard = QuorumGuard(Counter(NODES), demotes_wiped_members=True)
+    guard.record_start(WipeNode("n5"))
+    guard.record_result(WipeNode("n5"), APPLIED, replace(VIEW, members=NODES[:4]))
+    assert [try_action(guard, WipeNode(node)) for node in NODES[:2]] == [True, False]

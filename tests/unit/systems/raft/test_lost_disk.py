@@ -14,7 +14,12 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.systems.raft.kv_state_machine import KvGet, KvResult, Put
 from weaklink.systems.raft.kv_store import KvWrite
-from weaklink.systems.raft.message import IdentityRecord, PeerIdentityRecord, RequestVote
+from weaklink.systems.raft.message import (
+    AppendAccepted,
+    IdentityRecord,
+    PeerIdentityRecord,
+    RequestVote,
+)
 from weaklink.systems.raft.raft import FOUNDER, JOINER, UNENROLLED
 
 
@@ -44,7 +49,29 @@ def test_new_cluster_waits_for_all_its_members() -> None:
 
 def test_single_node_or_spare_needs_no_identity_confirmation() -> None:
     assert identity_kinds(RaftTestCluster(nodes=1)) == {"n1": FOUNDER}
-    assert identity_kinds(RaftTestCluster(nodes=2, spares=1)) == {"n1": FOUNDER, "n2": JOINER}
+    assert identity_kinds(RaftTestCluster(nodes=2, spares=1)) == {"n1": UNENROLLED, "n2": JOINER}
+
+
+def test_wiped_initial_member_does_not_found_a_second_cluster() -> None:
+    net = RaftTestCluster(nodes=3, spares=2)
+    net.elect()
+    net.administer("add-node", "n2")
+    net.administer("add-node", "n3")
+    net.restart("n1", wiped=True)
+    net.run(50 * MS)
+    assert identity_kinds(net)["n1"] == JOINER
+
+
+def test_late_reply_from_an_earlier_disk_does_not_demote_a_voter() -> None:
+    net = RaftTestCluster(nodes=3)
+    net.elect("n1")
+    disk_ids = []
+    for _ in range(2):
+        net.restart("n3", wiped=True)
+        assert net.run(2 * SECOND, lambda: is_voter_again(net, "n3"))
+        disk_ids.append(net.up["n3"].raft.identity.disk_id)
+    net.send("n1", AppendAccepted(net.up["n1"].raft.term, 1, 1, disk_ids[0]), "n3")
+    assert net.voters() == ["n1", "n2", "n3"]
 
 
 def test_node_identity_survives_restart_and_snapshot() -> None:

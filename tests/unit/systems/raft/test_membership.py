@@ -63,10 +63,10 @@ def test_learner_is_made_a_voter_by_the_next_leader() -> None:
 def test_adding_a_member_or_removing_a_non_member_is_a_no_op() -> None:
     net = RaftTestCluster(nodes=4, spares=1)
     leader = net.elect()
-    last = net.up[leader].raft.log.last_index
+    last = net.up[leader].raft.config.index
     assert net.administer("add-node", "n2").done
     assert net.administer("remove-node", "n4").done
-    assert net.up[leader].raft.log.last_index == last
+    assert net.up[leader].raft.config.index == last
 
 
 def test_adding_unknown_node_or_removing_last_member_is_rejected() -> None:
@@ -110,7 +110,7 @@ def test_removed_leader_steps_down_once_removal_commits() -> None:
     net = RaftTestCluster(nodes=3)
     leader = net.elect()
     before = net.now
-    net.send(leader, _admin_request("remove-node", leader), "admin")
+    net.send(leader, net.prepare_admin_request(leader, "remove-node", leader), "admin")
     assert net.up[leader].raft.has_leader_role
     assert net.run(5 * SECOND, lambda: net.leader not in (None, leader))
     # Faster than an election timeout: leadership was transferred.
@@ -122,17 +122,11 @@ def test_removed_leader_steps_down_once_removal_commits() -> None:
     assert leader not in net.voters()
 
 
-def _admin_request(f: str, node: str) -> Any:
-    from weaklink.systems.raft.message import RaftAdminRequest
-
-    return RaftAdminRequest(99, f, node)
-
-
 def test_node_with_only_copy_of_its_own_removal_can_commit_it() -> None:
     net = RaftTestCluster(nodes=2)
     net.elect("n1")
     net.isolated = {"n2"}
-    net.send("n1", _admin_request("remove-node", "n1"), "admin")
+    net.send("n1", net.prepare_admin_request("n1", "remove-node", "n1"), "admin")
     net.run(100 * MS)
     net.restart("n1")
     net.isolated = set()
@@ -145,8 +139,8 @@ def test_change_waits_for_previous_change_to_commit() -> None:
     net = RaftTestCluster(nodes=5, spares=2)
     leader = net.elect()
     net.isolated = set(net.up) - {leader}
-    net.send(leader, _admin_request("add-node", "n4"), "admin")
-    net.send(leader, _admin_request("add-node", "n5"), "admin")
+    net.send(leader, net.prepare_admin_request(leader, "add-node", "n4"), "admin")
+    net.send(leader, net.prepare_admin_request(leader, "add-node", "n5"), "admin")
     assert net.up[leader].raft.config.learners == ("n4",)
 
 
@@ -166,7 +160,7 @@ def test_new_leader_changes_nothing_before_it_has_committed_in_its_term() -> Non
     replica.receive(voter, RequestVoteReply(term + 1, True, True), net.now)
     replica.receive(voter, RequestVoteReply(term + 1, True, False), net.now)
     assert replica.raft.has_leader_role
-    replica.receive("admin", _admin_request("add-node", "n4"), net.now)
+    replica.receive("admin", net.prepare_admin_request(new_leader, "add-node", "n4"), net.now)
     assert replica.raft.config.learners == ()
 
 
@@ -174,7 +168,7 @@ def test_uncommitted_change_is_undone_when_its_entry_is_truncated() -> None:
     net = RaftTestCluster(nodes=4, spares=1)
     leader = net.elect()
     net.isolated = {leader}
-    net.send(leader, _admin_request("add-node", "n4"), "admin")
+    net.send(leader, net.prepare_admin_request(leader, "add-node", "n4"), "admin")
     assert net.up[leader].raft.config.learners == ("n4",)
     net.elect()
     net.isolated = set()
@@ -230,7 +224,7 @@ def test_leadership_transfers_promptly_to_the_target() -> None:
     net.write(5)
     successor = next(n for n in net.up if n != leader)
     before = net.now
-    net.send(leader, _admin_request("transfer", successor), "admin")
+    net.send(leader, net.prepare_admin_request(leader, "transfer", successor), "admin")
     assert net.run(5 * SECOND, lambda: net.leader == successor)
     assert net.now - before < 30 * MS
     assert net.administer("transfer", successor).leader == successor
@@ -250,7 +244,7 @@ def test_leader_resumes_if_transfer_target_is_down() -> None:
     net = RaftTestCluster(nodes=3)
     net.elect("n1")
     net.kill("n3")
-    net.send("n1", _admin_request("transfer", "n3"), "admin")
+    net.send("n1", net.prepare_admin_request("n1", "transfer", "n3"), "admin")
     assert net.up["n1"].raft.has_leader_role and not net.up["n1"].raft.is_active_leader
     assert net.run(1 * SECOND, lambda: net.leader == "n1")
     net.write(1)
@@ -262,10 +256,10 @@ def test_spare_node_may_not_lead() -> None:
     assert "is not a voter" in net.administer("transfer", "n4").error
 
 
-def test_only_founding_members_enroll_with_each_other() -> None:
+def test_only_founding_members_enroll_but_they_ask_spares_too() -> None:
     net = RaftTestCluster(nodes=4, spares=1)
     net.run(1 * SECOND)
-    assert net.delivered_counts[Enroll] == 6
+    assert net.delivered_counts[Enroll] == 3 * 3
 
 
 def ops_with_admin_changes() -> Any:

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from weaklink.systems.zookeeper.limits import (
+    DEFAULT_LIMITS,
+)
 from weaklink.systems.zookeeper.message import (
     ConnectRequest,
     ConnectResponse,
@@ -14,7 +17,7 @@ from weaklink.systems.zookeeper.message import (
     Sync,
     ZkSuccess,
 )
-from weaklink.systems.zookeeper.server import MAX_RESENT_ITEMS, ClientConnection
+from weaklink.systems.zookeeper.server import ClientConnection
 from weaklink.systems.zookeeper.state_machine import AppliedWrite
 
 READ, WRITE = GetData("/a"), Create("/a")
@@ -75,10 +78,10 @@ def test_stream_items_are_numbered_and_retained_until_acknowledged() -> None:
 
 def test_unacknowledged_items_are_resent_in_bounded_batches() -> None:
     connection = make_connection()
-    for seq in range(MAX_RESENT_ITEMS + 20):
+    for seq in range(DEFAULT_LIMITS.resend_batch + 20):
         connection.append_to_stream(SessionReply(seq, seq, ZkSuccess()))
     assert [item.stream_seq for item in connection.unacked_items()] == list(
-        range(1, MAX_RESENT_ITEMS + 1)
+        range(1, DEFAULT_LIMITS.resend_batch + 1)
     )
 
 

@@ -11,6 +11,9 @@ from msgspec import json
 from tests.support.seeds import Seeds
 from weaklink.systems.raft.message import RaftEntry
 from weaklink.systems.zookeeper.data_tree import ZNODE_OVERHEAD_BYTES, DataTree, split_path
+from weaklink.systems.zookeeper.limits import (
+    DEFAULT_LIMITS,
+)
 from weaklink.systems.zookeeper.message import (
     AttachSession,
     CheckVersion,
@@ -27,8 +30,6 @@ from weaklink.systems.zookeeper.message import (
     format_session_id,
 )
 from weaklink.systems.zookeeper.state_machine import (
-    MAX_CACHED_RESULTS,
-    MAX_SESSIONS_PER_CHUNK,
     AppliedWrite,
     ZooKeeperStateMachine,
 )
@@ -86,7 +87,7 @@ def test_write_logged_twice_is_applied_once_with_the_same_result() -> None:
 
 def test_write_whose_result_was_evicted_is_not_reapplied() -> None:
     fixture = StateMachineFixture()
-    for seq in range(1, MAX_CACHED_RESULTS + 2):
+    for seq in range(1, DEFAULT_LIMITS.cached_results + 2):
         fixture.txn(seq, Create(f"/{seq}"))
     assert fixture.txn(1, Create("/1")) == OUT_OF_ORDER
 
@@ -175,7 +176,7 @@ def test_snapshot_holds_tree_sessions_owners_and_results() -> None:
 
 def test_snapshot_of_many_sessions_is_split_into_chunks() -> None:
     fixture = StateMachineFixture()
-    for client in range(2, 2 * MAX_SESSIONS_PER_CHUNK + 2):
+    for client in range(2, 2 * DEFAULT_LIMITS.chunk_sessions + 2):
         name = fixture.apply(f"c{client}", 1, OpenSession(6000, "n1")).result.value
         assert fixture.apply(name, 1, SessionTxn(1, 0, Create(f"/{name}", 1, "e"))).result.value
     chunks = list(fixture.machine.snapshot())
