@@ -28,7 +28,13 @@ from weaklink.harness.analysis.fault_intervals import (
     FaultInterval,
     find_fault_intervals,
 )
-from weaklink.harness.analysis.outages import FaultImpact, Outage, find_fault_impacts, find_outages
+from weaklink.harness.analysis.outages import (
+    FaultImpact,
+    Outage,
+    describe_outage,
+    find_fault_impacts,
+    find_longest_outage,
+)
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration, parse_duration
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
@@ -58,7 +64,7 @@ class AvailabilityChecker:
     """Checks that the system recovers from faults, and that no outage is too long.
 
     Args:
-        max_outage: The longest allowed time without an ok operation, as a duration such as "5s".
+        max_outage: The longest allowed outage of any operation, as a duration such as "5s".
             None means no limit.
         recovery_time: The time after the last fault, in nanoseconds, by which every kind of
             operation and every node that worked before must work again. It is at least 5 s. None
@@ -100,10 +106,11 @@ class AvailabilityChecker:
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check that the system recovered from faults, and that no outage was too long.
 
-        An outage is a period without a successful operation. The result's `data` has these keys,
+        An outage is a period without a served request. The result's `data` has these keys,
         with times in nanoseconds:
 
         - `longest_ns`, `longest_from_ns`: the length and start of the longest outage.
+        - `longest_outage`: its description, with the operation and the fault.
         - `recovery`: for each fault, the time from its start and from its end to the next ok
           operation (None if there was none). It also has the longest outage of each operation type
           around those two times.
@@ -125,11 +132,12 @@ class AvailabilityChecker:
         by_fault = group_by(
             fault_stalls, lambda stall: f"{stall.fault.name} {stall.fault.target}".strip()
         )
-        longest = max(find_outages(history), key=lambda o: o.length, default=Outage(0, 0))
+        operation, longest = find_longest_outage(history, faults)
         data: dict[str, Any] = {
             "ok": len(ok_times),
             "longest_ns": longest.length,
             "longest_from_ns": longest.start,
+            "longest_outage": describe_outage(operation, longest, faults),
             "recovery": [_recovery_metrics(stall, ok_times) for stall in fault_stalls],
             "without_ok": {name: _summarize_stalls(by_fault[name]) for name in sorted(by_fault)},
         }
@@ -137,19 +145,11 @@ class AvailabilityChecker:
         if isinstance(outcome, Violation):
             return result_from_violations(history, [outcome], data)
         if self._max_outage is not None and longest.length > self._max_outage:
-            length, limit_text = (
-                format_duration(longest.length),
-                f"the limit is {format_duration(self._max_outage)}",
-            )
-            rule = ConsistencyRule(
-                FindingCode.OUTAGE_TOO_LONG,
-                "outage",
-                f"no operation succeeded for {length}; {limit_text}",
-            )
             message = (
-                f"no operation succeeded for {length}, starting at "
-                f"{format_duration(longest.start)}; {limit_text}"
+                f"an outage lasted {data['longest_outage']}; "
+                f"`max_outage` is {format_duration(self._max_outage)}"
             )
+            rule = ConsistencyRule(FindingCode.OUTAGE_TOO_LONG, "outage", message)
             fields = {
                 "time_ns": longest.start,
                 "duration_ns": longest.length,

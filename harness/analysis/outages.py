@@ -1,15 +1,17 @@
-"""Find outages: periods in which clients were waiting and no operation succeeded."""
+"""Find outages: periods in which clients were waiting and no request was served."""
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections import defaultdict
 from collections.abc import Sequence
 from itertools import pairwise
 
 from msgspec import Struct
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
-from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration
+from weaklink.harness.client.served import is_served, may_block, was_sent
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op
 
@@ -18,7 +20,7 @@ OVERLAP_DIVISOR = 10  # An outage counts for a period if at least a tenth of it 
 
 
 class Outage(Struct, frozen=True):
-    """A period in which clients were waiting and no operation succeeded."""
+    """A period in which clients were waiting and no request was served."""
 
     start: Nanos
     end: Nanos
@@ -55,7 +57,7 @@ class _OutageTracker:
             return
         self.waiting_processes.discard(op.process)
         self.last_completion = op.time
-        if op.type == OK and self.waiting_since is not None:
+        if self.waiting_since is not None and (op.type == OK or _is_answer(op)):
             self.outages.append(Outage(self.waiting_since, op.time))
             self.waiting_since = op.time if self.waiting_processes else None
 
@@ -69,23 +71,73 @@ class _OutageTracker:
         ]
 
 
-def find_outages(history: History) -> list[Outage]:
-    """Return the gaps between successful operations, in time order.
+def _is_answer(completion: Op) -> bool:
+    return is_served(completion) and was_sent(completion) and completion.code != "timeout"
 
-    Periods in which no client had a pending request are excluded. The last outage may last to the
-    end of the history.
+
+def find_longest_outage(history: History, faults: Sequence[FaultInterval]) -> tuple[str, Outage]:
+    """Find the longest outage of the whole system, or of one operation.
+
+    The start-up is no outage. It lasts until the first served request or the first fault. Neither
+    is the wait of an operation that may block in a healthy system, as on a held lock.
+
+    Returns:
+        The operation, and the outage. The operation is "" if nothing at all was served for at
+            least nine tenths of that time.
     """
-    tracker = _OutageTracker()
-    for op in _client_ops_by_time(history):
-        tracker.record(op)
-    return tracker.finish(_history_end(history))
+    ignored = set[int]()
+    for call in history.calls:
+        if not was_sent(call.last_op):
+            ignored.update((call.invoke.index, call.last_op.index))
+        elif may_block(call.invoke) and (call.completion is None or is_served(call.completion)):
+            ignored.add(call.invoke.index)
+            if not _is_answer(call.last_op):
+                ignored.add(call.last_op.index)
+    ops = [op for op in _client_ops_by_time(history) if op.index not in ignored]
+    first_answer = next((op.time for op in ops if op.type != INVOKE and _is_answer(op)), 0)
+    started = min([first_answer, *(fault.start for fault in faults)])
+    trackers = defaultdict(_OutageTracker, {"": _OutageTracker()})
+    for op in ops:
+        trackers[""].record(op)
+        trackers[op.f].record(op)
+
+    end = _history_end(history)
+    name, longest = "", Outage(0, 0)
+    for f, tracker in trackers.items():
+        for outage in tracker.finish(end):
+            start = max(outage.start, started)
+            if outage.end - start > longest.length:
+                name, longest = f, Outage(start, outage.end)
+    total = longest_outage(trackers[""].finish(end), longest.start, longest.end)
+    return ("" if total.length >= 0.9 * longest.length else name), longest
+
+
+def describe_outage(operation: str, outage: Outage, faults: Sequence[FaultInterval]) -> str:
+    """Describe an outage, with the fault that overlaps most of it, or else the one before it.
+
+    >>> describe_outage("write", Outage(2 * SECOND, 5 * SECOND), [])
+    '3 s for `write`, from 2 s, without a fault'
+    """
+
+    def measure_overlap(fault: FaultInterval) -> Nanos:
+        return min(fault.end, outage.end) - max(fault.start, outage.start)
+
+    context = "without a fault"
+    if earlier := [fault for fault in faults if fault.start < outage.end]:
+        fault = max(earlier, key=measure_overlap)
+        relation = "during" if measure_overlap(fault) >= 0 else "after"
+        name = f"{fault.name} {fault.target}" if fault.target else fault.label
+        context = f"{relation} {name}"
+    scope = f" for `{operation}`" if operation else ""
+    length = format_duration(outage.length)
+    return f"{length}{scope}, from {format_duration(outage.start)}, {context}"
 
 
 def find_outages_by_f(history: History) -> dict[str, list[Outage]]:
     """Return the outages of each operation type `f`, sorted by `f`."""
-    trackers: dict[str, _OutageTracker] = {}
+    trackers = defaultdict[str, _OutageTracker](_OutageTracker)
     for op in _client_ops_by_time(history):
-        trackers.setdefault(op.f, _OutageTracker()).record(op)
+        trackers[op.f].record(op)
     end = _history_end(history)
     return {f: trackers[f].finish(end) for f in sorted(trackers)}
 

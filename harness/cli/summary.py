@@ -143,7 +143,7 @@ def format_checks(
     """Format a table of the checks with their verdicts and reasons, followed by the evidence.
 
     Auxiliary checks that are valid as expected, and have nothing to report, are omitted. Unless the
-    run passed, only the faults, warnings, gaps and disabled checks of the evidence are shown.
+    run passed, the evidence is limited to its faults and caveats.
     """
     repeated = _find_repeated_unknowns(results)
     rows = {

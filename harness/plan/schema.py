@@ -418,6 +418,7 @@ class PlanDocument(Options, kw_only=False):
         recovery_time: How long the system may take to recover from the last fault, and the wait
             before the final reads. If it is not set, the wait is 5 s, and a late recovery is only a
             warning.
+        max_outage: The longest time for which an operation may go unserved, even during a fault.
         checkers: Additional checkers, by name or as `module:factory`.
         expect: The expected verdict of each checker. The default is `valid`.
         accept_gaps: The codes of the gaps that do not keep a run or a sweep from passing.
@@ -459,6 +460,7 @@ class PlanDocument(Options, kw_only=False):
     nodes: Annotated[int, Meta(ge=1, le=MAX_NODES)] = 3
     hosts: _Hosts = "local"
     recovery_time: Duration | None = None
+    max_outage: Duration | None = None
     checkers: OneOrMany[str] = ()
     expect: Mapping[str, Verdict] = {}
     accept_gaps: OneOrMany[GapCode] = ()
@@ -601,7 +603,8 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
         document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
     unused = ("burst_on_role_change", "pinned_clients", "overrides", "python_path", "secrets")
     omitted = [key for key in (*unused, "record_steps", "sweep_session") if not getattr(plan, key)]
-    omitted += [key for key in ("rate", "recovery_time", "settle") if getattr(plan, key) is None]
+    optional = ("rate", "recovery_time", "max_outage", "settle")
+    omitted += [key for key in optional if getattr(plan, key) is None]
     for key in (*omitted, *(("title", "description") if compact else ())):
         document.pop(key, None)
     header = f"# Run again with: {command}\n" if command else ""

@@ -46,6 +46,7 @@ def collect_evidence(
         if outcome.verdict == Verdict.VALID and not outcome.is_disabled
     }
     availability = valid.pop("availability").data if "availability" in valid else {}
+    measured = outcomes["availability"].data if "availability" in outcomes else {}
     return RunEvidence(
         operations=count_operations(history, faults),
         faults=_count_faults(plan, faults, node_kinds),
@@ -61,6 +62,7 @@ def collect_evidence(
         },
         recovery=str(availability.get("evidence") or ""),
         recovery_ns=availability.get("recovery_ns"),
+        longest_outage=str(measured.get("longest_outage") or ""),
         warnings={
             name: str(outcome.data["warning"])
             for name, outcome in outcomes.items()
@@ -174,9 +176,10 @@ def describe_evidence(evidence: RunEvidence, *, brief: bool = False) -> dict[str
 
 
 def describe_caveats(evidence: RunEvidence) -> dict[str, list[str]]:
-    """Describe only a run's warnings, gaps and disabled checks, as `describe_evidence` does."""
+    """Describe only a run's longest outage, warnings, gaps and disabled checks."""
     return _clean_rows(
         {
+            "outage": [f"longest {evidence.longest_outage}"] if evidence.longest_outage else [],
             "warning": [f"{name}: {text}" for name, text in evidence.warnings.items()],
             "not checked": [str(gap) for gap in evidence.gaps],
             "disabled": [str(check) for check in evidence.disabled],

@@ -15,6 +15,7 @@ from weaklink.checker.run.operation_assertions import OperationAssertionChecker
 from weaklink.checker.run.properties import PropertyChecker
 from weaklink.checker.run.recovery import ClientPlacement
 from weaklink.checker.run.thresholds import ThresholdChecker
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.client.op_templates import parse_custom_operations, parse_login
 from weaklink.harness.contracts.checker import Checker, OnlineChecker, Verdict
@@ -95,6 +96,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
     may_stop = any(fault.options.get("silent_wipe") for fault in plan.nemesis)
     recovery = None if may_stop or allows_outage else plan.final_read_delay
     availability = AvailabilityChecker(
+        max_outage=None if plan.max_outage is None else plan.max_outage / SECOND,
         recovery_time=recovery,
         placement=placement,
         allow_late_recovery=plan.recovery_time is None,
@@ -146,12 +148,13 @@ def list_declared_operations(
 def _names_any_check(plan: Plan) -> bool:
     """Return whether a plan asks for a check other than a property that could find a violation.
 
-    That can be a checker, a forbidden log pattern, or an expected `invalid` verdict.
+    That can be a checker, a forbidden log pattern, `max_outage`, or an expected `invalid` verdict.
     """
     logs = log_rules(plan)
     return bool(
         set(plan.checkers) - {"stats", "faults-applied"}  # These cannot find a violation.
         or any(rules.forbid for rules in (logs, *logs.services.values()))
+        or plan.max_outage is not None
         or Verdict.INVALID in plan.expect.values()
     )
 

@@ -39,6 +39,7 @@ class RunEvidence(Struct, frozen=True):
         checks: The same for the other valid checks that state their evidence.
         recovery: A description of the recovery from the last fault, or "".
         recovery_ns: The time that this recovery took, if it was measured.
+        longest_outage: A description of the longest outage and its fault, or "".
         warnings: The warning of each check that has one, by name.
         disabled: The checks, and parts of checks, that the plan turned off.
         gaps: What should have been checked, but was not.
@@ -50,6 +51,7 @@ class RunEvidence(Struct, frozen=True):
     checks: Mapping[str, str] = {}
     recovery: str = ""
     recovery_ns: Nanos | None = None
+    longest_outage: str = ""
     warnings: Mapping[str, str] = {}
     disabled: tuple[DisabledCheck, ...] = ()
     gaps: tuple[Gap, ...] = ()

@@ -6,6 +6,7 @@ from random import Random
 from typing import Any
 
 from tests.support.builders.histories import MS, build_history, fault_op, ok_op
+from tests.support.seeds import Seeds
 from weaklink import (
     AvailabilityChecker,
 )
@@ -101,7 +102,7 @@ def test_availability_enforces_optional_limit() -> None:
     result = run_checker(AvailabilityChecker(max_outage="500ms"), history)
     assert result.verdict == Verdict.INVALID
     assert result.message == (
-        "no operation succeeded for 898 ms, starting at 2 ms; the limit is 500 ms"
+        "an outage lasted 898 ms, from 2 ms, without a fault; `max_outage` is 500 ms"
     )
     assert run_checker(AvailabilityChecker(max_outage=1), history).verdict == Verdict.VALID
 
@@ -188,3 +189,29 @@ def test_outage_just_before_a_fault_is_attributed_to_it() -> None:
     first, second = run_checker(AvailabilityChecker(), history).data["recovery"]
     assert first["gap_at_end"]["write_ns"] <= 10 * MS
     assert second["gap_at_start"]["write_ns"] == 700 * MS
+
+
+def test_longest_outage_is_the_time_for_which_a_modeled_server_was_down(seeds: Seeds) -> None:
+    """The start-up, rejections and waits for a lock all last longer, but are no outages."""
+    for seed in seeds(10):
+        rng = Random(seed)
+        start = rng.randrange(4000, 5000)
+        end = start + rng.randrange(1500, 2500)
+        affected = rng.choice((["write"], ["read", "write", "cas"]))
+        rows = [
+            fault_op(start, "kill", fault="kill", state="installed", targets=["n1"]),
+            fault_op(end, "start", fault="kill", state="healed"),
+            ok_op(3000, 8000, 3, "acquire", 1),
+        ]
+        for at in range(0, 8000, 50):
+            for process, f in enumerate(("read", "write", "cas")):
+                if at < 3000 or (f in affected and start <= at < end):
+                    rows.append(failed_op(at, at + 1, process, f, "unavailable"))
+                elif f == "cas":
+                    rows.append(failed_op(at, at + 1, process, f, "precondition-failed"))
+                else:
+                    rows.append(ok_op(at, at + 1, process, f, 1))
+        data = run_checker(AvailabilityChecker(), build_history(*rows)).data
+        assert abs(data["longest_ns"] / MS - (end - start)) <= 51
+        assert "during kill n1" in data["longest_outage"]
+        assert ("`write`" in data["longest_outage"]) == (affected == ["write"])
