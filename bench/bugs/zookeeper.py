@@ -380,8 +380,6 @@ class SequenceReuse(DataTree):
     """Numbers sequential znodes by the child count, which reuses numbers after a deletion."""
 
     def resolve_create_path(self, op: Create, parent: Znode) -> str:
-        if "s" not in op.flags:
-            return op.path
         parent_path, _ = split_path(op.path)
         number = len(self.children.get(parent_path, ()))
         while f"{op.path}{number:010d}" in self.znodes:

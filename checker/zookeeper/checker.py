@@ -152,21 +152,21 @@ class ZooKeeperChecker(StagedChecker):
             if index.log.missing_reason is not None and result.has_code(SEQUENCE_NUMBER_WRONG.code):
                 # Without a log, the service may use the other numbering scheme for sequential
                 # znodes.
-                retry = _check_by_zxid(index, budget, number_by_creates=True)
+                retry = _check_by_zxid(index, budget, number_by_cversion=True)
                 result = result if retry.has_code(SEQUENCE_NUMBER_WRONG.code) else retry
             yield replace(result, omitted=(Detail.CONSISTENCY_LEVELS,))
             yield add_consistency_levels(result, index, budget)
 
 
 def _check_by_zxid(
-    index: ZooKeeperHistoryIndex, budget: CheckBudget, *, number_by_creates: bool = False
+    index: ZooKeeperHistoryIndex, budget: CheckBudget, *, number_by_cversion: bool = False
 ) -> CheckResult:
     """Check ZooKeeper's guarantees by using the zxids in the replies to order the requests.
 
-    The verdict is unknown if the budget runs out before a violation is found. `number_by_creates`
-    selects Apache ZooKeeper's numbering of sequential znodes; see `ZnodeTreeModel`.
+    The verdict is unknown if the budget runs out before a violation is found. `number_by_cversion`
+    selects another numbering of sequential znodes; see `ZnodeTreeModel`.
     """
-    log, replay = index.log, ReplayTree(number_by_creates=number_by_creates)
+    log, replay = index.log, ReplayTree(number_by_cversion=number_by_cversion)
     watches, comparison = ZooKeeperWatchChecker(index, replay), LogReplayChecker(index, replay)
     violations: list[Violation] = []
     unknown_reason = None

@@ -8,6 +8,7 @@ independent reference for every reply.
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_left, bisect_right, insort
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
@@ -45,6 +46,8 @@ class ModelZnode(Struct, frozen=True, gc=False, cache_hash=True):
 
 
 INITIAL_ZNODES = (("/", ModelZnode()),)
+ILLEGAL_NAMES = frozenset({"", ".", ".."})
+ILLEGAL_PATH_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]")
 
 
 class TreeUpdateOutcome(Struct, frozen=True, gc=False):
@@ -67,8 +70,8 @@ class ZnodeTreeModel:
     """A tree of znodes, indexed by path.
 
     Args:
-        number_by_creates: Number a sequential znode by how many children were ever created under
-            its parent, as Apache ZooKeeper does. By default, the number is the parent's cversion.
+        number_by_cversion: Number a sequential znode by its parent's cversion. By default, the
+            number counts the children that were ever created there, as in Apache ZooKeeper.
 
     Attributes:
         last_changes: The `(path, kind of change, previous znode)` of each change that the last
@@ -79,11 +82,11 @@ class ZnodeTreeModel:
         self,
         znodes: Iterable[tuple[str, ModelZnode]] = INITIAL_ZNODES,
         *,
-        number_by_creates: bool = False,
+        number_by_cversion: bool = False,
     ) -> None:
         self.znodes = dict(znodes)
         self.last_changes: list[tuple[str, str, Any]] = []
-        self._number_by_creates = number_by_creates
+        self._number_by_cversion = number_by_cversion
         self._children: dict[str, list[str]] = {}  # Filled in on creation or first use.
 
     @cached_property
@@ -174,7 +177,7 @@ class ZnodeTreeModel:
             raise _UpdateRejectedError("no-children-for-ephemerals")
         if "s" in flags:
             path += (
-                f"{parent.children_created if self._number_by_creates else parent.cversion:010d}"
+                f"{parent.cversion if self._number_by_cversion else parent.children_created:010d}"
             )
         if path in self.znodes:
             raise _UpdateRejectedError("node-exists")
@@ -287,17 +290,14 @@ class PathChangeLog:
 class ReplayTree(ZnodeTreeModel):
     """A tree that follows a whole log, with complete Stats and validation of paths.
 
-    With `number_by_creates`, a sequential znode is numbered by how many children were ever created
-    under its parent, as in Apache ZooKeeper. Otherwise the parent's cversion is used.
-
     Attributes:
         last_modified: For each path, the `(zxid, entry type)` that last created, changed or deleted
             it.
         changes: For each path, the `(zxid, kind)` of all its changes.
     """
 
-    def __init__(self, *, number_by_creates: bool = False) -> None:
-        super().__init__(number_by_creates=number_by_creates)
+    def __init__(self, *, number_by_cversion: bool = False) -> None:
+        super().__init__(number_by_cversion=number_by_cversion)
         self.last_modified: dict[str, tuple[int, str]] = {}
         self.changes: dict[str, list[tuple[int, str]]] = defaultdict(list)
         self._change_cache: dict[tuple[str, tuple[str, ...]], PathChangeLog] = {}
@@ -419,8 +419,10 @@ def data_length(data: Any) -> int:
 
 
 def is_valid_path(path: str) -> bool:
-    """Return whether `path` is "/", or an absolute path without empty components."""
-    return path == "/" or (path.startswith("/") and all(path[1:].split("/")))
+    """Return whether `path` is absolute, printable, and has no empty or relative component."""
+    if not path.startswith("/") or ILLEGAL_PATH_CHARACTER.search(path):
+        return False
+    return path == "/" or ILLEGAL_NAMES.isdisjoint(path[1:].split("/"))
 
 
 def split_path(path: str) -> tuple[str, str]:

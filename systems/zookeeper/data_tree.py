@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -38,7 +39,11 @@ NO_MEMORY = ZkFailure("NoMemory")
 # The default of the option `tree_limit`.
 DEFAULT_MAX_TREE_BYTES = 256_000_000
 ZNODE_OVERHEAD_BYTES = 100  # Counted in addition to a znode's path and data.
-MAX_DATA_BYTES = 1_000_000  # Per znode.
+MAX_DATA_BYTES = 1 << 20  # Per znode.
+# The rules of ZooKeeper's `PathUtils.validatePath`.
+VALID_PATH = re.compile(
+    r"/|(?:/(?!\.\.?(?:/|$))[^/\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]+)+"
+)
 
 ZnodeChange = tuple[str, str]  # (kind, path); kind is created, deleted, changed or child.
 MultiOp = Create | SetData | Delete | CheckVersion
@@ -121,6 +126,8 @@ class DataTree:
         `zxid` and `time_ms` are the ID and timestamp of its log entry. The client session `owner`
         owns any ephemeral znode that it creates.
         """
+        if isinstance(op, Create) and "s" in op.flags:
+            op = self._append_sequence_number(op)
         path = op.path
         if not is_valid_path(path):
             return BAD_ARGUMENTS
@@ -170,7 +177,7 @@ class DataTree:
         parent = self.znodes.get(parent_path)
         if parent is None or op.path == "/":
             return NO_NODE if op.path != "/" else NODE_EXISTS
-        path = self.resolve_create_path(op, parent)
+        path = op.path
         length = data_length(op.data)
         failure = self._validate_create(path, parent, length)
         if failure is not None:
@@ -186,12 +193,22 @@ class DataTree:
         self.changes += [("created", path), ("child", parent_path)]
         return ZkSuccess([path, self.znodes[path].stat(0)])
 
-    def resolve_create_path(self, op: Create, parent: Znode) -> str:
-        """Return the path to create, with a counter appended for a sequential znode.
+    def _append_sequence_number(self, op: Create) -> Create:
+        """Complete the path of a sequential znode. Only then need it be valid, as for "/queue/"."""
+        parent = self.znodes.get(split_path(str(op.path))[0])
+        if parent is None:
+            return replace(op, path=f"{op.path}0")  # It fails with any number.
+        return replace(op, path=self.resolve_create_path(op, parent))
 
-        The counter is the parent's `cversion`, which only increases, so names are never reused.
+    def resolve_create_path(self, op: Create, parent: Znode) -> str:
+        """Return the path of a sequential znode, with its counter appended.
+
+        As in ZooKeeper, the counter is the number of children that the parent has ever had.
         """
-        return f"{op.path}{parent.cversion:010d}" if "s" in op.flags else op.path
+        children = self.children.get(split_path(str(op.path))[0], ())
+        # `cversion` is creations plus deletions, and `len(children)` is creations minus deletions.
+        creations = (parent.cversion + len(children)) // 2
+        return f"{op.path}{creations:010d}"
 
     def _validate_create(self, path: str, parent: Znode, length: int) -> ZkFailure | None:
         """Return why a znode with `length` bytes of data cannot be created, or None if it can."""
@@ -329,14 +346,21 @@ class Znode(Struct, frozen=True, gc=False):
 
 
 def data_length(data: Any) -> int:
-    """Return the size of znode data in bytes: as UTF-8 for a string, or else as JSON.
+    """Return the number of bytes in znode data. A string counts as UTF-8, and a list as JSON.
 
     >>> data_length("abc"), data_length(None), data_length([1, 2])
     (3, 0, 5)
     """
     if data is None:
         return 0
-    return len(data.encode() if isinstance(data, str) else json.encode(data))
+    return len(data_to_bytes(data))
+
+
+def data_to_bytes(data: Any) -> bytes:
+    """Serialize znode data, which is bytes if it came from ZooKeeper's client protocol."""
+    if isinstance(data, str):
+        return data.encode()
+    return data if isinstance(data, bytes) else json.encode(data)
 
 
 def write_size(op: Create | SetData | Delete | CheckVersion | Multi | Close) -> int:
@@ -353,10 +377,12 @@ def write_size(op: Create | SetData | Delete | CheckVersion | Multi | Close) -> 
 
 
 def is_valid_path(path: Any) -> bool:
-    """Return whether `path` is "/" or an absolute path without empty components."""
-    return isinstance(path, str) and (
-        path == "/" or (path.startswith("/") and all(path[1:].split("/")))
-    )
+    """Return whether `path` is absolute, printable, and has no empty or relative component.
+
+    >>> [is_valid_path(path) for path in ("/", "/a/.b", "/a/", "/a/..", "a", "/a\\n")]
+    [True, True, False, False, False, False]
+    """
+    return isinstance(path, str) and VALID_PATH.fullmatch(path) is not None
 
 
 def split_path(path: str) -> tuple[str, str]:

@@ -254,6 +254,8 @@ class ConnectRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
             that of the last ConnectResponse.
         next_seq: The first request that has not been answered.
         watches: The watches that have not fired yet.
+        ends_with_leader: Whether the server drops the connection when it loses its leader, as
+            Apache ZooKeeper does. Otherwise the connection outlasts elections.
     """
 
     session: str
@@ -263,14 +265,20 @@ class ConnectRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
     min_zxid: int
     next_seq: int
     watches: tuple[WatchKey, ...]
+    ends_with_leader: bool = False
 
 
 class ConnectResponse(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """A server's confirmation that the log entry at `zxid` attached the session to it."""
+    """A server's confirmation that the log entry at `zxid` attached the session to it.
+
+    `last_write_seq` is the session's last applied write. A client that does not resend its
+    unanswered writes continues from there.
+    """
 
     connection_id: int
     session: str
     zxid: int
+    last_write_seq: int = 0
 
 
 class SessionRejected(Struct, frozen=True, tag=True, array_like=True, gc=False):
@@ -288,6 +296,13 @@ class Sync(Struct, frozen=True, tag=True, gc=False):
     """A request that makes the session's later reads see all previously acknowledged writes."""
 
 
+class SetWatches(Struct, frozen=True, tag=True, gc=False):
+    """A request that restores watches, for a client that did not list them when it connected."""
+
+    last_seen_zxid: int
+    watches: tuple[WatchKey, ...]
+
+
 class SessionRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
     """Request number `seq` of a session, from the client to its server.
 
@@ -300,7 +315,7 @@ class SessionRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
     seq: int
     prev_write_seq: int
     stream_ack: int
-    body: ZkWrite | ZkQuery | Sync
+    body: ZkWrite | ZkQuery | Sync | SetWatches
     watch: bool = False
 
 
@@ -383,3 +398,31 @@ class TouchSessions(Struct, frozen=True, tag=True, array_like=True, gc=False):
     """A server's report to the leader of the sessions whose clients are alive."""
 
     sessions: tuple[str, ...]
+
+
+class ServerStatusRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
+    """A request for a ServerStatus, which needs no session."""
+
+
+class ServerStatus(Struct, frozen=True, tag=True, array_like=True, gc=False):
+    """The leader that a server knows, if any, and the last zxid that the server has applied."""
+
+    leader: str | None
+    zxid: int
+
+
+class ExpiryRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
+    """A test's request that the leader expire a session before its timeout."""
+
+    session: str
+
+
+class ExpiryReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
+    """The leader's reply to ExpiryRequest. The sender repeats the request while `is_open`."""
+
+    session: str
+    is_open: bool
+
+
+# Only the adapter for ZooKeeper's client protocol causes these messages.
+AdapterMessage = ServerStatusRequest | ServerStatus | ExpiryRequest | ExpiryReply

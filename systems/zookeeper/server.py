@@ -33,9 +33,13 @@ from weaklink.systems.zookeeper.message import (
     ConnectRequest,
     ConnectResponse,
     ExpireSession,
+    ExpiryReply,
+    ExpiryRequest,
     ForwardedConnect,
     ForwardedWrite,
     OpenSession,
+    ServerStatus,
+    ServerStatusRequest,
     SessionExpiredNotice,
     SessionPing,
     SessionPong,
@@ -43,6 +47,7 @@ from weaklink.systems.zookeeper.message import (
     SessionReply,
     SessionRequest,
     SessionTxn,
+    SetWatches,
     StreamItem,
     StreamPayload,
     Sync,
@@ -104,6 +109,7 @@ class ClientConnection:
         self.timeout = timeout
         self.last_heard_at = now
         self.is_ended = False
+        self.ends_with_leader = request.ends_with_leader
         self.queue: deque[QueuedZkRequest] = deque()
         self.next_seq = request.next_seq
         self.max_zxid = request.last_seen_zxid
@@ -340,6 +346,8 @@ class ZooKeeperServer(ReplicatedService):
             ForwardedWrite: self._on_forwarded,
             ForwardedConnect: self._on_forwarded,
             TouchSessions: self._on_touch_sessions,
+            ServerStatusRequest: self._on_status_request,
+            ExpiryRequest: self._on_expiry_request,
         }
 
     def start(self, records: Sequence[WalRecord], now: Nanos) -> Iterable[Effect]:
@@ -427,7 +435,11 @@ class ZooKeeperServer(ReplicatedService):
 
         This creates its connection, confirms its `request`, and restores the watches listed there.
         """
-        response = ConnectResponse(request.connection_id, session, self.applied_position)
+        state = self.machine.sessions.get(session)
+        last_write_seq = 0 if state is None else state.last_write_seq
+        response = ConnectResponse(
+            request.connection_id, session, self.applied_position, last_write_seq
+        )
         timeout = request.timeout_ms * MS
         connection = self.connection_type(
             source, response, timeout, request, self.now, self.machine.limits
@@ -435,6 +447,11 @@ class ZooKeeperServer(ReplicatedService):
         self.connections[session] = connection
         self.send(source, response)
         self.watches.remove_session(session)
+        self._restore_watches(connection, request)
+
+    def _restore_watches(
+        self, connection: ClientConnection, request: ConnectRequest | SetWatches
+    ) -> None:
         for watch in distinct_watches(request.watches, self.machine.tree.znodes):
             self.restore_watch(connection, watch, request.last_seen_zxid)
 
@@ -460,6 +477,23 @@ class ZooKeeperServer(ReplicatedService):
         """Drop a session's connection and watches from this server."""
         self.connections.pop(session, None)
         self.watches.remove_session(session)
+
+    def _drop_connection(self, connection: ClientConnection) -> None:
+        """Detach a session, and tell its client to reconnect."""
+        self._detach_session(connection.session)
+        self.send(connection.client, SessionRejected(connection.connection_id, "moved"))
+
+    def _on_status_request(self, source: NodeId, request: ServerStatusRequest) -> None:
+        self.send(source, ServerStatus(self.raft.leader, self.applied_position))
+
+    def _on_expiry_request(self, source: NodeId, request: ExpiryRequest) -> None:
+        """On the leader, propose the expiry of a session, and report whether it is still open."""
+        if self.session_tracker is None or self.applied_position < int(request.session, 16):
+            return  # A deposed leader may never have heard of the session.
+        is_open = request.session in self.machine.sessions
+        if is_open:
+            self.propose(request.session, 0, ExpireSession())
+        self.send(source, ExpiryReply(request.session, is_open))
 
     def _has_leader_contact(self, timeout: Nanos) -> bool:
         """Return whether this server has had contact with a leader within `timeout`.
@@ -575,6 +609,9 @@ class ZooKeeperServer(ReplicatedService):
             return SessionReply(
                 request.seq, max(queued.sync_zxid, connection.max_zxid), ZkSuccess()
             )
+        if type(request.body) is SetWatches:
+            self._restore_watches(connection, request.body)
+            return SessionReply(request.seq, self.applied_position, ZkSuccess())
         result = self.machine.query(request.body)  # type: ignore[arg-type]
         if request.watch and isinstance(result, ZkSuccess):
             self.watches.add(connection.session, watch_for_query(request.body, result))
@@ -712,6 +749,9 @@ class ZooKeeperServer(ReplicatedService):
         self.session_tracker = None
         self._deferred = []
         self._syncs_awaiting_index.clear()
+        for connection in list(self.connections.values()):
+            if connection.ends_with_leader:
+                self._drop_connection(connection)
         if self.raft.leader is None:
             return
         for source, request in self._pending_connects.values():
@@ -769,8 +809,7 @@ class ZooKeeperServer(ReplicatedService):
         Clients reconnect with their last seen zxid, from which missed events are derived.
         """
         for connection in list(self.connections.values()):
-            self._detach_session(connection.session)
-            self.send(connection.client, SessionRejected(connection.connection_id, "moved"))
+            self._drop_connection(connection)
 
     def on_clock_step_back(self) -> None:
         """Count the silence of clients from now, or their sessions would outlive them."""

@@ -84,6 +84,7 @@ from weaklink.systems.zookeeper.limits import (
     ZooKeeperLimits,
 )
 from weaklink.systems.zookeeper.message import (
+    AdapterMessage,
     ConnectRequest,
     ConnectResponse,
     ForwardedConnect,
@@ -162,6 +163,7 @@ class BundledZooKeeper(StateMachineSystem):
         | ForwardedWrite
         | ForwardedConnect
         | TouchSessions
+        | AdapterMessage
     )
     record = raft_record_union(ZkCommand)
     capabilities = SystemCapabilities(

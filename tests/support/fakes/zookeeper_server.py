@@ -272,7 +272,8 @@ class FakeZkServer:
             raise FakeZkError("no-node")
         if parent.owner is not None:
             raise FakeZkError("no-children-for-ephemerals")
-        created_path = f"{path}{parent.cversion:010d}" if "s" in flags else path
+        creations = (parent.cversion + len(parent.children)) // 2
+        created_path = f"{path}{creations:010d}" if "s" in flags else path
         if created_path in self.znodes:
             raise FakeZkError("node-exists")
         owner = session.name if "e" in flags else None

@@ -198,7 +198,9 @@ class TreeOracleModel:
             if tree[_parent_path(path)][3] is not None:
                 return "no-children-for-ephemerals"
             if "s" in flags:
-                path += f"{tree[_parent_path(path)][2]:010d}"
+                parent = cls._stat(tree, _parent_path(path))
+                creations = (parent["cversion"] + parent["numChildren"]) // 2
+                path += f"{creations:010d}"
             if path in tree:
                 return "node-exists"
             tree[path] = [value[1], 0, 0, owner if "e" in flags else None]

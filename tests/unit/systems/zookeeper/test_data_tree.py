@@ -69,7 +69,7 @@ def test_queries_return_data_and_sorted_children() -> None:
 def test_sequential_suffix_keeps_increasing_after_delete() -> None:
     znodes = make_tree(Create("/q-", flags="s"), Delete("/q-0000000000"))
     result = znodes.apply_write(Create("/q-", flags="s"), 3, 30, "0x1")
-    assert isinstance(result, ZkSuccess) and result.value[0] == "/q-0000000002"
+    assert isinstance(result, ZkSuccess) and result.value[0] == "/q-0000000001"
 
 
 def test_changes_are_recorded_in_order() -> None:

@@ -176,7 +176,7 @@ def test_write_applied_before_session_moved_gets_its_original_result() -> None:
     follower.commit_write(Create("/a"), SESSION, attach=2)
     follower.receive(ConnectRequest(SESSION, 3, TIMEOUT_MS, zxid(1), zxid(1), 1, ()))
     follower.replicate(RaftEntry(1, SESSION, 0, AttachSession(3, "n1")))
-    assert follower.to_clients[-1] == ("c0", ConnectResponse(3, SESSION, zxid(5)))
+    assert follower.to_clients[-1] == ("c0", ConnectResponse(3, SESSION, zxid(5), last_write_seq=1))
     follower.receive(SessionRequest(SESSION, 3, 1, 0, 0, Create("/a")))
     assert follower.stream == [
         SessionReply(1, zxid(4), follower.server.machine.sessions[SESSION].recent_writes[0].result)

@@ -209,7 +209,7 @@ def test_take_waits_for_an_item_and_fails_on_timeout() -> None:
     completions = scenario.run_to_completion()
     assert [(f, op_type, value) for process, f, op_type, value in completions if process == 1] == [
         ("take", OK, [0, 7]),
-        ("take", OK, [2, 8]),  # Sequence numbers also count deletes.
+        ("take", OK, [1, 8]),  # Sequence numbers also count deletes.
         ("take", "fail", None),
     ]
 
