@@ -992,7 +992,7 @@ def demo(name: str, results_dir: Path) -> int:
     return commands.run_demo(name, PlanOverrides(results_dir=results_dir))
 
 
-@register_command("weaklink shell raft --nodes 5")
+@register_command("weaklink shell raft --nodes 5", "weaklink shell zookeeper --listen")
 @argument(
     "system",
     metavar="SYSTEM|PLAN",
@@ -1009,7 +1009,14 @@ def demo(name: str, results_dir: Path) -> int:
     help="Override a system option, such as system.session_timeout=5s. Repeatable.",
 )
 @hosts_option
-def shell(system: str, nodes: int | None, set_: tuple[str, ...], hosts: str | None) -> int:
+@click.option(
+    "--listen",
+    is_flag=True,
+    help="Let ZooKeeper clients connect to the bundled zookeeper, and print its connection string.",
+)
+def shell(
+    system: str, nodes: int | None, set_: tuple[str, ...], hosts: str | None, listen: bool
+) -> int:
     """Start a cluster and control it interactively.
 
     Read and write data, kill nodes, and partition the network. Commands can also be piped to
@@ -1018,7 +1025,9 @@ def shell(system: str, nodes: int | None, set_: tuple[str, ...], hosts: str | No
     from weaklink.harness.cli.terminal import ShellTerminal
     from weaklink.harness.cluster.shell import run_shell
 
-    return run_shell(system, ShellTerminal, node_count=nodes, set_options=set_, hosts=hosts)
+    return run_shell(
+        system, ShellTerminal, node_count=nodes, set_options=set_, hosts=hosts, listen=listen
+    )
 
 
 @register_command("weaklink doctor", "weaklink doctor ssh://admin@db1 ssh://admin@db2")

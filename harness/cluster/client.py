@@ -33,6 +33,7 @@ from weaklink.harness.cluster.protocol import (
     SessionCall,
     SessionReply,
 )
+from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
@@ -40,7 +41,7 @@ from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, He
 from weaklink.harness.contracts.request_faults import RENAMED_EFFECTS
 from weaklink.harness.contracts.steps import DISK, StepEffect, StepFault
 from weaklink.harness.contracts.stub_calls import StubCalls, SupportsStubCalls
-from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.history.formatting import strip_control_chars
 from weaklink.harness.history.node_state import NodeId
@@ -79,7 +80,7 @@ class Cluster(FaultInjector):
         is_closed: Whether `close` has been called.
     """
 
-    def __init__(self, plan: Plan, system: ExternalSystem, *, disk_faults: bool = False) -> None:
+    def __init__(self, plan: Plan, system: System, *, disk_faults: bool = False) -> None:
         """Start the system, and wait until all its nodes are ready."""
         __tracebackhide__ = True
         super().__init__()
@@ -89,6 +90,7 @@ class Cluster(FaultInjector):
             name: nodes for name, nodes in system.services.items() if name != DEFAULT_SERVICE
         }
         self.is_closed = False
+        self._clients = [CLIENTS]  # And the names that `url` has been given.
         self._redact = SecretRedactor(plan).redact
         self._lock, self._call_ids = threading.Lock(), count(START_CALL_ID + 1)
         self._saved_logs: dict[NodeId, str] = {}  # Set when the cluster is closed.
@@ -103,20 +105,25 @@ class Cluster(FaultInjector):
             self._urls: Mapping[NodeId, str] = self._receive(START_CALL_ID)
             self._cleanup = cleanup.pop_all()
 
-    def url(self, name: str = "") -> str:
+    def url(self, name: str = "", *, client: str = CLIENTS) -> str:
         """Return the URL of a node, or of a service's first node. It does not change on restart.
 
         Args:
             name: The service or node. It may be omitted if only one service, other than stubs, has
                 a port.
+            client: For the bundled `zookeeper`, a name for the client that will use the URL. Faults
+                accept this name, and then affect only that client.
 
         Returns:
             A URL on 127.0.0.1 such as "http://127.0.0.1:20417", with credentials for a database.
+                For the bundled `zookeeper`, a connection string with all nodes, or the named one.
 
         Raises:
             UserError: If the name is unknown, or the node has no port.
         """
         __tracebackhide__ = True
+        if client != CLIENTS or isinstance(self._system, SupportsClientProtocol):
+            return self._make_connection_string(name, client)
         if not name:
             listening = [node for node in self._urls if not self._is_stub(node)] or [*self._urls]
             services = [key for key, nodes in self.services.items() if nodes[0] in listening]
@@ -127,6 +134,85 @@ class Cluster(FaultInjector):
         if node not in self._urls:
             raise UserError(f"{name} has no URL, because the plan gives it no port")
         return self._urls[node]
+
+    def _make_connection_string(self, name: str, client: str) -> str:
+        __tracebackhide__ = True
+        self._require_client_protocol("url(client=...)")
+        if not client or client in self.nodes:
+            raise UserError(f"a client needs a name that no node has, not {client!r}")
+        nodes = self._find_nodes(name) if name else self.nodes
+        addresses = self._call("listen", client)
+        if client not in self._clients:
+            self._clients.append(client)
+        return ",".join(addresses[node] for node in nodes)
+
+    def leader(self) -> NodeId:
+        """Wait until a running node of the bundled `zookeeper` is the leader.
+
+        Returns:
+            The node's name. A partitioned leader counts until it steps down or is replaced.
+
+        Raises:
+            UserError: If the system is another one.
+            InfrastructureError: If there is no leader for 60 seconds.
+        """
+        __tracebackhide__ = True
+        self._require_client_protocol("leader()")
+        deadline = self.now + LIVE_UNTIL_TIMEOUT / SECOND
+        while (leader := self._call("find_leader")) is None:
+            if self.now > deadline:
+                raise InfrastructureError(
+                    f"no leader was elected within {format_duration(LIVE_UNTIL_TIMEOUT)}",
+                    code=ErrorCode.NO_LEADER,
+                )
+            self._sleep(POLL_INTERVAL)
+        return str(leader)
+
+    def expire_session(self, client: str = CLIENTS) -> InjectedFault:
+        """Make the bundled `zookeeper` expire a client's sessions, and wait for the commit.
+
+        The client finds out when it next reaches a server, so not while it is partitioned.
+
+        Args:
+            client: A name that was passed to `url`. The default stands for all clients.
+
+        Returns:
+            The fault, which has already ended. Its evidence counts the "sessions".
+
+        Raises:
+            UserError: If the system is another one.
+            FaultError: If the client is unknown or has no session, or there is no quorum.
+        """
+        __tracebackhide__ = True
+        self._require_client_protocol("expire_session()")
+        description = describe_call("expire_session", [client])
+        if client not in self._clients:
+            hint = suggest_spelling(str(client), self._clients)
+            raise FaultError(
+                f"{description}: unknown client {client!r}; {hint}",
+                hint='Name a client by connecting it to cluster.url(client="NAME")',
+            )
+        expired = self._call("expire_sessions", self._resolve(description, client))
+        if expired is None:
+            raise FaultError(f"{description}: no majority of the nodes confirmed the expiry")
+        if not expired:
+            raise FaultError(
+                f"{description} had no effect, because there was no open session",
+                code=ErrorCode.FAULT_WITHOUT_EFFECT,
+            )
+        return self._record_ended_fault(description, {"sessions": expired})
+
+    def _record_ended_fault(self, description: str, evidence: dict[str, int]) -> InjectedFault:
+        fault = InjectedFault(description, self.now, lambda _: None)
+        fault.ended = fault.started
+        fault.evidence = evidence
+        self.faults.append(fault)
+        return fault
+
+    def _require_client_protocol(self, call: str) -> None:
+        __tracebackhide__ = True
+        if not isinstance(self._system, SupportsClientProtocol):
+            raise UserError(f"{call} is available only for the bundled system `zookeeper`")
 
     def logs(self, name: str) -> str:
         """Return everything that a node, or each node of a service in turn, has logged so far.
@@ -181,9 +267,13 @@ class Cluster(FaultInjector):
         from weaklink.nemesis.connection_reset import build_reset_action
 
         description, tag = describe_call("reset", sides), next(self._tags)
-        action = build_reset_action(tag, self._links_between(description, sides))
-        fault = self._inject(description, {action: HealLinks(tag)})
-        fault.heal()
+        links = self._links_between(description, sides)
+        if isinstance(self._system, SupportsClientProtocol):
+            number = self._call("reset_connections", links)
+            fault = self._record_ended_fault(description, {"connections": number} if number else {})
+        else:
+            fault = self._inject(description, {build_reset_action(tag, links): HealLinks(tag)})
+            fault.heal()
         if require_effect and not fault.evidence:
             raise FaultError(
                 f"{description} had no effect, because there was no open connection",
@@ -420,7 +510,8 @@ class Cluster(FaultInjector):
                     raise
 
     def _nodes_by_name(self) -> Mapping[str, Sequence[NodeId]]:
-        return {**self.services, **{node: (node,) for node in (*self.nodes, CLIENTS)}}
+        single = {name: (name,) for name in (*self.nodes, *self._clients)}
+        return {**self.services, **single, CLIENTS: self._clients}
 
     def _apply(self, actions: Sequence[Action]) -> Sequence[ActionResult]:
         __tracebackhide__ = True
@@ -436,6 +527,7 @@ class Cluster(FaultInjector):
         raise UserError(f"unknown service or node {name!r}; {hint}")
 
     def _is_stub(self, node: NodeId) -> bool:
+        assert isinstance(self._system, ExternalSystem)
         return isinstance(self._system.service_of(node), SupportsStubCalls)
 
     def _sleep(self, duration: int) -> None:

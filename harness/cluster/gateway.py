@@ -8,6 +8,7 @@ import socket
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from itertools import count
+from typing import TypeVar
 
 from weaklink.harness.cluster.protocol import (
     NodeAvailability,
@@ -24,6 +25,7 @@ from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.drivers.live.port_reservation import PortPlaceholder, find_free_ports
 from weaklink.harness.history.node_state import NodeId
 
+T = TypeVar("T")
 OPEN_FILES_PER_PORT = 3
 
 
@@ -64,6 +66,20 @@ class Gateway:
     def post(self, message: SessionOutput) -> None:
         """Queue a message from the session. Any thread may call this."""
         self.loop.call_soon_threadsafe(self._handle, message)
+
+    async def call(self, function: Callable[[], T]) -> T:
+        """Call a function in `loop`, after all posted messages. Any event loop may await this."""
+
+        async def run() -> T:
+            return function()
+
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(run(), self.loop))
+
+    def add_port(self, node: NodeId, port_name: str, *, is_up: bool) -> str:
+        """Reserve one more port for a node, and return its "host:port". Call this in `loop`."""
+        port = self._reserve(node, port_name)
+        self._handle(NodeAvailability(node, is_up))
+        return f"{LOOPBACK}:{port}"
 
     def _handle(self, message: SessionOutput) -> None:
         match message:

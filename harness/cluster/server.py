@@ -13,6 +13,7 @@ from typing import NoReturn
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import WeaklinkError, describe_exception
+from weaklink.harness.cluster.frontend_session import open_frontend_session
 from weaklink.harness.cluster.gateway import Gateway
 from weaklink.harness.cluster.protocol import (
     START_CALL_ID,
@@ -20,7 +21,7 @@ from weaklink.harness.cluster.protocol import (
     SessionInput,
     SessionReply,
 )
-from weaklink.harness.cluster.session import build_config, open_session
+from weaklink.harness.cluster.session import BaseClusterSession, build_config, open_session
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.system import all_node_ids
@@ -40,8 +41,11 @@ def serve(control: Connection, test_pid: int) -> None:
     try:
         setup: ClusterSetup = control.recv()
         threading.Thread(target=_read_calls, args=(control, test_pid, inbox), daemon=True).start()
-        system = build_config(setup).system
-        assert isinstance(system, ExternalSystem)
+        config = build_config(setup)
+        system = config.system
+        if not isinstance(system, ExternalSystem):
+            with open_frontend_session(config, reply) as frontend_session:
+                _forward_input(inbox, frontend_session)
         ports = {node: system.service_of(node).node_settings.ports for node in all_node_ids(system)}
         gateway = Gateway(ports, inbox.put, reply)
         threading.Thread(target=gateway.loop.run_forever, daemon=True).start()
@@ -52,8 +56,7 @@ def serve(control: Connection, test_pid: int) -> None:
             simulate_cluster(setup, inbox, gateway.post)
             return
         with open_session(build_config(setup), setup, gateway.post) as session:
-            while True:
-                session.blocking.call_soon(session.handle, inbox.get())
+            _forward_input(inbox, session)
     except KeyboardInterrupt:
         return
     except WeaklinkError as error:
@@ -62,6 +65,11 @@ def serve(control: Connection, test_pid: int) -> None:
         reply(SessionReply(START_CALL_ID, WeaklinkError.from_info(describe_exception(error))))
     finally:
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
+
+
+def _forward_input(inbox: queue.SimpleQueue[SessionInput], session: BaseClusterSession) -> NoReturn:
+    while True:
+        session.blocking.call_soon(session.handle, inbox.get())
 
 
 def _interrupt_once(*_: object) -> NoReturn:

@@ -30,7 +30,7 @@ from weaklink.harness.cluster.protocol import (
 )
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.external_system import node_url
+from weaklink.harness.contracts.external_system import ExternalSystem, node_url
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     CUT,
@@ -97,7 +97,8 @@ def build_config(setup: ClusterSetup, hosts: str = "") -> DriverConfig:
 def _can_intercept_http(plan: Plan, system: System) -> bool:
     """Return whether all connections can pass through the simulator or through TCP relays."""
     return plan.driver is DriverMode.SIM or (
-        plan.hosts in LOCAL_HOST_KINDS
+        isinstance(system, ExternalSystem)
+        and plan.hosts in LOCAL_HOST_KINDS
         and plan.driver_options.get("network_backend") != NetworkBackend.NFT
         and system.capabilities.supports_relays
         and not replicas_share_addresses(system)
@@ -116,7 +117,71 @@ def open_session(
         yield session
 
 
-class ClusterSession:
+class BaseClusterSession:
+    """Executes the calls that every kind of cluster supports, in the cluster's event loop.
+
+    Args:
+        blocking: The running cluster.
+        reply: Sends a reply to the test.
+        errors: The list to which the cluster appends failures.
+    """
+
+    def __init__(
+        self,
+        blocking: BlockingCluster,
+        reply: Callable[[SessionReply], None],
+        errors: list[ErrorInfo],
+    ) -> None:
+        self.blocking = blocking
+        self._reply = reply
+        self._errors = errors
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def handle(self, message: SessionInput) -> asyncio.Task[None] | None:
+        """Return a task that executes a call."""
+        assert isinstance(message, SessionCall)
+        return self._spawn(self._execute(message))
+
+    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(coroutine)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def _execute(self, call: SessionCall) -> None:
+        """Call a method of the session, and send its result or its error to the test."""
+        try:
+            value = await getattr(self, call.method)(*call.args)
+        except WeaklinkError as error:
+            value = error
+        except Exception as error:
+            value = WeaklinkError.from_info(describe_exception(error))
+        self._reply(SessionReply(call.call_id, value))
+
+    async def now(self) -> Nanos:
+        """Return the time since the cluster became ready."""
+        return self.blocking.now()
+
+    async def sync_logs(self) -> None:
+        """Copy the logs of remote nodes to the cluster's directory."""
+        await self.blocking.environment.cluster.sync_remote_logs()
+
+    async def take_failures(self) -> list[ErrorInfo]:
+        """Return the crashes and other failures since the previous call."""
+        cluster = self.blocking.environment.cluster
+        await asyncio.sleep(EXIT_NOTICE_DELAY_S)
+        await cluster.wait_for_exit_reports()
+        await cluster.wait_until_stable()
+        if cluster.failed.done():
+            cluster.failed.result()
+        failures: list[ErrorInfo] = []
+        for errors in (self._errors, cluster.node_failures, cluster.infrastructure_errors):
+            failures += errors
+            errors.clear()
+        return failures
+
+
+class ClusterSession(BaseClusterSession):
     """Handles the messages from the gateway. All methods run in the cluster's event loop.
 
     Args:
@@ -133,13 +198,13 @@ class ClusterSession:
         send: Callable[[SessionOutput], None],
         errors: list[ErrorInfo],
     ) -> None:
-        self.blocking, self._send, self._errors = blocking, send, errors
+        super().__init__(blocking, send, errors)
+        self._send = send
         self._environment = blocking.environment
         assert isinstance(self._environment.cluster, ExternalCluster)
         self._cluster = self._environment.cluster
         self._intercepts_http = has_request_faults(config.nemesis)
         self._ends: dict[int, TunnelEnd] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
         self._step_faults: dict[str, ArmedStepFault] = {}
         self._killed: set[NodeId] = set()
         self._unready: set[NodeId] = set()  # Restarted, but not yet seen to be ready.
@@ -170,18 +235,12 @@ class ClusterSession:
         """Handle a message. For a call, return the task that executes it."""
         match message:
             case SessionCall():
-                return self._spawn(self._execute(message))
+                return super().handle(message)
             case TunnelOpen(tunnel_id):
                 self._spawn(self._connect(message, TunnelEnd(tunnel_id, self._ends, self._send)))
             case TunnelData(tunnel_id, data) if tunnel_id in self._ends:
                 self._ends[tunnel_id].deliver(data)
         return None
-
-    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.create_task(coroutine)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
 
     async def _connect(self, request: TunnelOpen, end: TunnelEnd) -> None:
         """Connect a tunnel to its node, over the link that the workload's clients would use."""
@@ -193,21 +252,7 @@ class ClusterSession:
         except OSError as error:
             end.connection_lost(error)
 
-    async def _execute(self, call: SessionCall) -> None:
-        """Call one of the methods below, and send its result or its error to the test."""
-        try:
-            value = await getattr(self, call.method)(*call.args)
-        except WeaklinkError as error:
-            value = error
-        except Exception as error:
-            value = WeaklinkError.from_info(describe_exception(error))
-        self._send(SessionReply(call.call_id, value))
-
     # The methods that a test calls
-
-    async def now(self) -> Nanos:
-        """Return the time since the cluster became ready."""
-        return self.blocking.now()
 
     async def sleep(self, duration: Nanos) -> None:
         """Let time pass on the cluster's clock."""
@@ -216,24 +261,6 @@ class ClusterSession:
     async def stub_calls(self, service: str) -> list[StubCall]:
         """Return the calls that a stub service has received."""
         return [call for call in self._cluster.stubs.calls if call.service == service]
-
-    async def sync_logs(self) -> None:
-        """Copy the logs of remote nodes to the cluster's directory."""
-        await self._cluster.sync_remote_logs()
-
-    async def take_failures(self) -> list[ErrorInfo]:
-        """Return the crashes and other failures since the previous call."""
-        cluster = self._cluster
-        await asyncio.sleep(EXIT_NOTICE_DELAY_S)
-        await cluster.wait_for_exit_reports()
-        await cluster.wait_until_stable()
-        if cluster.failed.done():
-            cluster.failed.result()
-        failures: list[ErrorInfo] = []
-        for errors in (self._errors, cluster.node_failures, cluster.infrastructure_errors):
-            failures += errors
-            errors.clear()
-        return failures
 
     async def arm_step_fault(self, fault: StepFault, duration: Nanos | None) -> None:
         """Start a fault when its step is reached, or raise FaultError."""

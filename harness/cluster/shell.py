@@ -13,11 +13,16 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE
 from weaklink.harness.base.log import redacting
+from weaklink.harness.cluster.frontend import ProtocolFrontend
+from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.driver import DriverConfig, SystemSpec
 from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
     COUNT_TARGETS,
     CUT,
     ROLE_TARGETS,
+    Action,
+    ActionResult,
     ClusterView,
     KillNode,
 )
@@ -68,6 +73,7 @@ def run_shell(
     node_count: int | None,
     set_options: Sequence[str],
     hosts: str | None,
+    listen: bool = False,
 ) -> int:
     """Start a cluster of the named system or plan, and execute commands until end of input.
 
@@ -75,7 +81,8 @@ def run_shell(
     otherwise.
 
     `set_options` are the `--set KEY=VALUE` assignments, and `hosts` is the value of `--hosts`.
-    `open_terminal` gets the command names, for completion.
+    `open_terminal` gets the command names, for completion. With `listen`, third-party clients can
+    connect.
     """
     unshare.enter_user_namespace()  # This must happen before any thread starts.
     target = (
@@ -88,6 +95,8 @@ def run_shell(
     command_set = shell_commands.select_command_set(target.spec.name)
     spec = replace(target.spec, options={**command_set.options, **target.spec.options})
     system = command_set.prepare(components.build_system(spec))
+    if listen and not isinstance(system, SupportsClientProtocol):
+        raise UserError("--listen is available only for the bundled system `zookeeper`")
     terminal = open_terminal(parser.command_names(command_set))
     no_partition_reason = (
         ""
@@ -111,6 +120,8 @@ def run_shell(
         redacting(target.redact),
         BlockingCluster(config, shell.on_event, shell.on_node_error) as cluster,
     ):
+        if listen:
+            shell.listen(cluster)
         return shell.run(cluster)
 
 
@@ -193,6 +204,13 @@ class InteractiveShell:
         self._ended_sessions: set[Any] = set()
         self._targets = [*(role for role in ROLE_TARGETS if role in system.roles), *COUNT_TARGETS]
         self._cluster: BlockingCluster
+        self._frontend: ProtocolFrontend | None = None
+
+    def listen(self, cluster: BlockingCluster) -> None:
+        """Serve third-party clients too, which a partition can name as `clients`."""
+        assert isinstance(self._system, SupportsClientProtocol)
+        self._frontend = ProtocolFrontend(self._system, cluster)
+        self._targets.append(CLIENTS)
 
     def run(self, cluster: BlockingCluster) -> int:
         """Execute commands until the input ends, and return the exit code."""
@@ -255,6 +273,9 @@ class InteractiveShell:
             f"{self._name} is up. {sessions}Requests go to {self._clients[0].home_node}; `help` "
             "lists the commands."
         )
+        if self._frontend is not None:
+            addresses = self._cluster.run_coroutine(self._frontend.listen(CLIENTS))
+            self._terminal.write_line(f"Connection string: {','.join(addresses.values())}")
         self._terminal.write_line(self._format_node_table())
 
     def _execute(self, command: parser.ShellCommand, text: str) -> str:
@@ -337,13 +358,13 @@ class InteractiveShell:
         if isinstance(command, parser.HealCommand):
             self._partition = ""
             return fault_commands.format_heal_result(
-                *self._cluster.apply_actions(fault_commands.build_heal_action())
+                *self._apply_actions(fault_commands.build_heal_action())
             )
         if isinstance(command, parser.NodeFaultCommand):
             node_actions = fault_commands.build_node_actions(
                 command, view, self._target_resolver(view)
             )
-            outcomes = self._cluster.apply_actions(*(action for _, action in node_actions))
+            outcomes = self._apply_actions(*(action for _, action in node_actions))
             reports = [
                 fault_commands.format_action_result(node, command.verb, outcome)
                 for (node, _), outcome in zip(node_actions, outcomes, strict=True)
@@ -360,13 +381,24 @@ class InteractiveShell:
         sides = fault_commands.resolve_partition(command.groups, view, self._target_resolver(view))
         if len(sides) < 2:
             return "partition: nothing to do: a partition needs at least two groups of nodes"
-        self._cluster.apply_actions(fault_commands.build_heal_action())  # Replace any partition.
-        (outcome,) = self._cluster.apply_actions(fault_commands.build_partition_action(sides))
+        self._apply_actions(fault_commands.build_heal_action())  # Replace any partition.
+        (outcome,) = self._apply_actions(fault_commands.build_partition_action(sides))
         self._partition = fault_commands.format_partition(sides) if outcome.applied else ""
-        return f"{self._partition or outcome.reason}: clients still reach every node"
+        unaffected = "clients"
+        if any(CLIENTS in side for side in sides):
+            unaffected = "the shell's sessions"
+        return f"{self._partition or outcome.reason}: {unaffected} still reach every node"
+
+    def _apply_actions(self, *actions: Action) -> list[ActionResult]:
+        if self._frontend is None:
+            return self._cluster.apply_actions(*actions)
+        return self._cluster.run_coroutine(self._frontend.apply_actions(*actions))
 
     def _target_resolver(self, view: ClusterView) -> fault_commands.TargetResolver:
-        return lambda target: resolve_nodes(target, view, Random())
+        def resolve(target: str) -> Sequence[NodeId]:
+            return (CLIENTS,) if target == CLIENTS else resolve_nodes(target, view, Random())
+
+        return resolve
 
     def _fail_over_clients(self, node: NodeId) -> list[str]:
         """Move the clients of a killed node to nodes that are up, and return the lines to print."""

@@ -22,8 +22,9 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.options import OptionCode, OptionError, format_path
 from weaklink.harness.contracts.checker import Checker, OnlineChecker
+from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
 from weaklink.harness.contracts.driver import Driver, DriverConfig
-from weaklink.harness.contracts.driver_kind import DriverCapabilities
+from weaklink.harness.contracts.driver_kind import DriverCapabilities, DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.contracts.system import System, all_node_ids, is_import_path
@@ -115,22 +116,28 @@ def validate_for_sweep(parsed: ParsedPlan) -> Plan:
 
 def load_system(
     source: PlanSource, overrides: Sequence[str] = (), *, derived_text: str = ""
-) -> tuple[Plan, ExternalSystem]:
+) -> tuple[Plan, System]:
     """Load the system of a plan, which need not have a workload, and import what it names.
 
     Raises:
-        PlanError: If the system is invalid, or does not consist of programs and databases.
+        PlanError: If the system is invalid, or a test could not connect to it.
     """
     parsed = parse_plan(source, overrides, system_only=True, derived_text=derived_text).warn()
     plan = parsed.plan or parsed.require_valid()
     resolved = ResolvedPlan(plan, system_only=True)
     system = resolved.valid_system
     parsed.require_valid(locate_errors(plan, [*resolved.errors, *check_driver(plan, system)]))
-    if not isinstance(system, ExternalSystem):
-        name = plan.system.name
-        message = f"{name!r} has no URLs; only programs, services and databases can be started"
+    name = plan.system.name
+    if isinstance(system, SupportsClientProtocol):
+        if plan.driver is DriverMode.SIM:
+            message = f'{name!r} accepts connections only when it runs live; pass "driver=live"'
+            parsed.require_valid([OptionError(("driver",), message, OptionCode.UNSUPPORTED)])
+    elif not isinstance(system, ExternalSystem):
+        message = (
+            f"{name!r} has no URLs; only programs, services, databases and zookeeper can be started"
+        )
         parsed.require_valid([OptionError(("system",), message, OptionCode.UNSUPPORTED)])
-    assert isinstance(system, ExternalSystem)
+    assert system is not None
     return plan, system
 
 

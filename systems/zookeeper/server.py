@@ -447,11 +447,6 @@ class ZooKeeperServer(ReplicatedService):
         self.connections[session] = connection
         self.send(source, response)
         self.watches.remove_session(session)
-        self._restore_watches(connection, request)
-
-    def _restore_watches(
-        self, connection: ClientConnection, request: ConnectRequest | SetWatches
-    ) -> None:
         for watch in distinct_watches(request.watches, self.machine.tree.znodes):
             self.restore_watch(connection, watch, request.last_seen_zxid)
 
@@ -610,7 +605,8 @@ class ZooKeeperServer(ReplicatedService):
                 request.seq, max(queued.sync_zxid, connection.max_zxid), ZkSuccess()
             )
         if type(request.body) is SetWatches:
-            self._restore_watches(connection, request.body)
+            for watch in request.body.watches:
+                self.restore_watch(connection, watch, request.body.last_seen_zxid)
             return SessionReply(request.seq, self.applied_position, ZkSuccess())
         result = self.machine.query(request.body)  # type: ignore[arg-type]
         if request.watch and isinstance(result, ZkSuccess):
@@ -664,10 +660,10 @@ class ZooKeeperServer(ReplicatedService):
         session has ended.
         """
         machine, command = self.machine, entry.command
-        if machine.ended_session is not None:
-            self.watches.remove_session(machine.ended_session)
         if machine.changes:
             self.trigger_watches(machine.changes)
+        if machine.ended_session is not None:
+            self.watches.remove_session(machine.ended_session)
         if isinstance(command, SessionTxn):
             self._on_write_applied(entry, command, result)
         elif isinstance(command, OpenSession):

@@ -353,6 +353,8 @@ def _explain_error(code: Any, f: str, value: Any) -> str:
 def _format_data(completion: Op) -> str:
     """Format a getData result: the znode's data, its version, and the zxid that wrote it."""
     data, stat = completion.value
+    if isinstance(data, bytes):  # A third-party client wrote it.
+        data = data.decode(errors="backslashreplace")
     text = "(no data)" if data is None else str(data) if str(data).strip() else repr(data)
     return f"{text}   (version {stat['version']}, written at zxid {format_zxid(stat['mzxid'])})"
 

@@ -54,6 +54,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.options import Period
+from weaklink.harness.contracts.client_protocol import ProtocolAdapter
 from weaklink.harness.contracts.fault_tolerance import LivenessRule
 from weaklink.harness.contracts.state_machine import ClientStateMachine, NodeStateMachine
 from weaklink.harness.contracts.system import (
@@ -217,6 +218,12 @@ class BundledZooKeeper(StateMachineSystem):
             home, self.nodes, self.timeout, self.session_timeout, sync_before_read=sync_before_read
         )
         return RaftAdminRouter(client, self.nodes, ADMIN_TIMEOUT_FACTOR * self.timeout)
+
+    def create_protocol_adapter(self, secret: bytes, epoch_ms: int) -> ProtocolAdapter:
+        """Create the adapter for ZooKeeper's client protocol; see `SupportsClientProtocol`."""
+        from weaklink.systems.zookeeper.wire.connection import ZooKeeperAdapter
+
+        return ZooKeeperAdapter(self.session_timeout // TICKS_PER_SESSION_TIMEOUT, secret, epoch_ms)
 
     def invariants(self) -> InvariantChecker:
         """Return Raft's invariant checker, which also compares the servers' trees."""

@@ -102,6 +102,7 @@ class LiveClientPool:
         self._connections: dict[
             NodeId, ReconnectingStream | ExternalClientGateway | StdioConnection
         ] = {}
+        self._receivers: dict[NodeId, Callable[[Message], None]] = {}
         self._idle_admins: list[LiveClient] = []
         # For every admin client so far, the completion of its latest operation.
         self._admin_completions: dict[NodeId, asyncio.Future[Op]] = {}
@@ -207,6 +208,18 @@ class LiveClientPool:
         self._apply_effects(client, client.state_machine.invoke(op, self._clock.now()), step=0)
         return await self._admin_completions[client.name]
 
+    def add_receiver(self, client_id: NodeId, on_message: Callable[[Message], None]) -> None:
+        """Pass the messages for a client that runs outside this pool to `on_message`."""
+        self._receivers[client_id] = on_message
+
+    def remove_receiver(self, client_id: NodeId) -> None:
+        """Discard further messages for a client of `add_receiver`."""
+        del self._receivers[client_id]
+
+    def send(self, client_id: NodeId, node: NodeId, message: Message) -> None:
+        """Send a message from a client of `add_receiver`. It is lost if the node is down."""
+        self._connections[node].send(client_id, message)
+
     def close(self) -> None:
         """Stop all timers and close all connections."""
         for client in self._clients.values():
@@ -238,10 +251,12 @@ class LiveClientPool:
         if self._capture:
             kind = DISCARD if client is None else RECEIVE
             step = self._capture.append(kind, sent, client_id, node, 0, message)
-        if client is not None:  # Otherwise the client has been retired.
+        if client is not None:
             self._apply_effects(
                 client, client.state_machine.receive(node, message, self._clock.now()), step
             )
+        elif client_id in self._receivers:  # Otherwise the client has been retired.
+            self._receivers[client_id](message)
 
     def _on_timer(self, client_id: NodeId, timer: str, now: Nanos) -> None:
         """Tell a client's state machine that its timer has fired, and execute the effects."""

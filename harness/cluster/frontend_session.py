@@ -1,0 +1,92 @@
+"""Serve a test's calls to a cluster of state machines that speaks a client protocol."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.errors import ErrorInfo, FaultError
+from weaklink.harness.cluster.frontend import ProtocolFrontend
+from weaklink.harness.cluster.protocol import START_CALL_ID, SessionReply
+from weaklink.harness.cluster.session import BaseClusterSession
+from weaklink.harness.contracts.client_protocol import SupportsClientProtocol
+from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    Action,
+    ActionResult,
+    DirectedLink,
+    DisruptRequests,
+)
+from weaklink.harness.contracts.steps import StepFault
+from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
+from weaklink.harness.history.node_state import NodeId
+
+EXPIRY_TIMEOUT_S = 20.0
+NO_INTERCEPTION_REASON = "the requests to a bundled system are not intercepted"
+
+
+@contextmanager
+def open_frontend_session(
+    config: DriverConfig, reply: Callable[[SessionReply], None]
+) -> Iterator[FrontendSession]:
+    """Start a cluster, report its addresses to the test with `reply`, and stop it on exit."""
+    assert isinstance(config.system, SupportsClientProtocol)
+    errors: list[ErrorInfo] = []
+    with BlockingCluster(config, lambda _: None, errors.append) as cluster:
+        frontend = ProtocolFrontend(config.system, cluster)
+        cluster.wait_until(lambda view: bool(view.nodes_with_role("leader")))
+        reply(SessionReply(START_CALL_ID, cluster.run_coroutine(frontend.listen(CLIENTS))))
+        yield FrontendSession(cluster, frontend, reply, errors)
+
+
+class FrontendSession(BaseClusterSession):
+    """The methods that a test calls on a cluster with a `ProtocolFrontend`."""
+
+    def __init__(
+        self,
+        blocking: BlockingCluster,
+        frontend: ProtocolFrontend,
+        reply: Callable[[SessionReply], None],
+        errors: list[ErrorInfo],
+    ) -> None:
+        super().__init__(blocking, reply, errors)
+        self._frontend = frontend
+
+    async def listen(self, client: str) -> dict[NodeId, str]:
+        """Return the addresses at which a named client reaches the nodes."""
+        return await self._frontend.listen(client)
+
+    async def apply(self, actions: Sequence[Action]) -> list[ActionResult]:
+        """Apply actions of one type, and return their results."""
+        if any(isinstance(action, DisruptRequests) for action in actions):
+            return [ActionResult(False, NO_INTERCEPTION_REASON)] * len(actions)
+        return await self._frontend.apply_actions(*actions)
+
+    async def arm_step_fault(self, fault: StepFault, duration: Nanos | None) -> None:
+        """Raise FaultError, because this kind of cluster has no steps."""
+        raise FaultError(f"cannot {fault.describe()}: {NO_INTERCEPTION_REASON}")
+
+    async def find_leader(self) -> NodeId | None:
+        """Return the running node that leads the latest term, or None if there is none."""
+        view = self.blocking.environment.cluster.view()
+        return next(filter(view.is_running, view.nodes_with_role("leader")), None)
+
+    async def reset_connections(self, links: Sequence[DirectedLink]) -> int:
+        """Reset the clients' connections on these links, and return their number."""
+        return self._frontend.reset_connections(links)
+
+    async def expire_sessions(self, clients: Sequence[str]) -> int | None:
+        """Expire the clients' sessions. Return how many were open, or None without a quorum."""
+        sessions = self._frontend.sessions
+        session_ids = {session_id for client in clients for session_id in sessions[client]}
+        try:
+            async with asyncio.timeout(EXPIRY_TIMEOUT_S):
+                were_open = await asyncio.gather(*map(self._frontend.expire_session, session_ids))
+        except TimeoutError:
+            return None
+        for client in clients:
+            sessions[client] -= session_ids
+        return were_open.count(True)
