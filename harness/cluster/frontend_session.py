@@ -24,6 +24,7 @@ from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.history.node_state import NodeId
 
+FIRST_ELECTION_TIMEOUT_S = 60.0  # A test may choose a long election timeout.
 EXPIRY_TIMEOUT_S = 20.0
 NO_INTERCEPTION_REASON = "the requests to a bundled system are not intercepted"
 
@@ -37,7 +38,9 @@ def open_frontend_session(
     errors: list[ErrorInfo] = []
     with BlockingCluster(config, lambda _: None, errors.append) as cluster:
         frontend = ProtocolFrontend(config.system, cluster)
-        cluster.wait_until(lambda view: bool(view.nodes_with_role("leader")))
+        cluster.wait_until(
+            lambda view: bool(view.nodes_with_role("leader")), FIRST_ELECTION_TIMEOUT_S
+        )
         reply(SessionReply(START_CALL_ID, cluster.run_coroutine(frontend.listen(CLIENTS))))
         yield FrontendSession(cluster, frontend, reply, errors)
 

@@ -254,8 +254,8 @@ class ConnectRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
             that of the last ConnectResponse.
         next_seq: The first request that has not been answered.
         watches: The watches that have not fired yet.
-        ends_with_leader: Whether the server drops the connection when it loses its leader, as
-            Apache ZooKeeper does. Otherwise the connection outlasts elections.
+        is_third_party: Whether the client expects Apache ZooKeeper, which closes the connection
+            when the server loses its leader, or when another connection takes the session.
     """
 
     session: str
@@ -265,7 +265,7 @@ class ConnectRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
     min_zxid: int
     next_seq: int
     watches: tuple[WatchKey, ...]
-    ends_with_leader: bool = False
+    is_third_party: bool = False
 
 
 class ConnectResponse(Struct, frozen=True, tag=True, array_like=True, gc=False):

@@ -109,7 +109,7 @@ class ClientConnection:
         self.timeout = timeout
         self.last_heard_at = now
         self.is_ended = False
-        self.ends_with_leader = request.ends_with_leader
+        self.is_third_party = request.is_third_party
         self.queue: deque[QueuedZkRequest] = deque()
         self.next_seq = request.next_seq
         self.max_zxid = request.last_seen_zxid
@@ -724,7 +724,10 @@ class ZooKeeperServer(ReplicatedService):
             return
         connection = self.connections.get(session)
         if connection is not None and connection.connection_id < command.connection_id:
-            self._detach_session(session)
+            if connection.is_third_party:
+                self._drop_connection(connection)
+            else:
+                self._detach_session(session)
         if pending is not None and command.server == self.node_id:
             self.attach_session(*pending, session)
 
@@ -746,7 +749,7 @@ class ZooKeeperServer(ReplicatedService):
         self._deferred = []
         self._syncs_awaiting_index.clear()
         for connection in list(self.connections.values()):
-            if connection.ends_with_leader:
+            if connection.is_third_party:
                 self._drop_connection(connection)
         if self.raft.leader is None:
             return

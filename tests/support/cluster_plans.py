@@ -17,3 +17,8 @@ def two_tier_plan(api_replicas: int = 1) -> dict[str, Any]:
     charge = {"text": "ch_{unique}", "idempotency_key": "Idempotency-Key"}
     payments = {"stub": {"POST /charges": charge}}
     return {"system": {"services": {"db": db, "api": api, "payments": payments}}}
+
+
+def bundled_zookeeper_plan(**options: str) -> dict[str, Any]:
+    """Return a plan whose leader survives a busy machine, because an election drops all clients."""
+    return {"system": {"name": "zookeeper", "election_timeout": "2s", **options}}

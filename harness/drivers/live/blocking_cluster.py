@@ -138,17 +138,19 @@ class BlockingCluster:
         """Return the time since the cluster started, in nanoseconds."""
         return self.environment.clock.now()
 
-    def wait_until(self, predicate: Callable[[ClusterView], bool]) -> None:
+    def wait_until(
+        self, predicate: Callable[[ClusterView], bool], timeout_s: float = LEADER_TIMEOUT_S
+    ) -> None:
         """Wait until the cluster's view satisfies `predicate`.
 
         Raises:
-            InfrastructureError: With the code NO_LEADER, after LEADER_TIMEOUT_S.
+            InfrastructureError: With the code NO_LEADER, after `timeout_s` seconds.
         """
-        deadline = time.monotonic() + LEADER_TIMEOUT_S
+        deadline = time.monotonic() + timeout_s
         while not predicate(self.view()):
             if time.monotonic() > deadline:
                 raise InfrastructureError(
-                    f"the nodes are up, but no leader was elected within {LEADER_TIMEOUT_S:.0f} s",
+                    f"the nodes are up, but no leader was elected within {timeout_s:.0f} s",
                     code=ErrorCode.NO_LEADER,
                 )
             time.sleep(0.01)

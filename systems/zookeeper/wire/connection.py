@@ -207,7 +207,7 @@ class ZkWireConnection:
                 min_zxid=handshake.session_id,
                 next_seq=connection_id << 32,  # Above the numbers of all earlier connections.
                 watches=(),
-                ends_with_leader=True,
+                is_third_party=True,
             )
         self._port.send(self._connect_request)
 
