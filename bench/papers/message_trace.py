@@ -6,7 +6,7 @@ the input that caused it. A message that is sent may never be delivered.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from random import Random
 from typing import Any
 
@@ -21,7 +21,6 @@ from weaklink.harness.contracts.state_machine import (
 )
 from weaklink.harness.contracts.system import (
     DelegatingSystem,
-    InvariantChecker,
     StateMachineSystem,
 )
 from weaklink.harness.history.node_state import NodeId, NodeState
@@ -88,8 +87,8 @@ class TracedSystem(DelegatingSystem):
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
         return _TracedClient(client_id, self.inner.client(client_id, home, rng), self._observer)
 
-    def invariants(self) -> InvariantChecker:
-        return _UnwrappingInvariants(self.inner.invariants())
+    def unwrap_node(self, state_machine: _TracedNode) -> NodeStateMachine:
+        return self.inner.unwrap_node(state_machine.inner)
 
 
 class _TracedStateMachine:
@@ -132,13 +131,3 @@ class _TracedNode(_TracedStateMachine, NodeStateMachine):
 class _TracedClient(_TracedStateMachine):
     def invoke(self, op: Op, now: Nanos) -> Sequence[Effect]:
         return self._record_sends(self.inner.invoke(op, now), now)
-
-
-class _UnwrappingInvariants:
-    """Checks a system's invariants on the state machines inside the tracing wrappers."""
-
-    def __init__(self, inner: InvariantChecker) -> None:
-        self._inner = inner
-
-    def check(self, state_machines: Mapping[NodeId, Any]) -> None:
-        self._inner.check({name: traced.inner for name, traced in state_machines.items()})

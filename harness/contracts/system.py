@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from random import Random
 from types import MappingProxyType, UnionType
-from typing import Any, ClassVar, Protocol, TypeVar, Union, get_args, get_origin
+from typing import Any, ClassVar, Protocol, TypeVar, Union, cast, get_args, get_origin
 
 from msgspec import Struct
 
@@ -248,6 +248,16 @@ class StateMachineSystem(System):
     def liveness(self) -> LivenessRule | None:
         """Return the rule for the `liveness` check of a simulated run, or None to omit it."""
         return None
+
+    def unwrap_node(self, state_machine: Any) -> NodeStateMachine:
+        """Return the object that the invariants and the liveness rule inspect.
+
+        Only a system that instruments the nodes of another one overrides this.
+
+        Args:
+            state_machine: A result of `node`.
+        """
+        return cast(NodeStateMachine, state_machine)
 
     @property
     def reports_state(self) -> bool:

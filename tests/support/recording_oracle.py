@@ -103,7 +103,6 @@ class SimulatorTruth:
             (simulator.StateMachineSimulator, "deliver", self._spy_on_deliver),
             (SimNode, "stop", self._spy_on_stop),
             (SimCluster, "_on_state_report", self._spy_on_report),
-            (SimCluster, "durable_machines", _unwrap_machines),
             (SimClientPool, "_create_client", self._spy_on_client),
         ]
         with ExitStack() as stack:
@@ -319,6 +318,9 @@ class _SpiedSystem(DelegatingSystem):
     def node(self, node_id: str, rng: Random) -> Any:
         return _SpiedMachine(self._truth, node_id, self.inner.node(node_id, rng))
 
+    def unwrap_node(self, state_machine: _SpiedMachine) -> Any:
+        return state_machine.machine
+
 
 def _make_method(function: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a callable in a function, which a class binds to its instances."""
@@ -327,10 +329,6 @@ def _make_method(function: Callable[..., Any]) -> Callable[..., Any]:
         return function(*args)
 
     return method
-
-
-def _unwrap_machines(list_machines: Any, cluster: SimCluster) -> dict[str, Any]:
-    return {name: spy.machine for name, spy in list_machines(cluster).items()}
 
 
 def _list_inbox(node: SimNode) -> list[Any]:

@@ -100,7 +100,7 @@ class SimCluster:
         The new state of a waiting node may still be lost in a crash, and no other node has seen it.
         """
         return {
-            name: node.state_machine
+            name: self.latest_machines[name]
             for name, node in self.nodes.items()
             if node.state_machine is not None and node.pending_effects is None
         }
@@ -130,7 +130,7 @@ class SimCluster:
         rng = self._streams.create(name, f"{name}/{node.incarnation}")
         self._journal.record(name, "start", {"records": len(stored)})
         machine = node.state_machine = self._system.node(name, rng)
-        self.latest_machines[name] = machine
+        self.latest_machines[name] = self._system.unwrap_node(machine)
         self._sim.start_node(node, machine.start(stored, self._sim.local_time(node)))
         return ActionResult(True)
 

@@ -62,7 +62,7 @@ class ClusterInspector:
         if any(CLIENTS in link for link in cut_links):
             return None
         running = {
-            name: node.state_machine
+            name: self._cluster.latest_machines[name]
             for name, node in self._cluster.nodes.items()
             if node.state_machine is not None and not node.paused
         }

@@ -103,7 +103,7 @@ class _StepInvariants:
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
         """Check the invariants at a point at which the first run checked them."""
         self.check_steps(state_machines)
-        self._run_checker.check(_unwrap(state_machines))
+        self._run_checker.check(state_machines)
 
     def check_steps(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
         """Set `violation` if an unchecked step violated an invariant.
@@ -112,12 +112,13 @@ class _StepInvariants:
         `state_machines` while it waits for its disk. The check is repeated with one more of those
         nodes each time. The node with the latest step comes first, because it did not wait.
         """
-        machines = _unwrap(state_machines)
-        hidden = sorted(machines.keys() & self.unchecked, key=self.unchecked.__getitem__)
+        hidden = sorted(state_machines.keys() & self.unchecked, key=self.unchecked.__getitem__)
         while self.violation is None:
             if hidden:
                 self._suspect = self.unchecked.pop(hidden.pop())
-            visible = {name: machine for name, machine in machines.items() if name not in hidden}
+            visible = {
+                name: machine for name, machine in state_machines.items() if name not in hidden
+            }
             try:
                 self._step_checker.check(visible)
             except InvariantViolationError as error:
@@ -255,6 +256,10 @@ class RecordingSystem(DelegatingSystem):
             client.machine = self._wrap_client(client.machine, name, rng)
         return client
 
+    def unwrap_node(self, state_machine: _TracedMachine) -> NodeStateMachine:
+        """Return a node's state machine without the tracer."""
+        return self.inner.unwrap_node(state_machine.machine)
+
     def invariants(self) -> InvariantChecker:
         """Create a checker of the system's invariants that also finds the violating step."""
         self._invariants = _StepInvariants(self.inner, self._steps)
@@ -361,10 +366,6 @@ def _collect_effects(step: RecordedStep, call: Callable[[], Any]) -> Any:
         return effects
     step.effects = list(effects)
     return step.effects
-
-
-def _unwrap(wrappers: Mapping[NodeId, NodeStateMachine]) -> dict[NodeId, NodeStateMachine]:
-    return {name: cast(_TracedMachine, wrapper).machine for name, wrapper in wrappers.items()}
 
 
 class _TracedMachine(NodeStateMachine):
