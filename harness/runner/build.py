@@ -38,7 +38,6 @@ from weaklink.harness.plan.yaml_source import FieldOverride
 from weaklink.harness.properties.python_declarations import PythonDeclarations, find_declarations
 from weaklink.harness.runner.ambiguities import warn_about_ambiguities
 from weaklink.harness.runner.components import build_driver, build_upgraded_system
-from weaklink.harness.runner.data_loss import may_destroy_data
 from weaklink.harness.runner.plan_builder import BuiltPlan, PlanBuilder
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.seeded_bugs import without_bug
@@ -261,7 +260,7 @@ def build_driver_config(built: BuiltPlan) -> DriverConfig:
         wrap_client=workload.for_system(system.supports).wrap_client,
         is_smoke=plan.is_smoke,
         recovery_time=plan.final_read_delay,
-        may_destroy_data=may_destroy_data(plan, system),
+        may_destroy_data=built.may_destroy_data,
         records_steps=plan.tracks_steps,
         step_faults=_list_step_faults(built),
     )

@@ -38,6 +38,7 @@ from weaklink.harness.properties.python_declarations import PythonDeclarations
 from weaklink.harness.properties.syntax import Property, parse_properties
 from weaklink.harness.properties.watch_periods import apply_default_periods
 from weaklink.harness.runner import components, validation
+from weaklink.harness.runner.data_loss import may_destroy_data
 from weaklink.harness.runner.lasting_faults import has_lasting_faults
 from weaklink.harness.runner.resolved_plan import ResolvedPlan, try_build
 from weaklink.harness.runner.system_config import (
@@ -58,6 +59,7 @@ class CheckablePlan(Struct, frozen=True):
         properties: Its properties.
         python: The operations and properties that its Python code defines.
         custom_checkers: The user-defined checkers, by their "module:factory" reference.
+        may_destroy_data: Whether the faults may destroy so much data that a correct system stops.
     """
 
     plan: Plan
@@ -66,6 +68,7 @@ class CheckablePlan(Struct, frozen=True):
     properties: Sequence[Property]
     python: PythonDeclarations
     custom_checkers: Mapping[str, Checker]
+    may_destroy_data: bool
 
 
 class BuiltPlan(CheckablePlan, frozen=True):
@@ -117,6 +120,7 @@ class PlanBuilder:
             self._properties,
             self._resolved.python,
             self._checkers,
+            may_destroy_data(self.plan, self.system),
         )
 
     def to_built_plan(self) -> BuiltPlan:

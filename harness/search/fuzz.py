@@ -149,6 +149,8 @@ def _describe_search_space(plans: Sequence[Plan]) -> Iterator[SearchNotice]:
         scope = "" if plan_counts[reason] == len(plans) else " for some plans"
         names = join_with_conjunction(list(kinds), "or")
         yield SearchNotice(f"no {names} faults are generated{scope}: {reason}")
+    if any(plan.max_outage is not None for plan in plans):
+        yield SearchNotice("`max_outage` is not checked, because random faults may stop all nodes")
     if setting_names := dict.fromkeys(
         name for plan in plans for name in list_fuzzable_settings(plan)
     ):

@@ -138,6 +138,7 @@ def generate_plan(
         description="",
         nemesis=(),
         thresholds=NO_THRESHOLDS,
+        max_outage=None,
         seed=seed,
         test_count=1,
         path=None,

@@ -10,14 +10,17 @@ from tests.support.paths import bundled_system_plans
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import SECOND, parse_duration
 from weaklink.harness.cli.main import main
+from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.build import find_plan_errors, load_plan
+from weaklink.harness.runner.data_loss import may_destroy_data
 from weaklink.harness.runner.plan_loader import find_bundled_plan
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.random_plans import choose_base_index, generate_plan, select_base_plans
 from weaklink.harness.search.random_plans.cluster_config import ensure_lock_contention
+from weaklink.harness.search.random_plans.tolerated_faults import STANDARD_FAULTS
 
 
 def base_plans(pattern: str) -> list[Plan]:
@@ -44,18 +47,34 @@ def test_each_seed_generates_a_distinct_plan_that_round_trips(seeds: Seeds, tmp_
         )
 
 
-def test_generated_faults_have_short_trigger_delays_and_no_clock_or_disk_faults(
-    seeds: Seeds,
-) -> None:
-    """Clock and disk faults require a base plan that has them."""
-    base, names = base_plans("raft-[kp]*.yaml"), set()
-    expected = {"partition", "packet", "kill", "pause"}
+def test_system_without_declarations_gets_only_standard_faults(seeds: Seeds) -> None:
+    base = [load_plan({"system": "toy", "workload": "register"})]
+    names = set()
     for seed in seeds(50):
         for fault in generate_plan(base, seed).nemesis:
-            assert fault.name in {*expected, "restart"}
+            assert fault.name in STANDARD_FAULTS
             assert parse_duration(fault.options.get("trigger_delay", 0)) < SECOND
             names.add(fault.name)
-    assert names >= expected
+    assert names >= {"partition", "packet", "kill", "pause"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["raft-kv", "raft-lease", "zookeeper-multi", "shard-spread"])
+def test_generated_faults_are_exactly_the_tolerated_ones(name: str, seeds: Seeds) -> None:
+    base = load_plan(find_bundled_plan(name))
+    generated = set()
+    varied = set()
+    for seed in seeds(150):
+        plan = generate_plan([base], seed)
+        system = ResolvedPlan(plan).system
+        names = {get_declared_name(fault.name, fault.options) for fault in plan.nemesis}
+        assert names <= system.capabilities.tolerated_faults.keys()
+        assert not may_destroy_data(plan, system)
+        generated |= names
+        varied |= set(plan.overrides)
+    capabilities = ResolvedPlan(base).system.capabilities
+    assert generated == capabilities.tolerated_faults.keys()
+    assert varied >= capabilities.internal_constants.keys()
 
 
 def test_live_plans_delay_or_lose_packets_but_never_duplicate_them() -> None:
@@ -121,16 +140,16 @@ def test_most_runs_are_small_and_all_are_bounded_and_varied() -> None:
     base = base_plans("raft-[km]*.yaml")
     plans = [generate_plan(base, seed) for seed in range(400)]
     assert all(plan.driver_options["max_events"] for plan in plans)
-    assert all(plan.time_limit <= 24 * SECOND for plan in plans)
+    assert all(plan.time_limit <= 60 * SECOND for plan in plans)
     assert 0 < sum(plan.rate * plan.time_limit > 1000 * SECOND for plan in plans) < 20
     assert sum(plan.concurrency <= 4 for plan in plans) >= 5
     faults = [(plan, fault.options) for plan in plans for fault in plan.nemesis]
     assert sum("clients" in str(options.get("links")) for _, options in faults) >= 10
     duplicated = [plan for plan, it in faults if "duplicate" in it and it.get("clients", True)]
     assert duplicated
-    assert not [
-        fault for plan in duplicated for fault in plan.nemesis if fault.name == "membership"
-    ]
+    assert any(fault.name == "membership" for plan in duplicated for fault in plan.nemesis)
+    kills = [fault.options for plan in plans for fault in plan.nemesis if fault.name == "kill"]
+    assert any(parse_duration(options.get("at", "1s")) == 0 for options in kills)
 
 
 @pytest.mark.slow
