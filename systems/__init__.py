@@ -45,11 +45,13 @@ SEEDED_BUG_MODULES: dict[str, tuple[str, ...]] = {
         "bench.bugs.raft_kv_store",
         "bench.bugs.raft_rare",
         "bench.bugs.raft_coordinated",
+        "bench.bugs.raft_liveness",
     ),
     "zookeeper": (
         "bench.bugs.zookeeper",
         "bench.bugs.zookeeper_rare",
         "bench.bugs.zookeeper_coordinated",
+        "bench.bugs.zookeeper_liveness",
         "bench.bugs.raft",
     ),
 }

@@ -108,7 +108,7 @@ class ReusesTokens(ReplicatedService):
     """Restarts read tokens from 1, so a reply to an earlier incarnation can match a new read."""
 
     def start(self, records: Any, now: Nanos) -> Any:
-        self._read_token = -now
+        self.last_read_token = -now
         return super().start(records, now)
 
 

@@ -67,7 +67,7 @@ class NumbersSyncsPerLeader(ZooKeeperServer):
     _first_token: int | None = None
 
     def on_leader_change(self) -> None:
-        self._first_token = self._read_token = self._first_token or self._read_token
+        self._first_token = self.last_read_token = self._first_token or self.last_read_token
         super().on_leader_change()
 
 

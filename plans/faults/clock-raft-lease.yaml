@@ -12,3 +12,4 @@ time_limit: 20s
 concurrency: 10
 rate: 150
 expect: {linearizable: invalid}
+driver_options: {invariants: false}    # they would stop the run at the first overlapping lease

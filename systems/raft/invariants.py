@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Mapping
+from itertools import pairwise
 from typing import cast
 
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.contracts.state_machine import NodeStateMachine
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.raft.message import RaftConfiguration
-from weaklink.systems.raft.raft import RaftNode
+from weaklink.systems.raft.raft import FOLLOWER, RaftNode
+from weaklink.systems.raft.read_invariants import RaftReadInvariants
 from weaklink.systems.raft.replicated_service import ReplicatedService
 
 # The number of trailing entries to check again, because they may have been replaced.
@@ -26,7 +28,9 @@ _EntryIdentity = tuple[int, str, int]  # (term of the previous entry, client, se
 class RaftCheckProgress:
     """The part of one node incarnation's state that has already been checked."""
 
-    def __init__(self, replica: NodeStateMachine) -> None:
+    def __init__(self, replica: ReplicatedService) -> None:
+        self.reads = RaftReadInvariants(replica)
+        self.config: RaftConfiguration | None = None
         self.replica = replica
         self.last_index = self.last_term = 0  # of its log
         self.commit_index = 0
@@ -38,7 +42,8 @@ class RaftInvariants:
 
     It checks Election Safety, Log Matching, Leader Completeness and State Machine Safety. It also
     checks that a node votes once per term, that every majority retains the committed entries, and
-    that replicas with the same applied entries have the same state.
+    that replicas with the same applied entries have the same state. Configurations must change
+    one voter at a time. For reads and leases, see `RaftReadInvariants`.
     """
 
     def __init__(self) -> None:
@@ -50,6 +55,7 @@ class RaftInvariants:
         # For each node: its disk ID, and the cluster's highest term when that ID was first seen.
         self._disk_ids: dict[NodeId, tuple[int, int]] = {}
         self._highest_term = 0
+        self._leader_term = 0  # The highest term that has had a leader.
         self._entries: dict[tuple[int, int], _EntryIdentity] = {}  # by (index, term)
         self._committed_terms: list[int] = [0]  # term of the committed entry at each index
         # For each index, a term by which the entry was committed. Non-decreasing.
@@ -62,19 +68,25 @@ class RaftInvariants:
         Raises:
             InvariantViolationError: If a property is violated.
         """
-        replicas = {node: cast(ReplicatedService, core) for node, core in state_machines.items()}
+        replicas = cast("Mapping[NodeId, ReplicatedService]", state_machines)
         for node, replica in replicas.items():
             progress = self._progress.get(node)
             if progress is None or progress.replica is not replica:
                 progress = self._progress[node] = RaftCheckProgress(replica)
             self._check_log_matching(node, replica.raft, progress)
             self._check_state_machine_safety(node, replica, progress)
+            if replica.raft.config is not progress.config:
+                progress.config = replica.raft.config
+                _check_config_changes(node, replica.raft)
         for node, replica in replicas.items():
-            self._check_single_vote(node, replica.raft)
-            self._check_leader_safety(node, replica.raft)
-        self._highest_term = max([self._highest_term, *(r.raft.term for r in replicas.values())])
+            if replica.raft.role != FOLLOWER:
+                self._check_single_vote(node, replica.raft)
+                self._check_leader_safety(node, replica.raft)
+            self._highest_term = max(self._highest_term, replica.raft.term)
+        commit_index = len(self._committed_terms) - 1
         for node, replica in replicas.items():
             self._check_vote_durability(node, replica.raft)
+            self._progress[node].reads.check(self._leader_term, commit_index)
         self._check_commit_durability({node: replica.raft for node, replica in replicas.items()})
 
     def _check_log_matching(
@@ -94,6 +106,12 @@ class RaftInvariants:
         progress.term = raft.term
         log = raft.log
         last_index, last_term = log.last_index, log.last_term
+        if last_term > raft.term:
+            raise InvariantViolationError(
+                f"{node} is in term {raft.term}, but has an entry of term {last_term}",
+                code="raft-term-behind-log",
+                node=node,
+            )
         if (last_index, last_term) == (
             progress.last_index,
             progress.last_term,
@@ -244,6 +262,7 @@ class RaftInvariants:
         """
         if not raft.has_leader_role:
             return
+        self._leader_term = max(self._leader_term, raft.term)
         if self._leaders.setdefault(raft.term, node) != node:
             raise InvariantViolationError(
                 f"{node} and {self._leaders[raft.term]} both lead term {raft.term}",
@@ -283,3 +302,31 @@ class RaftInvariants:
                 f"committed entry {index} is lost at {', '.join(nodes_without_entry)}",
                 code="raft-committed-entry-lost",
             )
+
+
+def _check_config_changes(node: NodeId, raft: RaftNode[object]) -> None:
+    """Check the rules that make the majorities of any two active configurations overlap.
+
+    Consecutive configurations differ by one voter, where a new disk makes a different voter. A
+    leader appends one only after the previous one, and an entry of its term, are committed.
+    """
+    for old, new in pairwise(raft.config_log.configs):
+        if len(old.voters.items() ^ new.voters.items()) > 1:
+            raise InvariantViolationError(
+                f"the configuration in {node}'s entry {new.index} changes more than one voter",
+                code="raft-membership-jump",
+                node=node,
+            )
+    index = raft.config.index
+    if not raft.has_leader_role or index <= raft.commit_index:
+        return
+    if raft.log.term_at(index) != raft.term:
+        return
+    previous_index = raft.config_log.previous_config().index
+    if previous_index > raft.commit_index or raft.log.term_at(raft.commit_index) != raft.term:
+        raise InvariantViolationError(
+            f"{node} changed the configuration in entry {index}, before it had committed both the "
+            "previous one and an entry of its term",
+            code="raft-membership-overlap",
+            node=node,
+        )

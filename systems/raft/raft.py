@@ -1299,6 +1299,10 @@ class RaftLeader(Generic[CommandT]):
     def _has_lease(self, now: Nanos) -> bool:
         """Return whether a majority acknowledged a heartbeat sent within the lease duration."""
         self._now = now
+        return self.is_lease_valid(now)
+
+    def is_lease_valid(self, now: Nanos) -> bool:
+        """Return whether the lease covers `now`, without changing any state."""
         round_starts = sorted(
             now if p is None else p.acked_round_start for p in self._voter_progress()
         )
@@ -1546,6 +1550,11 @@ class RaftNode(Generic[CommandT]):
             bool(self.timeouts.lease)
             and now - self._last_leader_contact < self.timeouts.leader_stickiness
         )
+
+    def holds_lease(self, now: Nanos) -> bool:
+        """Return whether this node would grant a read index at `now` without asking a majority."""
+        leader = self._leader_state
+        return leader is not None and leader.has_committed_in_term() and leader.is_lease_valid(now)
 
     def last_leader_contact(self, now: Nanos) -> Nanos:
         """Return the time of the last contact with a leader, or `now` on the leader itself."""

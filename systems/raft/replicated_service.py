@@ -132,7 +132,8 @@ class ReplicatedService(NodeStateMachine):
         # (index, entry, result), for the dump.
         self._applied_entries: list[tuple[int, RaftEntry[Any], Any]] = []
         self._archived_entries: list[dict[str, Any]] = []  # Compacted entries, with `keep_log`.
-        self._read_token = rng.getrandbits(60)
+        self.last_read_token = rng.getrandbits(60)
+        self.last_read_index = (0, 0)  # (token, position), for the invariants.
         self._term_and_leader: tuple[int, NodeId | None] = (0, None)  # As last observed.
         self._snapshot_in_progress: tuple[int, Iterator[bytes], list[bytes]] | None = None
         self._handlers: dict[type, Callable[[NodeId, Any], None]] = {
@@ -186,7 +187,7 @@ class ReplicatedService(NodeStateMachine):
         Entries after the snapshot are applied again once they are known to be committed.
         """
         self.now = now
-        self._read_token += now  # Avoid the tokens of earlier incarnations.
+        self.last_read_token += now  # Avoid the tokens of earlier incarnations.
         self.raft.start(records, now)
         self._process_ready()
         self._report_members(self.raft.config_log.config_at(self.raft.commit_index))
@@ -294,9 +295,9 @@ class ReplicatedService(NodeStateMachine):
 
         The request may be lost, so callers must repeat it after a change of term or leader.
         """
-        self._read_token += 1
-        self.raft.read_index(self._read_token, self.now)
-        return self._read_token
+        self.last_read_token += 1
+        self.raft.read_index(self.last_read_token, self.now)
+        return self.last_read_token
 
     def send(self, to: NodeId, message: Message) -> None:
         """Queue a message to the node or client `to`, after all effects queued so far."""
@@ -327,6 +328,7 @@ class ReplicatedService(NodeStateMachine):
                 self._maybe_start_snapshot()
             if raft.confirmed_reads:
                 confirmed, raft.confirmed_reads = raft.confirmed_reads, []
+                self.last_read_index = confirmed[-1]
                 for token, position in confirmed:
                     self.on_read_index(token, position)
             self.on_caught_up()

@@ -7,12 +7,14 @@ from typing import Any
 
 import pytest
 
+from tests.support.builders.raft_network import RaftTestCluster
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.harness.contracts.state_machine import WalRecord
 from weaklink.systems.raft.invariants import RaftInvariants
 from weaklink.systems.raft.kv_state_machine import KvStateMachine, Put
 from weaklink.systems.raft.kv_store import KvReplica
+from weaklink.systems.raft.log import with_learner
 from weaklink.systems.raft.message import (
     AppendAccepted,
     AppendEntries,
@@ -21,7 +23,9 @@ from weaklink.systems.raft.message import (
     LogSuffix,
     RaftConfiguration,
     RaftEntry,
+    ReadIndexReply,
     RequestVoteReply,
+    make_position,
 )
 from weaklink.systems.raft.raft import ELECTION_TIMER, FOUNDER
 
@@ -258,3 +262,63 @@ def test_vote_of_unobserved_node_may_belong_to_earlier_incarnation() -> None:
     check_invariants(
         {"n1": make_candidate("n1", "n3")}, *[{"n3": make_replica("n3", HardState(1, None))}] * 2
     )
+
+
+@pytest.mark.parametrize(
+    ("term", "index", "message"), [(1, 1, "an earlier leader confirmed"), (2, 0, "read index 0")]
+)
+def test_read_index_must_reflect_only_what_preceded_the_read(
+    term: int, index: int, message: str
+) -> None:
+    invariants = RaftInvariants()
+    reader = make_replica("n3")
+    invariants.check({"n3": reader})
+    concurrent_read = reader.request_read_index()
+    leader = make_leader("n1", HardState(1, None))
+    leader.receive("n2", AppendAccepted(2, 1, 0), 1_000 * MS)
+    invariants.check({"n1": leader, "n3": reader})
+    later_read = reader.request_read_index()
+
+    reader.receive("n2", ReadIndexReply(concurrent_read, make_position(term, index)), 0)
+    invariants.check({"n3": reader})
+    reader.receive("n2", ReadIndexReply(later_read, make_position(term, index)), 0)
+    with pytest.raises(InvariantViolationError, match=message):
+        invariants.check({"n3": reader})
+
+
+def test_detects_lease_that_outlasts_an_election_without_any_read() -> None:
+    net = RaftTestCluster(read_mode="lease")
+    leader = net.elect()
+    net.run(200 * MS)
+    net.isolated = {leader}
+    net.clock_offset = -5_000 * MS
+    net.run(100 * MS)
+    net.clock_offset = -6_000 * MS
+    with pytest.raises(InvariantViolationError, match="held its lease"):
+        net.run(2_000 * MS)
+
+
+@pytest.mark.parametrize("voters", [{"n1": 0}, {"n1": 0, "n2": 0, "n3": 7}])
+def test_detects_change_of_two_voters(voters: dict[str, int]) -> None:
+    entry: RaftEntry[Any] = RaftEntry(1, "", 0, None, config=RaftConfiguration(voters, (), 1))
+    with pytest.raises(InvariantViolationError, match="more than one voter"):
+        check_invariants({"n2": make_follower("n2", "n1", entry)})
+
+
+@pytest.mark.parametrize("has_pending_change", [False, True])
+def test_detects_change_that_starts_too_early(has_pending_change: bool) -> None:
+    leader = make_leader("n1")
+    raft = leader.raft
+    if has_pending_change:
+        leader.receive("n2", AppendAccepted(1, 1, 0), 1_000 * MS)
+        raft.apply_admin_action("add-node", "n4", 0)
+    check_invariants({"n1": leader})
+    assert raft._leader_state is not None
+    raft._leader_state.propose_config(with_learner(raft.config, "n5", raft.log.last_index + 1), 0)
+    with pytest.raises(InvariantViolationError, match="before it had committed"):
+        check_invariants({"n1": leader})
+
+
+def test_detects_entry_that_was_stored_before_its_term() -> None:
+    with pytest.raises(InvariantViolationError, match="has an entry of term 1"):
+        check_invariants({"n1": make_replica("n1", LogSuffix(1, (NOOP,)))})
