@@ -39,7 +39,12 @@ EXTERNAL_SYSTEMS: dict[str, str] = {
 
 # The modules that define each system's seeded bugs, which the plan key `bug` selects.
 SEEDED_BUG_MODULES: dict[str, tuple[str, ...]] = {
-    "craq": ("bench.bugs.craq", "bench.bugs.craq_rare", "bench.bugs.craq_coordinated"),
+    "craq": (
+        "bench.bugs.craq",
+        "bench.bugs.craq_rare",
+        "bench.bugs.craq_coordinated",
+        "bench.bugs.craq_liveness",
+    ),
     "raft": (
         "bench.bugs.raft",
         "bench.bugs.raft_kv_store",
