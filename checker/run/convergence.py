@@ -12,6 +12,7 @@ from weaklink.checker.base.violation import ConsistencyRule, Violation, result_f
 from weaklink.harness.analysis.damaged_nodes import DamagedNodes
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.nemesis import REMOVE_NODE
 from weaklink.harness.contracts.state_machine import group_replicas
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import flatten_state
@@ -27,7 +28,7 @@ class ConvergenceChecker:
 
     A node is *lagging* if its log is a proper prefix of another node's. It may still catch up, so
     the verdict is unknown instead of invalid. Each replica group, such as one chain of several, is
-    compared separately.
+    compared separately. A node that has not rejoined its group counts as lagging.
 
     Args:
         nodes: All replicas, if known. A system with only one replica converges trivially. Other
@@ -74,6 +75,7 @@ class ConvergenceChecker:
                 return result_from_violations(
                     history, [Violation(rule, cause, fields={"groups": groups})], data
                 )
+        all_lagging |= _find_missing_members(history)
         if all_lagging:
             message = f"{'; '.join(all_lagging.values())} at the end"
             return CheckResult.unknown(
@@ -93,6 +95,16 @@ class ConvergenceChecker:
                 FindingCode.REPLICA_STATE_MISSING.finding(message, nodes=unreported), data
             )
         return CheckResult(Verdict.VALID, None, data)
+
+
+def _find_missing_members(history: History) -> dict[NodeId, str]:
+    """Return the nodes that are outside their groups, unless a client asked to remove them."""
+    return {
+        node: f"{node} is not a member"
+        for node, state in sorted(history.node_states.items())
+        if state.is_missing
+        and not any(op.is_client and op.f == REMOVE_NODE and op.value == node for op in history.ops)
+    }
 
 
 def _find_lagging_nodes(states: Mapping[NodeId, NodeState]) -> dict[NodeId, str]:

@@ -264,12 +264,13 @@ def format_log_event(event: str, data: Mapping[str, Any]) -> str:
 
 
 def find_diverged_nodes(node_states: Mapping[NodeId, NodeState]) -> list[NodeId]:
-    """Return all nodes of each replica group whose members have different states."""
+    """Return all nodes of each replica group with different states, or a missing member."""
     groups = group_replicas(node_states)
     return [
         name
         for group in groups
         if len({state.digest for state in group.values()}) > 1
+        or any(state.is_missing for state in group.values())
         for name in group
     ]
 

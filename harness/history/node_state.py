@@ -17,9 +17,11 @@ class NodeState(Struct, frozen=True):
         state: The replicated state, JSON-compatible.
         digest: A hash that is equal on two nodes exactly if their states are.
         group: The replica group. Only nodes in the same group are compared.
+        is_missing: Whether the node is outside its group, although it is not an unused spare.
     """
 
     log: list[Any]
     state: Any
     digest: str
     group: str = ""
+    is_missing: bool = False

@@ -91,6 +91,7 @@ class _SavedNodeState(Struct):
     digest: str
     state: Any
     group: str = ""
+    is_missing: bool = False
 
 
 class RunDirectory:
@@ -160,6 +161,7 @@ class RunDirectory:
                     "digest": node_state.digest,
                     "state": node_state.state,
                     "group": node_state.group,
+                    "is_missing": node_state.is_missing,
                 }
                 write_json(node_dir / "state.json", document)
         self.log(f"history saved: {len(history)} lines", history.end_time)
@@ -450,7 +452,9 @@ def load_node_states(run_dir: Path) -> dict[NodeId, NodeState]:
     for path in sorted(run_dir.glob("*/state.json")):
         saved = safe_read_json(path, _SavedNodeState)
         log = load_log(path.with_name("log.jsonl"))
-        node_states[path.parent.name] = NodeState(log, saved.state, saved.digest, saved.group)
+        node_states[path.parent.name] = NodeState(
+            log, saved.state, saved.digest, saved.group, saved.is_missing
+        )
     return node_states
 
 

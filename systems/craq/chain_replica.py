@@ -155,6 +155,7 @@ class ChainReplica:
         self.last_message_at: Nanos = 0  # Lets the invariants read this node's clock.
         self.store = self.store_type()
         self.layout = ClusterLayout()
+        self.min_layout_version = 0  # The highest version ever adopted.
         self.position = ChainPosition(node_id, self.layout)
         self.epoch = 0  # The epoch of `position`.
         self.log_chain_id = NO_CHAIN  # The chain that the stored log belongs to.

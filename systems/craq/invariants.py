@@ -24,6 +24,7 @@ from weaklink.systems.craq.cluster_config import (
 )
 from weaklink.systems.craq.manager import ChainManager
 from weaklink.systems.craq.message import ChainEntry, SlotHandover, SlotTakeover
+from weaklink.systems.craq.read_invariants import ChainLeaseInvariant, KeyVersionInvariant
 
 
 class ChainInvariants:
@@ -38,11 +39,21 @@ class ChainInvariants:
     - A node's log is a prefix of its predecessor's: Hist_i = Hist_j + Sent_i (the Update
       Propagation Invariant; van Renesse and Schneider, "Chain Replication", section 3).
     - A multi-chain transaction has the same outcome in every chain.
+    - The full members of a new epoch were full members before, and each full member that has its
+      disk has all committed entries.
+    - A migration ends only after the target chain has all its data.
+    - Leases and versions allow only correct reads (see systems.craq.read_invariants).
 
-    Each call examines only what has changed since the previous call.
+    Each call examines only what has changed since the previous call. `needs_leases` is false for
+    eventually consistent reads, which an evicted replica may serve.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, needs_leases: bool = True) -> None:
+        self._leases = ChainLeaseInvariant() if needs_leases else None
+        self._versions = KeyVersionInvariant()
+        self._newest = ClusterLayout()
+        # A node that has just restarted may reveal a later version, without the layout itself.
+        self._highest_version = 0
         self.layouts: dict[int, ClusterLayout] = {}
         self.epochs: dict[int, tuple[int, tuple[NodeId, ...]]] = {}  # (chain ID, members)
         self.committed: dict[int, list[ChainEntry]] = {}  # The longest committed log of each chain.
@@ -61,14 +72,24 @@ class ChainInvariants:
             InvariantViolationError: If an invariant is violated.
         """
         nodes = [core for core in state_machines.values() if isinstance(core, ChainReplica)]
+        previous = self._newest
         self._check_layouts(state_machines.values())
         for node in nodes:
             if node.log_chain_id != NO_CHAIN:
                 self._check_commits_agree(node)
+                self._highest_version = max(self._highest_version, node.min_layout_version)
         self._check_handovers(nodes)
         for node in nodes:
             if self._is_current(node):
                 self._check_has_committed(node)
+                self._versions.check_dirty(node)
+            elif self._is_full_member(node):
+                self._check_has_committed(node)
+            elif self._leases:
+                self._leases.check(node, self._newest)
+        if self._newest is not previous:
+            self._check_new_epochs(previous)
+            self._check_finished_migration(previous, nodes)
         self._check_update_propagation({node.node_id: node for node in nodes})
 
     def _check_layouts(self, nodes: Iterable[NodeStateMachine]) -> None:
@@ -92,6 +113,8 @@ class ChainInvariants:
         have the same members.
         """
         self.layouts[layout.version] = layout
+        if layout.version > self._newest.version:
+            self._newest = layout
         if self.slot_checker is None and len(layout.chains) > 1:
             self.slot_checker = SlotOwnershipChecker(len(layout.chains))
         members = [node for config in layout.chains for node in config.nodes]
@@ -113,6 +136,49 @@ class ChainInvariants:
                     f"{config.nodes}",
                     code="craq-epoch-conflict",
                 )
+
+    def _check_new_epochs(self, previous: ClusterLayout) -> None:
+        """Check that the layout right after `previous` entrusts each chain to its full members."""
+        if not previous.version or self._newest.version != previous.version + 1:
+            return
+        for old, new in zip(previous.chains, self._newest.chains, strict=True):
+            if new.epoch == old.epoch:
+                continue
+            if not new.full_members or not set(new.full_members).issubset(old.full_members):
+                raise InvariantViolationError(
+                    f"epoch {new.epoch} relies on a node that may lack committed entries: the "
+                    f"chain {old.describe_nodes()} became {new.describe_nodes()}",
+                    code="craq-unsafe-reconfiguration",
+                )
+
+    def _check_finished_migration(
+        self, previous: ClusterLayout, nodes: Iterable[ChainReplica]
+    ) -> None:
+        """If the migration in `previous` has ended, check that its target has the last chunk."""
+        migration = previous.migration
+        if migration is None or migration == self._newest.migration:
+            return
+        for node in nodes:
+            if node.log_chain_id != migration.target or not self._is_full_member(node):
+                continue
+            entry = node.store.takeovers.get(migration.id)
+            takeover = entry.migration if entry else None
+            if not isinstance(takeover, SlotTakeover) or not takeover.is_last:
+                raise InvariantViolationError(
+                    f"migration {migration.id} ended before {node.node_id} had all its data",
+                    code="craq-migration-ended-early",
+                    node=node.node_id,
+                )
+
+    def _is_full_member(self, node: ChainReplica) -> bool:
+        """Return whether the newest layout relies on the log of `node`."""
+        layout = self._newest
+        if node.log_chain_id == NO_CHAIN or layout.version < self._highest_version:
+            return False
+        config = layout.chains[node.log_chain_id]
+        return node.node_id in config.full_members and layout.accepts_disk(
+            node.node_id, node.disk_id
+        )
 
     def _check_handovers(self, nodes: Iterable[ChainReplica]) -> None:
         """Check that no chain took over hash slots that their previous owner has not given up.
@@ -140,7 +206,7 @@ class ChainInvariants:
         """Return whether `node` is an up-to-date member of its replication chain."""
         if not node.position.is_member or not node.is_synced:
             return False
-        return node.epoch == self.layouts[max(self.layouts)].chains[node.position.chain_id].epoch
+        return node.epoch == self._newest.chains[node.position.chain_id].epoch
 
     def _check_commits_agree(self, node: ChainReplica) -> None:
         """Check that the node committed the same entries as the other nodes of its chain."""
@@ -165,6 +231,8 @@ class ChainInvariants:
                     i,
                     f"{node.node_id} has committed {actual} where {expected} was committed earlier",
                 )
+        if start < store.committed_seq:
+            self._versions.check_clean(node)
         self._commit_progress[node.node_id] = (node, node.log_chain_id, store.committed_seq)
 
     def _check_txn_atomicity(self, entry: ChainEntry) -> None:
@@ -183,7 +251,7 @@ class ChainInvariants:
 
     def _check_has_committed(self, node: ChainReplica) -> None:
         """Check that the node's log contains every entry that its chain has committed."""
-        committed = self.committed[node.position.chain_id]
+        committed = self.committed[node.log_chain_id]
         log, num_committed = node.store.log, len(committed)
         if len(log) < num_committed:
             raise InvariantViolationError(

@@ -114,7 +114,6 @@ class CraqNode(ChainReplica):
         self.all_nodes = tuple(all_nodes)
         self.peers = tuple(node for node in all_nodes if node != node_id)
         self.managers = tuple(managers)
-        self.min_layout_version = 0  # The highest version ever adopted.
         self.last_heard_at: dict[NodeId, Nanos] = {}
         self.last_lease_request_at = self.last_acked_at = 0
         staleness = (
@@ -222,8 +221,15 @@ class CraqNode(ChainReplica):
     def dump(self) -> NodeState:
         """Return the committed log and state, for comparison with the other nodes of the chain."""
         chain_id = self.position.chain_id
+        is_unused_spare = (
+            self.layout.version > 0
+            and chain_id == NO_CHAIN
+            and self.node_id not in self.layout.removed
+        )
         return replace(
-            self.store.dump(), group=f"{self.node_id}" if chain_id == NO_CHAIN else f"{chain_id}"
+            self.store.dump(),
+            group=f"{self.node_id}" if chain_id == NO_CHAIN else f"{chain_id}",
+            is_missing=not (self.is_synced or is_unused_spare),
         )
 
     def describe_state(self, keys: Sequence[Any]) -> Mapping[str, object]:

@@ -281,7 +281,7 @@ class Craq(StateMachineSystem):
 
     def invariants(self) -> InvariantChecker:
         """Return a checker for the safety invariants of the chains' layouts and logs."""
-        return ChainInvariants()
+        return ChainInvariants(needs_leases=self.staleness_bound != StalenessBound())
 
     def liveness(self) -> LivenessRule:
         """Return the rule for when the chains must make progress."""

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from tests.support.seeds import Seeds
 from tests.unit.systems.craq.test_manager import ALL_NODES, ManagerFixture, steady_manager
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.rng import random_stream
@@ -126,6 +128,33 @@ def send_admin_request(fixture: ManagerFixture, f: str, node: str) -> CraqAdminR
     (response,) = responses
     assert isinstance(response, CraqAdminReply)
     return response
+
+
+def test_late_requests_never_change_the_outcome_of_a_finished_operation(seeds: Seeds) -> None:
+    for seed in seeds(20):
+        rng = Random(seed)
+        fixture = steady_manager()
+        sent: list[tuple[str, CraqAdminRequest]] = []
+        for number in range(1, 7):
+            client = rng.choice(("admin1", "admin2"))
+            f = rng.choice(("add-node", "remove-node"))
+            times_out = rng.random() < 0.4
+            for _ in range(20):
+                request = CraqAdminRequest(number, f, "n2", fixture.manager.layout.version)
+                sent.append((client, request))
+                if times_out:
+                    break
+                *_, reply = fixture.manager.receive(client, request, fixture.now)
+                if isinstance(reply, Send) and reply.message.done:
+                    break
+                fixture.run(200 * MS, *ALL_NODES)
+            if times_out:
+                continue
+            restarted = ChainManager("m1", ALL_NODES, initial_layout(ALL_NODES), CraqTimeouts())
+            restarted.start([fixture.manager.layout], fixture.now)
+            for sender, late in sent:
+                restarted.receive(sender, late, fixture.now)
+                assert ("n2" in restarted.layout.removed) == (f == "remove-node")
 
 
 # Admin client

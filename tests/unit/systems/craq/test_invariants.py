@@ -15,6 +15,7 @@ from tests.support.builders.craq_chains import (
     make_chain_entry,
     single_chain_layout,
 )
+from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.systems.craq.cluster_config import (
     NUM_SLOTS,
@@ -35,6 +36,7 @@ from weaklink.systems.craq.message import (
     PREPARE,
     ChainEntry,
     CompletedRequest,
+    Reply,
     SlotHandover,
     SlotTakeover,
     TxnDecision,
@@ -366,3 +368,61 @@ def test_transaction_that_has_ended_counts_as_done() -> None:
             == compute_migrated_state(log, OUTGOING_HANDOVER).last_request_ids
             == {"c1": 5}
         )
+
+
+def find_violation(invariants: ChainInvariants, chain: ManualChain) -> str | None:
+    try:
+        invariants.check(chain.nodes)
+    except InvariantViolationError as error:
+        return error.code
+    return None
+
+
+@pytest.mark.parametrize("delay", [1 * MS, 599 * MS, 600 * MS])
+def test_lease_invariant_fails_exactly_if_the_evicted_node_answers_a_read(delay: int) -> None:
+    chain, invariants = chain_with_one_write()
+    chain.now += delay
+    chain.grant_config(ChainConfig(2, ("n1", "n2")), "n1", "n2")
+    assert find_violation(invariants, chain) is None
+    chain.send_request("read", node="n3", client="reader")
+    is_answered = isinstance(chain.client_replies[-1][1], Reply)
+    assert is_answered == (delay < 600 * MS)
+    expected = "craq-serving-after-eviction" if is_answered else None
+    assert find_violation(invariants, chain) == expected
+
+
+def test_detects_clean_version_that_was_not_committed() -> None:
+    chain, _ = chain_with_one_write()
+    chain["n2"].store.versions_for("k").value = "b"
+    assert find_violation(ChainInvariants(), chain) == "craq-clean-version-mismatch"
+
+
+def test_detects_dirty_version_without_log_entry() -> None:
+    chain, _ = chain_with_one_write()
+    chain["n2"].store.versions_for("k").dirty[2] = "b"
+    assert find_violation(ChainInvariants(), chain) == "craq-dirty-version-not-in-log"
+
+
+@pytest.mark.parametrize("config", [ChainConfig(3, ("n1", "n3")), ChainConfig(3, ("n3",), "n3")])
+def test_detects_epoch_that_relies_on_a_joining_node(config: ChainConfig) -> None:
+    chain, invariants = chain_with_one_write()
+    chain.grant_config(ChainConfig(2, chain.names, "n3"))
+    assert find_violation(invariants, chain) is None
+    chain.grant_config(config)
+    assert find_violation(invariants, chain) == "craq-unsafe-reconfiguration"
+
+
+def test_detects_lost_entry_before_the_restarted_member_knows_the_layout() -> None:
+    chain, invariants = chain_with_one_write()
+    chain.disks["n2"].pop()
+    chain.start_node("n2")
+    assert find_violation(invariants, chain) == "craq-committed-entry-lost"
+
+
+def test_detects_migration_that_ends_before_its_data_has_arrived() -> None:
+    chains = TwoManualChains()
+    invariants = ChainInvariants()
+    chains.grant_layout(chains.layout.with_migration_started(0, 8, 1))
+    assert find_violation(invariants, chains) is None
+    chains.grant_layout(chains.layout.with_migration_finished())
+    assert find_violation(invariants, chains) == "craq-migration-ended-early"

@@ -246,6 +246,19 @@ def test_spares_join_one_at_a_time() -> None:
     assert fixture.config.epoch == 5
 
 
+def test_eviction_waits_for_a_survivor_that_still_has_its_disk() -> None:
+    fixture = steady_manager()
+    fixture.run(TIMES.lease_expiry_wait - TICK_INTERVAL, "n1")
+    manager = fixture.manager
+    now = fixture.now + TICK_INTERVAL
+    assert Send("n1", DiskProbe(now)) in manager.on_timer("tick", now)
+    manager.receive("n1", DiskProbeReply(now, disk_id=7), now)
+    manager.receive("n1", DiskProbeReply(now - 1, NO_DISK), now)
+    assert fixture.config.nodes == ALL_NODES
+    manager.receive("n1", DiskProbeReply(now, NO_DISK), now)
+    assert fixture.config == ChainConfig(2, ("n1",))
+
+
 # Spares and several chains
 
 
