@@ -87,7 +87,7 @@ class MixesSnapshots(RaftFollower[Any]):
     def _store_chunk(self, message: InstallSnapshot) -> int:
         self._incoming_snapshot = (
             (message.term, message.last_included_index),
-            self._incoming_snapshot[1],
+            self._incoming_snapshot[1] if message.chunk_index else [],
         )
         return super()._store_chunk(message)
 

@@ -8,7 +8,6 @@ Guarantee Liveness in the face of Network Faults", 2020).
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from itertools import combinations
 from typing import Any, cast
 
 from weaklink.harness.base.durations import Nanos
@@ -145,10 +144,15 @@ def _has_connected_majority(
     running: RaftNodes, configs: Sequence[RaftConfiguration], health: ClusterHealth
 ) -> bool:
     quorums = [(_find_intact_voters(running, config), config.majority) for config in configs]
-    for size in range(max(config.majority for config in configs), len(running) + 1):
-        for group in combinations(running, size):
-            if not health.are_connected(group):
-                continue
-            if all(len(voters.intersection(group)) >= majority for voters, majority in quorums):
-                return True
+    groups = [set(running)]
+    while groups:
+        group = groups.pop()
+        if any(len(voters & group) < majority for voters, majority in quorums):
+            continue
+        node = min((link[0] for link in health.cut_links if group.issuperset(link)), default=None)
+        if node is None:
+            return True
+        # A connected subset either lacks this node, or has only its neighbors.
+        groups.append(group - {node})
+        groups.append({other for other in group if health.are_connected((node, other))})
     return False

@@ -741,7 +741,7 @@ class RaftFollower(Generic[CommandT]):
         """
         snapshot_id = (message.term, message.last_included_index)
         incoming_id, chunks = self._incoming_snapshot
-        if incoming_id != snapshot_id or message.chunk_index == 0:
+        if incoming_id != snapshot_id:
             chunks = []
             self._raft.effects.append(ReportState("state", {"state": "snapshot"}))
         if message.chunk_index == len(chunks):

@@ -42,6 +42,9 @@ SNAPSHOT_TIMER = "snapshot"  # Paces the serialization of chunks.
 SNAPSHOT_CHUNK_INTERVAL = 1 * MS
 # While a follower catches up, the log may grow to this multiple of `snapshot_every`.
 MAX_SNAPSHOT_DEFERRAL_FACTOR = 10
+# A new snapshot restarts a transfer, so a transfer that takes longer would never finish. Each
+# restart therefore doubles the threshold that is multiplied, up to this number of entries.
+MAX_DEFERRAL_THRESHOLD = 10_000
 
 
 class LogRetention(Struct, frozen=True):
@@ -136,6 +139,7 @@ class ReplicatedService(NodeStateMachine):
         self.last_read_index = (0, 0)  # (token, position), for the invariants.
         self._term_and_leader: tuple[int, NodeId | None] = (0, None)  # As last observed.
         self._snapshot_in_progress: tuple[int, Iterator[bytes], list[bytes]] | None = None
+        self._deferral_threshold = 0
         self._handlers: dict[type, Callable[[NodeId, Any], None]] = {
             RaftAdminRequest: self._on_admin_request,
             EnrollReply: self._on_enroll_reply,
@@ -415,10 +419,15 @@ class ReplicatedService(NodeStateMachine):
         )
         if not threshold or self._snapshot_in_progress is not None or log_length < threshold:
             return
+        threshold = max(threshold, self._deferral_threshold)
         if (
             log_length >= MAX_SNAPSHOT_DEFERRAL_FACTOR * threshold
             or not self.raft.is_follower_catching_up(self.last_applied, self.now)
         ):
+            if self.raft.is_follower_catching_up(self.last_applied, self.now):
+                self._deferral_threshold = min(2 * threshold, MAX_DEFERRAL_THRESHOLD)
+            else:
+                self._deferral_threshold = 0
             self._snapshot_in_progress = (self.last_applied, self.machine.snapshot(), [])
             self.set_timer(SNAPSHOT_TIMER, SNAPSHOT_CHUNK_INTERVAL)
 

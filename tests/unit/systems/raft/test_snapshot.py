@@ -92,8 +92,9 @@ def test_snapshot_transfer_survives_loss_duplication_and_reordering(
         assert net.up[lagging].machine.query(KvGet("x")) == KvResult(net.seq)
 
 
-def test_node_catches_up_even_if_writes_outpace_snapshot_transfer() -> None:
-    net = RaftTestCluster(snapshot_every=5)
+@pytest.mark.parametrize("snapshot_every", [1, 5])
+def test_node_catches_up_even_if_writes_outpace_snapshot_transfer(snapshot_every: int) -> None:
+    net = RaftTestCluster(snapshot_every=snapshot_every)
     leader = net.elect()
     lagging = next(n for n in net.up if n != leader)
     net.kill(lagging)
@@ -108,7 +109,16 @@ def test_node_catches_up_even_if_writes_outpace_snapshot_transfer() -> None:
     assert len(net.up[leader].raft.log.entries) < 60
 
 
-def test_log_stays_bounded_if_follower_never_catches_up() -> None:
+def test_late_copy_of_the_first_chunk_does_not_restart_the_transfer() -> None:
+    net = RaftTestCluster()
+    config = net.up["n1"].raft.config
+    for chunk_index in (0, 1, 0):
+        net.send("n1", InstallSnapshot(1, 9, 1, chunk_index, 3, b"", 1, config), "leader")
+    assert [reply.chunks_received for _, _, reply in net.client_replies] == [1, 2, 2]
+
+
+def test_log_stays_bounded_if_follower_never_catches_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("weaklink.systems.raft.replicated_service.MAX_DEFERRAL_THRESHOLD", 5)
     net = RaftTestCluster(snapshot_every=5)
     leader = net.elect()
     lagging = next(n for n in net.up if n != leader)
