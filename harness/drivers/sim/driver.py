@@ -173,7 +173,12 @@ class SimRun:
         inspector = ClusterInspector(self.cluster, self._sim.network, self._options.fsync)
         if inspector.find_longest_delay() > rule.max_delay:
             return None
-        return LivenessMonitor(rule, inspector, tuple(self.cluster.nodes))
+        return LivenessMonitor(
+            rule,
+            inspector,
+            tuple(self.cluster.nodes),
+            watches_operations=config.wrap_client is None,
+        )
 
     def time(self) -> Nanos:
         """Return the time since the start of the run, which is negative during the warm-up."""

@@ -81,12 +81,20 @@ class LivenessMonitor:
         rule: The system's rule.
         inspector: Reads the cluster's current health.
         nodes: All nodes and managers.
+        watches_operations: False if the operations are a recipe's, and not the system's. Those
+            also fail in a healthy cluster, as when a barrier waits for a client that has crashed.
     """
 
     def __init__(
-        self, rule: LivenessRule, inspector: ClusterInspector, nodes: Collection[NodeId]
+        self,
+        rule: LivenessRule,
+        inspector: ClusterInspector,
+        nodes: Collection[NodeId],
+        *,
+        watches_operations: bool = True,
     ) -> None:
         self._rule = rule
+        self._watches_operations = watches_operations
         self._inspector = inspector
         self._nodes = nodes
         self._stable_since: Nanos = 0
@@ -121,7 +129,7 @@ class LivenessMonitor:
     def on_completion(self, op: Op) -> None:
         """End or extend the stall of the operation's type."""
         invoked_at, node = self._pending.pop(op.process)
-        if not was_sent(op):
+        if not self._watches_operations or not was_sent(op):
             return
         if is_served(op):
             self._stalls.pop(op.f, None)
