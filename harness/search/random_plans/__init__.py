@@ -261,7 +261,7 @@ def _add_liveness_phase(current: ResolvedPlan, sampler: FaultSampler) -> Resolve
     """
     assert isinstance(current.system, StateMachineSystem)
     rule = current.system.liveness()
-    if rule is None or current.plan.ops is not None:
+    if rule is None or current.plan.ops is not None or current.workload.wrap_client:
         return current
     end = serialize_duration(current.plan.time_limit)
     faults = [

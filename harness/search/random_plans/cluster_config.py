@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from math import floor
+from math import floor, inf
 from random import Random
 from typing import Any
 
@@ -11,7 +11,8 @@ from weaklink.checker.zookeeper_recipes.herd_effect import MIN_ACQUIRES, HerdEff
 from weaklink.harness.base.durations import MS, SECOND, US, serialize_duration
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.contracts.system import StateMachineSystem, is_import_path
+from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.plan.schema import UNLIMITED_RATE, ComponentSpec, PinnedClients, Plan
 from weaklink.harness.plan.tunables import REPLICAS, strip_service_prefix
 from weaklink.harness.runner import build, components
@@ -298,15 +299,29 @@ def _vary_driver_options(current: ResolvedPlan, plans: Sequence[Plan], rng: Rand
         }
     options["check_every"] = 20
     shortest = min([SECOND, *boundary_values.find_system_durations(plan, settings)]) / US
+    healthy_us = _find_longest_healthy_delay(current) / US
     # A disk must be able to serve all clients within the system's shortest duration.
     for name, max_us in (("latency", shortest / 4), ("fsync", shortest / plan.concurrency)):
-        options[name] = serialize_duration(round(log_uniform(rng, 50, min(max_us, 10_000))) * US)
+        delay_us = min(log_uniform(rng, 50, min(max_us, 10_000)), healthy_us)
+        options[name] = serialize_duration(floor(delay_us) * US)
     chosen = {
         n: value
         for n, value in options.items()
         if (n == "clock_skew" or rng.random() < 0.5) and value
     }
     return try_changes(current, driver_options={**plan.driver_options, **chosen})
+
+
+def _find_longest_healthy_delay(current: ResolvedPlan) -> float:
+    """Return the largest latency with which the `liveness` check applies, in nanoseconds.
+
+    Slower links and disks are generated as faults, so that they heal before the end of the run.
+    """
+    assert isinstance(current.system, StateMachineSystem)
+    rule = current.system.liveness()
+    if rule is None:
+        return inf
+    return max(US, rule.max_delay - SimOptions().jitter)
 
 
 def _set_workload_option(
