@@ -67,6 +67,7 @@ from weaklink.nemesis.target import get_targets, to_explicit_form
 MIN_TIME_LIMIT = SECOND // 2
 MAX_SCHEDULE_CHOICES = 60  # A plan that lists more is too long to read.
 MAX_SCHEDULED_OPS = 3_000  # The most operations that a plan may list.
+SHRINK_CHECK_EVERY = 5  # Simulator events between two invariant checks.
 READ_OPS = ("read", "exists", "getData", "getChildren")
 MERGEABLE_FAULTS = ("partition", "packet", "slow", "pause", "kill", "crash")
 MAX_MERGED_DURATION = 3 * SECOND
@@ -164,6 +165,7 @@ def shrink_run(
         ),
         timed,
     )
+    shrinker.try_plans(_check_invariants_often(shrinker.best))
     if shrinker.best.plan.ops is None:
         shrinker.run_passes(
             (_trim_start, _lower_thresholds, _trim_end, _stabilize_randomness),
@@ -587,6 +589,14 @@ def _merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     )
     rest = [fault for fault in faults if fault not in group]
     return replace(run.plan, nemesis=tuple(sorted((*rest, merged), key=_fault_start)))
+
+
+def _check_invariants_often(run: FailingRun) -> Plan | None:
+    """Propose frequent checks, since a run with few events could hide a brief violation."""
+    plan = run.plan
+    if run.counterexample or plan_info.driver_kind(plan) is not DriverKind.SIM:
+        return None
+    return replace(plan, driver_options={**plan.driver_options, "check_every": SHRINK_CHECK_EVERY})
 
 
 def _stabilize_randomness(run: FailingRun, misses: int, rng: Random) -> Plan | None:
