@@ -12,7 +12,7 @@ from random import Random
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import UNLIMITED_RATE
-from weaklink.harness.plan.tunables import is_threshold
+from weaklink.harness.plan.tunables import infer_duration, is_threshold
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
 from weaklink.harness.search.random_plans.cluster_config import try_changes
@@ -62,8 +62,13 @@ def extend_for_liveness(current: ResolvedPlan, liveness_limit: Nanos) -> Resolve
     """Return the plan with enough extra time to show a stall, and about as many operations."""
     plan = current.plan
     lag = round(estimate_failover_ms(current) * MAX_LASTING_FAULT_LAG) * MS
-    # A stall is measured between the invocations of two failed operations, which are far apart.
-    time_limit = plan.time_limit + lag + round(1.3 * liveness_limit / MS) * MS
+    # A stall is measured between the invocations of two failed operations. The first may wait
+    # for a free client, and the last must time out before the fault ends.
+    client_timeout = infer_duration(
+        "timeout", {**current.settings, **plan.overrides}.get("timeout", 0)
+    )
+    stall = round(1.15 * liveness_limit / MS) * MS + 2 * client_timeout
+    time_limit = plan.time_limit + lag + stall
     growth = time_limit / plan.time_limit
     max_events = round(plan.driver_options["max_events"] * growth)
     rate = plan.resolve_rate(current.workload.rate)
