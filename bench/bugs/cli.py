@@ -234,8 +234,8 @@ def _select_variants(
 
 
 def _is_rare(variant: SeededVariant) -> bool:
-    """Return whether the variant is a safety bug that no bundled plan targets."""
-    return variant.kind == SAFETY and not variant.plans
+    """Return whether the variant is a bug that no bundled plan targets."""
+    return variant.kind != CORRECT and not variant.plans
 
 
 def _make_search_jobs(
@@ -258,7 +258,7 @@ def _make_search_jobs(
             None,
             expected_checker=expected_checker,
         )
-        max_trials = seeds if variant.kind == SAFETY else LIVENESS_TRIALS
+        max_trials = seeds if variant.kind == SAFETY or _is_rare(variant) else LIVENESS_TRIALS
         yield VariantJob(row, plans, baseline_plans if variant.kind == LIVENESS else (), max_trials)
 
 
@@ -402,10 +402,14 @@ def _is_as_expected(row: BugTableRow) -> bool:
 def _find_false_positive_checkers(row: BugTableRow) -> tuple[str, ...]:
     """Return the checks that failed for a variant without a safety bug.
 
-    The checker that is expected to detect a liveness bug does not count.
+    The checker that is expected to detect a liveness bug does not count, nor do those that report
+    any stall.
     """
     assert row.summary is not None
-    return tuple(name for name in row.summary.failing_checkers if name != row.expected_checker)
+    expected = {row.expected_checker}
+    if row.kind == LIVENESS:
+        expected |= {"liveness", "availability", "progress"}
+    return tuple(name for name in row.summary.failing_checkers if name not in expected)
 
 
 def _format_outcome(row: BugTableRow) -> str:

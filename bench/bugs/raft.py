@@ -202,6 +202,13 @@ class NoCommitNotification(RaftLeader[Any]):
         """Send nothing."""
 
 
+class OversizedQuorum(RaftLeader[Any]):
+    """Waits for one more than a majority, if the cluster has enough voters."""
+
+    def quorum_size(self) -> int:
+        return min(len(self.raft.config.voters), super().quorum_size() + 1)
+
+
 # --- harmless variants
 
 
@@ -216,13 +223,6 @@ class NoConflictHints(RaftFollower[Any]):
 
     def _find_conflict_index(self, prev_index: int) -> int:
         return prev_index
-
-
-class OversizedQuorum(RaftLeader[Any]):
-    """Waits for one more than a majority, if the cluster has enough voters."""
-
-    def quorum_size(self) -> int:
-        return min(len(self.raft.config.voters), super().quorum_size() + 1)
 
 
 def double_timeouts(system: Any) -> Any:
@@ -333,7 +333,9 @@ VARIANTS: dict[str, SeededVariant] = {
     "no-hints": harmless_variant(
         "logs are repaired one entry at a time", patch_raft(follower_type=NoConflictHints)
     ),
-    "one-more": harmless_variant(
-        "the leader waits for one more than a majority", patch_raft(leader_type=OversizedQuorum)
+    "one-more": liveness_bug(
+        "the leader waits for one more than a majority",
+        patch_raft(leader_type=OversizedQuorum),
+        caught_by="liveness",
     ),
 }

@@ -19,7 +19,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 
 SAFETY = "safety"  # Violates a guarantee. A checker or an invariant must detect it.
-LIVENESS = "liveness"  # Only slows or stalls the system. Only the availability check may fail.
+LIVENESS = "liveness"  # Only slows or stalls the system. No safety check may fail.
 # Behaves differently, but correctly. Any reported violation is a false positive.
 CORRECT = "correct"
 
