@@ -11,19 +11,17 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.run.disruptions import MIN_FAILURES
 from weaklink.checker.run.operation_remedies import suggest_remedy
 from weaklink.checker.run.recovery import (
     ALL_REQUESTS,
-    MIN_FAILED_ATTEMPTS,
     UNKNOWN_PLACEMENT,
     ClientPlacement,
     Disruption,
-    LastingErrors,
-    LastingRejection,
     RecoveryAnalysis,
     RequestGroup,
+    Symptom,
 )
-from weaklink.harness.analysis.excused_errors import ExcusedErrorTracker
 from weaklink.harness.analysis.fault_intervals import (
     FaultInterval,
     find_fault_intervals,
@@ -179,7 +177,7 @@ class AvailabilityChecker:
         if unhealed := next((fault for fault in faults if not fault.ended), None):
             remedy = "Give the fault a `duration`, such as `duration: 1s`, and let the run finish."
             return self._report_gap(f"the fault `{unhealed.name}` never ended", remedy, data)
-        analysis = RecoveryAnalysis(history, faults, self._placement, limit)
+        analysis = RecoveryAnalysis(history.calls, history, self._placement, limit)
         ongoing = [found for found in analysis.disruptions if not found.is_over]
         if ongoing and (refusing := analysis.list_refusing_nodes()):
             return _explain_outage_after_corruption(_describe_disruption(ongoing[0]), refusing)
@@ -206,7 +204,7 @@ class AvailabilityChecker:
         if self._has_custom_operations and (self._allow_late_recovery or not is_late):
             if problem := next(self._find_lasting_damage(analysis), None):
                 return problem
-            if names := _find_unresolved_errors(history, limit, self._placement):
+            if names := analysis.list_unresolved():
                 reason = (
                     f"too few requests followed the errors of `{names[0]}` that a fault excuses"
                 )
@@ -234,34 +232,25 @@ class AvailabilityChecker:
         self, analysis: RecoveryAnalysis
     ) -> Iterator[Violation | Finding | Gap]:
         """Yield the signs that custom operations recovered only in part, the most serious first."""
-        lasting = [*analysis.find_lasting_errors(allow_late_recovery=self._allow_late_recovery)]
-        for found in () if self._allow_late_recovery else lasting:
-            undeclared = [op for op in found.completions if not op.declared]
-            if min(len(undeclared), found.earlier_attempts) >= MIN_FAILED_ATTEMPTS:
-                message = _describe_new_errors(found, "after the recovery time")
-                if refusing := analysis.list_refusing_nodes():
-                    yield _explain_outage_after_corruption(message, refusing)
-                    continue
+        changes = analysis.find_lasting_changes(allow_late_recovery=self._allow_late_recovery)
+        gaps = []
+        for found in sorted(changes, key=lambda change: change.symptom.value):
+            message = _describe_change(found)
+            undeclared = [op for op in found.failures if not op.declared]
+            evidence = min(len(undeclared), analysis.count_earlier_requests(found.group.f))
+            if found.symptom is Symptom.ERRORS_UNTIL_ROLLBACK:
+                yield Gap(GapCode.ERRORS_NOT_STOPPED, message, _ROLLBACK_REMEDY)
+            elif found.symptom is not Symptom.NEW_ERRORS:
+                yield _explain_rejection(found, is_python=self._is_python)
+            elif self._allow_late_recovery or evidence < MIN_FAILURES:
+                if len(undeclared) < len(found.failures):  # Another checker has the undeclared.
+                    gaps.append(Gap(GapCode.ERRORS_NOT_STOPPED, message, _BASELINE_REMEDY))
+            elif refusing := analysis.list_refusing_nodes():
+                yield _explain_outage_after_corruption(message, refusing)
+            else:
                 rule = ConsistencyRule(FindingCode.RECOVERED_PARTLY, "lasting errors", message)
                 yield Violation(rule, message, fields={"time_ns": undeclared[0].time})
-        for rejection in analysis.find_lasting_rejections():
-            yield _explain_rejection(rejection, is_python=self._is_python)
-        for found in analysis.find_rejections_by_upgrade():
-            op = found.completions[-1]
-            yield FindingCode.OPERATION_RESPONSE_UNCLASSIFIED.finding(
-                _describe_new_errors(found, "after the upgrade"),
-                remedy=suggest_remedy(
-                    FindingCode.RECOVERY_NOT_OBSERVED, op, is_python=self._is_python
-                ),
-                operation=op.f,
-            )
-        for found in analysis.find_errors_until_rollback():
-            message = _describe_new_errors(found, "between the upgrade and its rollback")
-            yield Gap(GapCode.ERRORS_NOT_STOPPED, message, _ROLLBACK_REMEDY)
-        for found in lasting:
-            if any(op.declared for op in found.completions):  # Another checker has the others.
-                message = _describe_new_errors(found, "after the recovery time")
-                yield Gap(GapCode.ERRORS_NOT_STOPPED, message, _BASELINE_REMEDY)
+        yield from gaps
 
     def _report_gap(self, reason: str, remedy: str, data: dict[str, Any]) -> Gap | None:
         data["evidence"] = f"not checked, because {reason}"
@@ -270,24 +259,23 @@ class AvailabilityChecker:
         return Gap(GapCode.RECOVERY_NOT_CHECKED, f"recovery was {data['evidence']}", remedy)
 
 
-def _describe_new_errors(found: LastingErrors, period: str) -> str:
-    last = found.completions[-1]
+def _describe_change(found: Disruption) -> str:
+    group = found.group
+    count = len(found.failures)
+    code = found.failures[-1].code
+    if found.symptom is Symptom.ONLY_REJECTED:
+        since = format_duration(found.failures[0].time)
+        values = f" for {_describe_old_values(group)}" if group.key else ""
+        return f"since {since}, `{group.f}` has only been rejected{values} ({count:,} x {code})"
+    period = {
+        Symptom.NEW_ERRORS: "after the recovery time",
+        Symptom.REJECTED_BY_UPGRADE: "after the upgrade",
+        Symptom.ERRORS_UNTIL_ROLLBACK: "between the upgrade and its rollback",
+    }[found.symptom]
     return (
-        f"{len(found.completions):,} of {found.attempts:,} `{last.f}` operations {period} got an "
-        f"error that none got before the faults, such as {last.code}"
+        f"{count:,} of {found.attempts:,} `{group.f}` operations {period} got an error that none "
+        f"got before the faults, such as {code}"
     )
-
-
-def _find_unresolved_errors(
-    history: History, recovery_time: Nanos, placement: ClientPlacement
-) -> list[str]:
-    tracker = ExcusedErrorTracker(recovery_time)
-    calls = placement.find_calls_to_damaged_nodes(history)
-    excused = {call.last_op.index for call in calls if not call.is_ok}
-    for event in history.ops:
-        if event.index not in excused:
-            tracker.record(event)
-    return tracker.list_unresolved()
 
 
 def _describe_disruption(found: Disruption) -> str:
@@ -297,10 +285,12 @@ def _describe_disruption(found: Disruption) -> str:
     """
     group = found.group
     since = f"after {format_duration(found.last_served)}" if found.last_served else "at any time"
-    if found.served:
-        requests = f"{group.f} requests".strip() + f" to {group.node}" * bool(group.node)
-        before = "" if found.baseline is None else f" ({found.baseline:.0%} before the faults)"
-        return f"only {found.served} of {found.attempts} {requests} were served {since}{before}"
+    if not found.is_total:
+        requests = f"{group.f} requests".strip()
+        if group.node:
+            requests += f" to {group.node}"
+        served = found.attempts - len(found.failures)
+        return f"only {served} of {found.attempts} {requests} were served {since}"
     if group.created_before is not None:
         return f"no {group.f} succeeded {since} for {_describe_old_values(group)}"
     subject = (group.f or "operation") + f" of key {group.key}" * bool(group.key)
@@ -323,10 +313,10 @@ def _explain_permanent_disruption(
     violation reports the most severe one. `faults_end` is when the last fault ended, or 0 if there
     were no faults. `watched` is how long clients continued after that, or 0 to omit it.
     """
-    found = min(disruptions, key=lambda d: 1 if d.served else 2 if d.group.key else 0)
+    found = min(disruptions, key=lambda d: (bool(d.group.key), not d.is_total))
     group = found.group
     operations = group.f
-    if found.served:
+    if not found.is_total:
         code = FindingCode.SUCCESS_RATE_COLLAPSED
     elif group.key:
         code = FindingCode.KEY_UNAVAILABLE
@@ -335,7 +325,7 @@ def _explain_permanent_disruption(
     else:
         code = FindingCode.SERVICE_STOPPED
     if code == FindingCode.SERVICE_STOPPED and group != ALL_REQUESTS:
-        stopped = [d for d in disruptions if not (d.served or d.group.node or d.group.key)]
+        stopped = [d for d in disruptions if d.is_total and not (d.group.node or d.group.key)]
         names = [d.group.f for d in stopped]
         operations = ",".join(sorted(names))
         since = max(d.last_served for d in stopped)
@@ -346,7 +336,7 @@ def _explain_permanent_disruption(
         "key": group.key or None,
         "time_ns": found.last_served,
         "attempts": found.attempts,
-        "served": found.served,
+        "served": found.attempts - len(found.failures),
         "after_faults": bool(faults_end),
     }
     message = _describe_disruption(found)
@@ -405,19 +395,16 @@ def _explain_outage_after_corruption(symptom: str, nodes: Sequence[str]) -> Find
     )
 
 
-def _explain_rejection(found: LastingRejection, *, is_python: bool) -> Finding:
+def _explain_rejection(found: Disruption, *, is_python: bool) -> Finding:
     """Return the finding that asks whether a lasting rejection is a normal answer."""
-    group = found.group
-    values = f" for {_describe_old_values(group)}" if group.key else ""
     return FindingCode.OPERATION_RESPONSE_UNCLASSIFIED.finding(
-        f"since the last fault, `{group.f}` has only been rejected{values} "
-        f"({found.attempts:,} x {found.example.code})",
+        _describe_change(found),
         remedy=suggest_remedy(
-            FindingCode.RECOVERY_NOT_OBSERVED, found.example, is_python=is_python
+            FindingCode.RECOVERY_NOT_OBSERVED, found.failures[-1], is_python=is_python
         ),
-        operation=group.f,
-        key=group.key or None,
-        time_ns=found.example.time,
+        operation=found.group.f,
+        key=found.group.key or None,
+        time_ns=found.failures[0].time,
     )
 
 

@@ -173,10 +173,14 @@ class OperationAssertionChecker:
 
     def _find_damaged_calls(self, history: History) -> set[int]:
         """Return the indices of the invocations that need not be served after file corruption."""
+        damaged = DamagedNodes(history)
         if self._allows_outage:
-            damaged = DamagedNodes(history)
-            return {it.invoke.index for it in history.calls if damaged.list_at(it.end_time)}
-        return {it.invoke.index for it in self._placement.find_calls_to_damaged_nodes(history)}
+            return {call.invoke.index for call in history.calls if damaged.list_at(call.end_time)}
+        return {
+            call.invoke.index
+            for call in history.calls
+            if self._placement.is_sent_to_damaged_node(call, damaged)
+        }
 
     def _find_excuses(
         self,

@@ -33,7 +33,7 @@ def _suggest_yaml(code: FindingCode, op: Op) -> str:
     rejection = f"`fail_if: {condition}`" if condition else "`on_no_rows: fail`"
     where = f"to that request of `{op.f}`"
     if code is FindingCode.RECOVERY_NOT_OBSERVED:
-        return f"If this answer is normal, add {rejection} {where}. Otherwise a fault did damage."
+        return f"If this answer is normal, add {rejection} {where}. Otherwise it is a bug."
     if code is FindingCode.OPERATION_FOUND_NOTHING:
         return (
             f"If a correct system can answer this, as after a deletion, add {rejection} {where}. "

@@ -1,19 +1,34 @@
-"""Find operations, nodes and keys that recover from the faults late, or not at all.
+"""Compare the outcomes of each operation before the faults with those afterwards.
 
-The rules are defined under "Recovery after faults" in docs/reference/checkers.md.
+`RecoveryAnalysis` applies the rule in `disruptions.py` to groups of requests. The checker uses it
+for its verdict, and `RecoveryWatcher` to decide how long clients continue. The semantics are under
+"Recovery after faults" in docs/reference/checkers.md.
 """
 
 from __future__ import annotations
 
 import math
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import chain, compress, groupby
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from enum import Enum, IntEnum, auto
+from functools import cached_property
+from itertools import groupby
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.base.intervals import merge_intervals
 from weaklink.checker.base.op_queries import group_by
+from weaklink.checker.run.disruptions import (
+    ALL,
+    ANY,
+    MIN_FAILURES,
+    SIGNIFICANCE,
+    OutcomeStandard,
+    find_bad_periods,
+)
 from weaklink.checker.run.value_references import (
     ValueReference,
     find_value_references,
@@ -21,7 +36,8 @@ from weaklink.checker.run.value_references import (
 )
 from weaklink.harness.analysis.damaged_nodes import DamagedNodes
 from weaklink.harness.analysis.fault_intervals import (
-    FaultInterval,
+    find_disturbed_periods,
+    find_fault_intervals,
     find_upgraded_periods,
     nemesis_events,
 )
@@ -36,14 +52,18 @@ from weaklink.harness.client.served import (
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import OK, Op
+from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
 from weaklink.harness.properties.python_declarations import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 
-MIN_FAILED_ATTEMPTS = 5  # Failures needed to conclude that something stopped working.
-MIN_BASELINE_OPS = 3  # Operations needed to conclude that something worked before the faults.
-# A stall of the machine fails all pending requests at once. Such a burst is shorter than this.
-MIN_DISRUPTION = 2 * SECOND
-SIGNIFICANCE = 1e-4  # An observation that is more likely than this may be chance.
+MIN_SAMPLE = 3  # The fewest requests that show how something usually behaves.
+FULL_SAMPLE = 60  # So many requests miss an error rate of 10% in one of 500 runs.
+SAMPLE_TIME = 10 * SECOND  # How long after the limit clients try to reach `FULL_SAMPLE`.
+# How many of the latest requests show the current failure rate. A system that lost everything ends
+# with about this many records, so the number must not be a common page size.
+RECENT_REQUESTS = 33
+_RECENT_TOLERANCE = 1.5  # By what factor that rate may exceed the one before the faults.
+_MAX_USUAL_SHARE = 0.9  # Even a system that never failed before may lose a few requests.
+_NO_NEW_ERRORS = OutcomeStandard(ALL, ALL, MIN_SAMPLE, min_duration=0)
 
 
 class ClientPlacement(Struct, frozen=True):
@@ -52,37 +72,23 @@ class ClientPlacement(Struct, frozen=True):
     nodes: Sequence[NodeId] = ()
     threads: int = 0
 
-    def group_calls_by_node(self, history: History) -> dict[NodeId, list[Call]]:
-        """Group the history's calls by the node that they were sent to.
+    def find_node(self, invocation: Op) -> NodeId:
+        """Return the node that a request names, or else that of its client, or else ""."""
+        if invocation.node or not (self.nodes and self.threads):
+            return invocation.node or ""
+        assert isinstance(invocation.process, int)
+        return self.nodes[invocation.process % self.threads % len(self.nodes)]
 
-        That is the node in the invocation or, if there is none, the node assigned to the client's
-        thread.
+    def is_sent_to_damaged_node(self, call: Call, damaged: DamagedNodes) -> bool:
+        """Return whether a call was sent to a node while its files were damaged.
+
+        A call that an intact replica redirected to such a node does not count.
         """
-        calls: dict[NodeId, list[Call]] = {node: [] for node in self.nodes}
-        for call in history.calls:
-            process = call.invoke.process
-            assert isinstance(process, int)
-            if call.invoke.node:
-                calls.setdefault(call.invoke.node, []).append(call)
-            elif self.nodes and self.threads:
-                calls[self.nodes[process % self.threads % len(self.nodes)]].append(call)
-        return calls
-
-    def find_calls_to_damaged_nodes(self, history: History) -> list[Call]:
-        """Return the calls that were sent to a node while its files were damaged.
-
-        A call that an intact replica redirected to such a node is not among them.
-        """
-        damaged = DamagedNodes(history)
         if not damaged.periods:
-            return []
-        return [
-            call
-            for node, calls in self.group_calls_by_node(history).items()
-            for call in calls
-            if (node if call.served_by in ("", *self.nodes) else call.served_by)
-            in damaged.list_at(call.end_time)
-        ]
+            return False
+        is_replica = call.served_by in ("", *self.nodes)
+        node = self.find_node(call.invoke) if is_replica else call.served_by
+        return node in damaged.list_at(call.end_time)
 
 
 UNKNOWN_PLACEMENT = ClientPlacement()
@@ -113,98 +119,167 @@ class _Attempt(Struct, frozen=True, gc=False):
     served: bool
 
 
+class Symptom(Enum):
+    """What went wrong in a disruption. Only custom operations have any but the first."""
+
+    UNSERVED = auto()
+    NEW_ERRORS = auto()
+    ONLY_REJECTED = auto()
+    REJECTED_BY_UPGRADE = auto()
+    ERRORS_UNTIL_ROLLBACK = auto()
+
+
 class Disruption(Struct, frozen=True):
-    """A period after the last fault in which a group of requests was not served properly.
+    """A period in which a group of requests did worse than before the faults.
 
     Attributes:
-        last_served: When the group was last served before the period, or 0 if it never was.
+        failures: The completions that had the symptom.
         attempts: The number of requests in the period.
-        served: How many of them were served. It is 0 unless the success rate collapsed.
-        baseline: For a collapsed success rate, the rate before the faults, if it is known.
-        last_failure: When the last failed request of the period was sent.
-        is_over: Whether the group was served properly again afterwards.
+        last_failure: When the last of them was sent.
+        is_total: Whether all of the second half failed.
+        is_over: Whether the group did well again afterwards.
         is_overdue: Whether the period demonstrably outlasted the time allowed for recovery.
+        last_served: When the group was last served before the period or, if it is total, before
+            its end. It is 0 if the group never was.
+        next_served: When the group was served again, or 0.
     """
 
+    symptom: Symptom
     group: RequestGroup
-    last_served: Nanos
+    failures: Sequence[Op]
     attempts: int
     last_failure: Nanos
+    is_total: bool
     is_over: bool
     is_overdue: bool
-    served: int = 0
-    baseline: float | None = None
+    last_served: Nanos
+    next_served: Nanos
 
 
-class LastingRejection(Struct, frozen=True):
-    """An undeclared rejection that a group of requests has been getting since the faults.
+class SampleDepth(IntEnum):
+    """How much clients observe after the faults, if they meet no disruption."""
 
-    Attributes:
-        example: The first such completion after the last fault.
-        attempts: The number of such completions after the last fault.
-    """
-
-    group: RequestGroup
-    example: Op
-    attempts: int
-
-
-class LastingErrors(Struct, frozen=True):
-    """Errors that an operation did not have before the faults, and that did not stop.
-
-    Attributes:
-        completions: The completions with these errors.
-        attempts: The number of the operation's requests in the same period.
-        earlier_attempts: The number of its requests before the faults.
-    """
-
-    completions: Sequence[Op]
-    attempts: int
-    earlier_attempts: int
+    OPERATIONS = auto()  # One served request of each operation.
+    NODES = auto()  # The same at each node, and recent requests that do as well as before.
+    SUSPECTS = auto()  # Also a full sample of each custom operation that has had a new error.
+    FULL = auto()  # A full sample of every custom operation.
+    AFTER_LIMIT = auto()  # A full sample after the limit, of each one that a fault has hit.
 
 
 class RecoveryAnalysis:
     """Compares how requests were served before the first fault and after the last one.
 
     Args:
-        faults: The faults of the history. All of them must have ended.
+        calls: The clients' calls, in the order of their invocations.
+        nemesis: A history with the events of the nemesis. All faults must have ended.
+        placement: The node of each client.
         limit: The time allowed for recovery, in nanoseconds.
 
     Attributes:
         faults_end: When the last fault ended, or 0 if there were no faults.
-        disruptions: The disruptions after that time, those of the widest groups first.
     """
 
     def __init__(
-        self,
-        history: History,
-        faults: Sequence[FaultInterval],
-        placement: ClientPlacement,
-        limit: Nanos,
+        self, calls: Sequence[Call], nemesis: History, placement: ClientPlacement, limit: Nanos
     ) -> None:
-        self._limit, self._faults, self._has_faults = limit, faults, bool(faults)
-        self.faults_end = max((fault.end for fault in faults), default=0)
-        self._faults_start = min((fault.start for fault in faults), default=history.end_time + 1)
-        calls_by_node = placement.group_calls_by_node(history)
-        self._nodes = list(calls_by_node)
-        node_of = {id(call): node for node, calls in calls_by_node.items() for call in calls}
-        self._damaged_nodes = DamagedNodes(history).list_at()
-        excused = {*map(id, placement.find_calls_to_damaged_nodes(history))}
-        self._calls_by_node = calls_by_node
-        self._attempts = [
-            _Attempt(call.invoke, done, node_of.get(id(call), ""), is_served(done))
-            for call in history.calls
-            if (done := call.completion) is not None and was_sent(done)
-            if id(call) not in excused or is_served(done)
-        ]
-        self._references = list(find_value_references(history)) if faults else []
-        self._upgraded_periods = find_upgraded_periods(history)
+        self._calls = calls
+        self._nemesis = nemesis
+        self._placement = placement
+        self._limit = limit
+        self._faults = find_fault_intervals(nemesis)
+        self._faults_start = min((fault.start for fault in self._faults), default=sys.maxsize)
+        self.faults_end = max((fault.end for fault in self._faults), default=0)
+        damaged = DamagedNodes(nemesis)
+        self._damaged_nodes = damaged.list_at()
+        self._attempts: list[_Attempt] = []
+        for call in calls:
+            if call.completion is None or not was_sent(call.completion):
+                continue
+            served = is_served(call.completion)
+            if served or not placement.is_sent_to_damaged_node(call, damaged):
+                node = placement.find_node(call.invoke)
+                self._attempts.append(_Attempt(call.invoke, call.completion, node, served))
+        self._by_f = group_by(self._attempts, lambda attempt: attempt.invoke.f)
         # Failures before the first response belong to the start of the system.
         self._serving_since = next((a.invoke.time for a in self._attempts if a.served), 0)
-        evidence = [event.evidence for event in nemesis_events(history)]
-        self._has_shrunk = sum(e.get("removed", 0) - e.get("added", 0) for e in evidence) > 0
-        is_healthy = all(attempt.served for attempt in self._after_faults(self._attempts))
-        self.disruptions = [] if is_healthy else list(self._find_disruptions())
+
+    @cached_property
+    def disruptions(self) -> list[Disruption]:
+        """The periods of unserved requests after the faults, those of the widest groups first."""
+        if all(attempt.served for attempt in self._after(self._attempts)):
+            return []
+        found: list[Disruption] = []
+        for group, attempts, standard in self._list_groups():
+            is_comparable = len(self._before(attempts)) >= MIN_SAMPLE
+            for disruption in self._compare(
+                Symptom.UNSERVED, group, attempts, _is_unserved, standard, self.faults_end
+            ):
+                # Without a baseline, a low share or an idle node may be normal.
+                needs_baseline = not disruption.is_total or (group.node and not group.key)
+                is_overdue = disruption.is_overdue and (is_comparable or not needs_baseline)
+                if self._has_tried_every_node(disruption, attempts):
+                    found.append(replace(disruption, is_overdue=is_overdue))
+        return [
+            replace(one, is_over=True) if any(_ends_with(one, other) for other in found) else one
+            for one in found
+        ]
+
+    def find_lasting_changes(self, *, allow_late_recovery: bool) -> Iterator[Disruption]:
+        """Yield the errors and rejections of custom operations that are new, and did not stop."""
+        deadline = self.faults_end + self._limit
+        if allow_late_recovery:
+            deadline = max([deadline, *(found.last_failure for found in self.disruptions)])
+        upgraded = find_upgraded_periods(self._nemesis)
+        rolled_back = [(start, end) for start, end in upgraded if end < sys.maxsize]
+        comparisons = (
+            (Symptom.NEW_ERRORS, _is_error_reply, [(deadline, sys.maxsize)]),
+            (Symptom.REJECTED_BY_UPGRADE, _is_rejected_despite_login, upgraded),
+            (Symptom.ERRORS_UNTIL_ROLLBACK, _is_unserved, rolled_back),
+        )
+        for f, attempts in self._by_f.items():
+            yield from self._find_lasting_rejections(f)
+            for symptom, has_symptom, periods in comparisons:
+                is_bad = _unless_seen_in(self._before(attempts), has_symptom)
+                lasting: list[Disruption] = []
+                for start, end in periods:
+                    sent = [attempt for attempt in attempts if attempt.completion.time < end]
+                    found = self._compare(
+                        symptom, RequestGroup(f), sent, is_bad, _NO_NEW_ERRORS, start + 1
+                    )
+                    lasting += [disruption for disruption in found if not disruption.is_over]
+                if 2 * len(lasting) > len(periods):
+                    yield lasting[-1]
+
+    def list_unresolved(self) -> list[str]:
+        """Return the custom operations whose errors have too few later requests for a verdict."""
+        return sorted(
+            f
+            for f, attempts in self._by_f.items()
+            if f in self._relapsed or (f in self._hit and not _count_served(self._after(attempts)))
+            if len(self._after(attempts, self._limit)) < MIN_SAMPLE
+        )
+
+    def needs_requests(self, now: Nanos, depth: SampleDepth) -> bool:
+        """Return whether a disruption continues, or the requests are too few to rule one out."""
+        if any(not disruption.is_over for disruption in self.disruptions):
+            return True
+        if depth is SampleDepth.OPERATIONS or not self._faults:
+            return False
+        for group, attempts in self._group_by_node():
+            is_awaited = not group.f and group.node not in self._damaged_nodes
+            if is_awaited and not _count_served(self._after(attempts)):
+                return True
+        before = self._before(self._attempts)
+        failure_rate = 1 - _count_served(before) / len(before) if before else 0
+        recent = self._attempts[-RECENT_REQUESTS:]
+        tolerated = math.ceil(RECENT_REQUESTS * failure_rate * _RECENT_TOLERANCE)
+        if len(recent) - _count_served(recent) > tolerated:
+            return True
+        if depth is SampleDepth.NODES:
+            return False
+        return bool(self.list_unresolved()) or any(
+            self._lacks_sample(f, now, depth) for f in self._by_f
+        )
 
     def time_to_recover(self) -> Nanos | None:
         """Return the time from the end of the last fault until all disruptions were over.
@@ -212,105 +287,186 @@ class RecoveryAnalysis:
         Returns None if no request was served after that fault.
         """
         last_failure = max((d.last_failure for d in self.disruptions), default=self.faults_end)
-        ends = [a.completion.time for a in self._after_faults(self._attempts) if a.served]
+        ends = [a.completion.time for a in self._after(self._attempts) if a.served]
         if not ends:
             return None
         return min((t for t in ends if t >= last_failure), default=last_failure) - self.faults_end
+
+    def is_upper_bound(self) -> bool:
+        """Return whether the system may have recovered unobserved, while clients were idle."""
+        after = self._after(self._attempts)
+        return bool(after) and after[0].invoke.time - self.faults_end > SECOND
+
+    def count_earlier_requests(self, f: str) -> int:
+        """Return how many requests of an operation completed before the first fault."""
+        return len(self._before(self._by_f[f]))
 
     def list_refusing_nodes(self) -> list[NodeId]:
         """Return the damaged nodes, except those that served all their requests after the limit."""
 
         def has_recovered(node: NodeId) -> bool:
             outcomes = [
-                is_served(done) and call.served_by in ("", node)
-                for call in self._calls_by_node.get(node, ())
-                if (done := call.completion) is not None and was_sent(done)
+                is_served(call.completion) and call.served_by in ("", node)
+                for call in self._calls
+                if call.completion is not None and was_sent(call.completion)
+                if self._placement.find_node(call.invoke) == node
                 if call.invoke.time > self.faults_end + self._limit
             ]
             return bool(outcomes) and all(outcomes)
 
         return sorted(node for node in self._damaged_nodes if not has_recovered(node))
 
-    def is_upper_bound(self) -> bool:
-        """Return whether the measured recovery time may be longer than the real one.
+    def _before(self, attempts: Sequence[_Attempt]) -> list[_Attempt]:
+        started = _sent_since(attempts, self._serving_since)
+        return [attempt for attempt in started if attempt.completion.time < self._faults_start]
 
-        This is the case if clients sent their first request more than a second after the last fault
-        ended. The system may have recovered unobserved during that pause.
+    def _after(self, attempts: Sequence[_Attempt], delay: Nanos = 0) -> Sequence[_Attempt]:
+        return _sent_since(attempts, self.faults_end + delay)
+
+    def _compare(
+        self,
+        symptom: Symptom,
+        group: RequestGroup,
+        attempts: Sequence[_Attempt],
+        is_bad: Callable[[_Attempt], bool],
+        standard: OutcomeStandard,
+        since: Nanos,
+    ) -> Iterator[Disruption]:
+        """Apply the rule to those of a group's requests that were sent at `since` or later."""
+        sent = _sent_since(attempts, since)
+        times = [attempt.invoke.time for attempt in sent]
+        outcomes = [not is_bad(attempt) for attempt in sent]
+        for period in find_bad_periods(times, outcomes, standard, since, self._limit):
+            start, stop = period.start, period.stop
+            is_total = not any(outcomes[(start + stop) // 2 : stop])
+            earlier = attempts[: len(attempts) - len(sent) + (stop if is_total else start)]
+            yield Disruption(
+                symptom,
+                group,
+                failures=[attempt.completion for attempt in sent[start:stop] if is_bad(attempt)],
+                attempts=stop - start,
+                last_failure=times[stop - 1],
+                is_total=is_total,
+                is_over=period.is_over,
+                is_overdue=period.is_overdue,
+                last_served=max((a.completion.time for a in earlier if not is_bad(a)), default=0),
+                next_served=sent[stop].completion.time if stop < len(sent) else 0,
+            )
+
+    def _list_groups(self) -> Iterator[tuple[RequestGroup, Sequence[_Attempt], OutcomeStandard]]:
+        """Yield each group that must be served, with its requests and its standard."""
+        # An operation that never worked is not a matter of recovery.
+        operations = [(RequestGroup(f), sent) for f, sent in self._by_f.items()]
+        for group, attempts in [(ALL_REQUESTS, self._attempts), *operations]:
+            if _count_served(attempts):
+                relevant = self._omit_misdirected(attempts)
+                yield group, relevant, self._require_half(relevant)
+        nodes = list(self._group_by_node())
+        for group, attempts in nodes:
+            yield group, attempts, self._require_half(attempts)
+        for scope, attempts in [*operations, *nodes]:
+            peers = [*self._before(attempts), *self._after(attempts)] if self._faults else attempts
+            if not (scope.f and _count_served(peers)):
+                continue
+            keys = self._group_by_key(scope, attempts)
+            for group, sent in keys.items():
+                # A key that was never written may be rejected as unknown.
+                exists = any(a.served or is_outage_error(a.completion) for a in sent)
+                if exists and len(sent) - _count_served(sent) >= MIN_FAILURES:
+                    usual = _estimate_usual_share(peers, self._after(sent), _is_unserved)
+                    significance = SIGNIFICANCE / (len(keys) * len(sent))
+                    yield group, sent, OutcomeStandard(usual, ANY, significance=significance)
+
+    def _require_half(self, attempts: Sequence[_Attempt]) -> OutcomeStandard:
+        """Require half of the share that was served before the faults, or any without faults."""
+        if not self._faults or not _count_served(self._after(attempts)):
+            return OutcomeStandard(_MAX_USUAL_SHARE, ANY)
+        before = self._before(attempts)
+        usual = 1.0
+        if len(before) >= MIN_SAMPLE:  # Underestimate it, the more so the fewer requests it has.
+            usual = max(_count_served(before), 1) / (len(before) + 1)
+        return OutcomeStandard(min(usual, _MAX_USUAL_SHARE), usual / 2)
+
+    def _omit_misdirected(self, attempts: Sequence[_Attempt]) -> list[_Attempt]:
+        """Omit the failures of a node that does not serve an operation while another node does.
+
+        If only the leader serves, the share would otherwise depend on how many clients use it.
         """
-        first = next(iter(self._after_faults(self._attempts)), None)
-        return first is not None and first.invoke.time - self.faults_end > SECOND
+        kept = []
+        after = self._after(attempts)
+        for period in (attempts[: len(attempts) - len(after)], after):
+            streaks = {f: Counter[NodeId]() for f in self._by_f}  # Of served requests.
+            for attempt in period:
+                streak = streaks[attempt.invoke.f]
+                is_misdirected = (
+                    not attempt.served
+                    and not streak[attempt.node]
+                    and max(streak.values(), default=0) >= MIN_SAMPLE
+                )
+                if not is_misdirected:
+                    kept.append(attempt)
+                if attempt.served and attempt.node not in self._damaged_nodes:
+                    streak[attempt.node] += 1
+                else:
+                    streak[attempt.node] = 0
+        return kept
 
-    def find_lasting_rejections(self) -> Iterator[LastingRejection]:
-        """Yield each operation that now only gets a rejection, which a fault may have caused.
+    def _has_tried_every_node(self, found: Disruption, attempts: Sequence[_Attempt]) -> bool:
+        """Return False if the requests chose their nodes, and avoided one that may still serve."""
+        tried = {a.invoke.node for a in self._after(_sent_since(attempts, found.last_served))}
+        serving = {a.completion.node for a in attempts if a.served} - {UNSET}
+        return UNSET in tried or serving <= tried | self._damaged_nodes
 
-        The same is done for an operation's requests that refer to values from before a fault.
+    def _group_by_node(self) -> Iterator[tuple[RequestGroup, Sequence[_Attempt]]]:
+        """Yield the requests that each node must serve: all together, and by operation.
+
+        A node legitimately stops serving if only the leader serves, or if it was removed. An
+        operation is therefore included only if every node served it before the faults. If they
+        began too early to tell, a node is included if it alone fails, with server errors.
         """
-        served = [attempt for attempt in self._attempts if attempt.served]
-        for f, attempts in group_by(served, lambda attempt: attempt.invoke.f).items():
-            if not any(attempt.completion.type == OK for attempt in attempts):
-                continue  # It never worked, which is not a matter of recovery.
-            after = self._after_faults(attempts)
-            before = [] if self._stops_at_fault(attempts) else self._before_faults(attempts)
-            yield from _find_new_rejection(RequestGroup(f), after, before)
-            for reference in (it for it in self._references if it.f == f):
-                fault_free = [a for a in attempts if not self._spans_fault(reference, a)]
-                for group, old in self._group_by_age(reference, after):
-                    if len({reference.value_of(a.invoke) for a in old}) >= MIN_BASELINE_OPS:
-                        yield from _find_new_rejection(group, old, fault_free)
+        by_node = group_by(self._attempts, lambda attempt: attempt.node)
+        nodes = {*self._placement.nodes, *by_node} - {""}
+        evidence = [event.evidence for event in nemesis_events(self._nemesis)]
+        if len(nodes) < 2 or sum(e.get("removed", 0) - e.get("added", 0) for e in evidence) > 0:
+            return
+        if len(self._before(self._attempts)) < MIN_SAMPLE * len(nodes):
+            idle = nodes - _find_serving_nodes(self._after(self._attempts)) - self._damaged_nodes
+            if len(idle) == 1:
+                late = self._after(by_node.get(min(idle), []))
+                if late and all(is_server_error(attempt.completion) for attempt in late):
+                    yield RequestGroup(node=min(idle)), late
+            return
+        common = [
+            f
+            for f, attempts in self._by_f.items()
+            if not may_block(attempts[0].invoke)
+            and _find_serving_nodes(self._before(attempts)) >= nodes
+        ]
+        if not common:
+            return
+        for node in sorted(nodes):
+            yield RequestGroup(node=node), [a for a in by_node[node] if a.invoke.f in common]
+            for f in common:
+                yield RequestGroup(f, node), [a for a in by_node[node] if a.invoke.f == f]
 
-    def find_lasting_errors(self, *, allow_late_recovery: bool) -> Iterator[LastingErrors]:
-        """Yield the errors that began with the faults, and continue after the limit.
+    def _group_by_key(
+        self, scope: RequestGroup, attempts: Sequence[_Attempt]
+    ) -> dict[RequestGroup, list[_Attempt]]:
+        """Group requests by each of their keys, and by the age of the values that they refer to."""
+        groups: dict[RequestGroup, list[_Attempt]] = {}
+        for attempt in attempts:
+            for key in _list_keys(attempt.invoke):
+                groups.setdefault(replace(scope, key=key), []).append(attempt)
+        for reference in self._references:
+            if scope == RequestGroup(reference.f):
+                # A restart may legitimately end the sessions that began before it.
+                sent = [a for a in attempts if not is_access_denied(a.completion)]
+                groups.update(self._group_by_age(reference, sent))
+        return groups
 
-        Timeouts are left out, because a busy machine causes them too. With `allow_late_recovery`,
-        so are the errors up to the end of the last disruption.
-        """
-        deadline = self.faults_end + self._limit
-        if allow_late_recovery:
-            deadline = max([deadline, *(found.last_failure for found in self.disruptions)])
-        return self._find_new_errors(
-            [(deadline, sys.maxsize)], lambda a: not a.served and a.completion.code != "timeout"
-        )
-
-    def find_errors_until_rollback(self) -> Iterator[LastingErrors]:
-        """Yield the errors of an upgraded system that only a rollback ended."""
-        periods = [(start, end) for start, end in self._upgraded_periods if end < sys.maxsize]
-        return self._find_new_errors(periods, lambda attempt: not attempt.served)
-
-    def find_rejections_by_upgrade(self) -> Iterator[LastingErrors]:
-        """Yield the undeclared rejections that only the upgraded system gives."""
-        return self._find_new_errors(
-            self._upgraded_periods,
-            lambda a: _is_undeclared_rejection(a.completion) and not is_access_denied(a.completion),
-        )
-
-    def _find_new_errors(
-        self, periods: Sequence[tuple[Nanos, Nanos]], is_error: Callable[[_Attempt], bool]
-    ) -> Iterator[LastingErrors]:
-        """Yield each operation with a new error code in the last third of most of `periods`."""
-        for attempts in group_by(self._attempts, lambda attempt: attempt.invoke.f).values():
-            before = self._before_faults(attempts)
-            known = {str(attempt.completion.code) for attempt in before}
-            errors, total, ongoing = list[Op](), 0, 0
-            for start, end in periods:
-                sent = [a for a in attempts if start < a.invoke.time and a.completion.time < end]
-                are_new = [is_error(a) and str(a.completion.code) not in known for a in sent]
-                errors += [attempt.completion for attempt in compress(sent, are_new)]
-                total += len(sent)
-                ongoing += any(are_new[2 * len(sent) // 3 :])
-            if len(errors) >= MIN_BASELINE_OPS and 2 * ongoing > len(periods):
-                yield LastingErrors(errors, total, len(before))
-
-    def _stops_at_fault(self, attempts: Sequence[_Attempt]) -> bool:
-        """Return whether `attempts` mostly succeeded right up to a fault, and never after it."""
-        successes = [attempt for attempt in attempts if attempt.completion.type == OK]
-        start = next((f.start for f in self._faults if f.end > successes[-1].invoke.time), 0)
-        recent = [a for a in attempts if a.completion.time < start][-MIN_FAILED_ATTEMPTS:]
-        return 2 * sum(attempt.completion.type == OK for attempt in recent) > len(recent)
-
-    def _spans_fault(self, reference: ValueReference, attempt: _Attempt) -> bool:
-        """Return whether a fault was active between the creation of a value and this use of it."""
-        created = reference.creation_time(attempt.invoke)
-        return any(created <= f.end and f.start <= attempt.completion.time for f in self._faults)
+    @cached_property
+    def _references(self) -> list[ValueReference]:
+        return list(find_value_references(self._calls))
 
     def _group_by_age(
         self, reference: ValueReference, attempts: Sequence[_Attempt]
@@ -320,275 +476,162 @@ class RecoveryAnalysis:
             old = [a for a in attempts if reference.creation_time(a.invoke) < start]
             yield RequestGroup(reference.f, key=reference.field, created_before=start), old
 
-    def _before_faults(self, attempts: Iterable[_Attempt]) -> list[_Attempt]:
-        """Return the requests that completed before the first fault began.
-
-        Requests from before the system first served a request are omitted, because the system was
-        still starting.
-        """
-        return [
-            attempt
-            for attempt in attempts
-            if self._serving_since <= attempt.invoke.time
-            and attempt.completion.time < self._faults_start
-        ]
-
-    def _after_faults(self, attempts: Iterable[_Attempt]) -> list[_Attempt]:
-        return [attempt for attempt in attempts if attempt.invoke.time >= self.faults_end]
-
-    def _find_disruptions(self) -> Iterator[Disruption]:
-        """Yield the disruptions of the whole system, and of its operations, nodes and keys."""
-        by_f = group_by(self._attempts, lambda attempt: attempt.invoke.f)
-        comparable = {f: self._at_serving_nodes(attempts) for f, attempts in by_f.items()}
-        merged = sorted(chain(*comparable.values()), key=lambda attempt: attempt.invoke.time)
-        overall = [
-            *self._find_outages(ALL_REQUESTS, self._attempts),
-            *self._find_collapse(ALL_REQUESTS, merged),
-        ]
-        yield from overall
-        resumed = max((d.last_failure for d in overall if d.is_over and d.is_overdue), default=-1)
-        # A final read proves nothing about the other operations unless reads failed until then.
-        if not any(self._recovered_at(resumed, attempts) for attempts in by_f.values()):
-            resumed = -1
-
-        def examine(
-            group: RequestGroup, attempts: Sequence[_Attempt], rated: Sequence[_Attempt]
-        ) -> Iterator[Disruption]:
-            # A group that was hardly tried after the whole system came back shares its recovery.
-            retries = sum(attempt.invoke.time > resumed for attempt in attempts)
-            for found in (*self._find_outages(group, attempts), *self._find_collapse(group, rated)):
-                is_shared = resumed >= 0 and retries < MIN_FAILED_ATTEMPTS
-                yield replace(found, is_over=True) if is_shared else found
-
-        for f, attempts in by_f.items():
-            yield from examine(RequestGroup(f), attempts, comparable[f])
-        node_groups = dict(self._group_by_node(by_f))
-        has_baseline = len(self._before_faults(self._attempts)) >= self._min_node_baseline()
-        for group, sent in node_groups.items():
-            for found in examine(group, sent, sent):
-                yield found if has_baseline else replace(found, is_overdue=False)
-        scopes: dict[RequestGroup, Sequence[_Attempt]] = {RequestGroup(f): by_f[f] for f in by_f}
-        scopes |= {group: sent for group, sent in node_groups.items() if group.f}
-        for scope, sent in scopes.items():
-            for group, suspects in self._find_suspect_groups(sent, _group_by_key(scope, sent)):
-                yield from examine(group, suspects, ())
+    def _find_lasting_rejections(self, f: str) -> Iterator[Disruption]:
+        """Yield the rejections that ended an operation's successes, for all or for old values."""
+        answered = [a for a in self._by_f[f] if a.completion.type == OK or _is_rejected(a)]
+        if all(map(_is_rejected, answered)):
+            return
+        # The share of successes may fall gradually, as when ever more records have expired.
+        last_ok = max(i for i, attempt in enumerate(answered) if not _is_rejected(attempt))
+        recent = answered[max(0, last_ok - RECENT_REQUESTS) :]
+        usual = min(_estimate_usual_share(sent, sent, _is_rejected) for sent in (answered, recent))
+        standard = replace(_NO_NEW_ERRORS, usual=usual, required=ANY)
+        symptom = Symptom.ONLY_REJECTED
+        for found in self._compare(symptom, RequestGroup(f), answered, _is_rejected, standard, 0):
+            if not found.is_over:
+                yield found
         for reference in self._references:
-            uses = by_f.get(reference.f, ())
-            # A restart may legitimately end the sessions that began before it.
-            sent = [a for a in uses if not is_access_denied(a.completion)]
-            by_age = dict(self._group_by_age(reference, sent))
-            for group, suspects in self._find_suspect_groups(sent, by_age):
-                yield from examine(group, suspects, ())
-
-    def _recovered_at(self, time: Nanos, attempts: Sequence[_Attempt]) -> bool:
-        """Return whether `attempts` mostly failed just before `time`, and one was served later."""
-        earlier = [a for a in self._after_faults(attempts) if a.invoke.time <= time]
-        recent = [a for a in earlier if a.invoke.time >= time - self._limit] or earlier[-1:]
-        return (
-            bool(recent)
-            and _served_fraction(recent) < 0.5
-            and any(attempt.served and attempt.invoke.time > time for attempt in attempts)
-        )
-
-    def _find_outages(
-        self, group: RequestGroup, attempts: Sequence[_Attempt]
-    ) -> Iterator[Disruption]:
-        """Yield each outage after the faults: a long series of requests that all failed.
-
-        `attempts` are the requests to examine, and `group` names their operation, node or key.
-        """
-        served = [attempt for attempt in attempts if attempt.served]
-        if not served and not (group.key or group.node):
-            return  # It never worked, which is not a matter of recovery.
-        last_served = max(
-            (a.completion.time for a in served if a.invoke.time < self.faults_end), default=0
-        )
-        after = self._after_faults(attempts)
-        for is_success, run in groupby(after, lambda attempt: attempt.served):
-            series = list(run)
-            if is_success:
-                last_served = max(last_served, *(attempt.completion.time for attempt in series))
+            if reference.f != f:
                 continue
-            deadline = max(self.faults_end, last_served) + self._limit
-            overdue = [attempt for attempt in series if attempt.invoke.time >= deadline]
-            is_overdue = len(overdue) >= MIN_FAILED_ATTEMPTS
-            is_over = series[-1] is not after[-1]
-            # A burst at the very end is a disruption too if nothing was served for long before it.
-            if not (_is_sustained(series) or (is_overdue and not is_over)):
-                continue
-            # Every node that served the group must have been retried, or one may still serve it.
-            tried = {attempt.invoke.node for attempt in overdue or series}
-            if (
-                UNSET in tried
-                or {a.completion.node for a in served} - {UNSET} <= tried | self._damaged_nodes
+            fault_free = [a for a in answered if not self._spans_fault(reference, a)]
+            is_bad = _unless_seen_in(fault_free, _is_rejected)
+            for group, old in self._group_by_age(reference, self._after(answered)):
+                values = {reference.value_of(attempt.invoke) for attempt in old}
+                if len(values) >= MIN_SAMPLE and all(map(_is_rejected, old)):
+                    yield from self._compare(symptom, group, old, is_bad, _NO_NEW_ERRORS, 0)
+
+    def _spans_fault(self, reference: ValueReference, attempt: _Attempt) -> bool:
+        """Return whether a fault was active between the creation of a value and this use of it."""
+        created = reference.creation_time(attempt.invoke)
+        return any(created <= f.end and f.start <= attempt.completion.time for f in self._faults)
+
+    @cached_property
+    def _hit(self) -> set[str]:
+        """The operations that had an unserved request since the first fault."""
+        failed = filter(_has_unserved_step, self._attempts)
+        return {a.invoke.f for a in failed if a.completion.time >= self._faults_start}
+
+    @cached_property
+    def _relapsed(self) -> set[str]:
+        """The operations that had one after a fault had ended, and the system had served again."""
+        names = set()
+        disturbed = merge_intervals(find_disturbed_periods(self._nemesis))
+        next_starts = [*(start for start, _ in disturbed[1:]), sys.maxsize]
+        for (_, end), next_start in zip(disturbed, next_starts, strict=False):
+            calm = [a for a in _sent_since(self._attempts, end) if a.completion.time < next_start]
+            ends = (a.completion.time for a in calm if not _has_unserved_step(a))
+            resumed = _sent_since(calm, min(ends, default=sys.maxsize))
+            names |= {attempt.invoke.f for attempt in resumed if _has_unserved_step(attempt)}
+        return names
+
+    def _lacks_sample(self, f: str, now: Nanos, depth: SampleDepth) -> bool:
+        """Return whether more requests could show that a custom operation has new errors."""
+        attempts = self._by_f[f]
+        served = (a.completion.time for a in self._after(self._attempts) if a.served)
+        deadline = next(served, self.faults_end) + self._limit
+        if f in self._relapsed or (depth is SampleDepth.AFTER_LIMIT and f in self._hit):
+            late = _sent_since(attempts, deadline)
+            return len(late) < FULL_SAMPLE and now <= deadline + SAMPLE_TIME
+        after = self._after(attempts)
+        is_new_rejection = _unless_seen_in(self._before(attempts), _is_rejected)
+        if depth >= SampleDepth.FULL or any(map(is_new_rejection, after)):
+            return _count_served(after) < FULL_SAMPLE and now <= deadline
+        return False
+
+
+class RecoveryWatcher:
+    """Follows a running test, and keeps its clients going until the analysis can tell a recovery.
+
+    Args:
+        placement: The node of each client.
+        limit: The time allowed for recovery, in nanoseconds.
+        depth: How much to observe of a system that seems healthy.
+    """
+
+    def __init__(self, placement: ClientPlacement, limit: Nanos, depth: SampleDepth) -> None:
+        self._placement = placement
+        self._limit = limit
+        self._depth = depth
+        self._calls: list[Call] = []
+        self._nemesis_ops: list[Op] = []
+        self._pending: dict[ProcessId, int] = {}  # These and the next values index `_calls`.
+        self._last_sent: dict[str, int] = {}
+        self._last_served: dict[str, int] = {}
+        self._first_extra: int | None = None
+        self._next_analysis = 0
+
+    def record(self, event: Op) -> None:
+        """Process the next event of the history."""
+        if event.process == NEMESIS:
+            self._nemesis_ops.append(replace(event, index=len(self._nemesis_ops)))
+        elif event.type == INVOKE:
+            self._pending[event.process] = self._last_sent[event.f] = len(self._calls)
+            self._calls.append(Call(event, None))
+        elif (index := self._pending.pop(event.process, None)) is not None:
+            self._calls[index] = Call(self._calls[index].invoke, event)
+            if is_served(event) and index >= self._last_served.get(event.f, 0):
+                self._last_served[event.f] = index
+
+    def needs_requests(self, now: Nanos) -> bool:
+        """Return whether clients should continue. Call this only after the last fault."""
+        if self._first_extra is None:
+            self._first_extra = len(self._calls)
+        extra = len(self._calls) - self._first_extra
+        awaits_rare = self._depth > SampleDepth.OPERATIONS or extra < RECENT_REQUESTS
+        for f, index in self._last_served.items():
+            if index < self._first_extra and (
+                awaits_rare or self._last_sent[f] >= self._first_extra
             ):
-                last_failure = series[-1].invoke.time
-                yield Disruption(group, last_served, len(series), last_failure, is_over, is_overdue)
-
-    def _find_collapse(
-        self, group: RequestGroup, attempts: Sequence[_Attempt]
-    ) -> Iterator[Disruption]:
-        """Yield the worst period after the faults in which the success rate fell by over half.
-
-        The rate is compared with the rate before the faults. At most one period is yielded.
-        `attempts` are the requests to examine, and `group` names their operation, node or key.
-        """
-        before, after = self._before_faults(attempts), self._after_faults(attempts)
-        if not self._has_faults or not after:
-            return
-        baseline = _served_fraction(before) if len(before) >= MIN_BASELINE_OPS else None
-        # Underestimate the baseline, the more so the fewer requests it rests on.
-        healthy = 1.0 if baseline is None else sum(a.served for a in before) / (len(before) + 1)
-        start, end = _find_worst_period(after, healthy / 2)
-        period, rest = after[start:end], after[end:]
-        if not _is_sustained(period) or not _is_rate_below(period, healthy * 0.75):
-            return
-        rate = _served_fraction(period)
-        if not rate:
-            return  # This is an outage.
-        is_over = _is_rate_above(rest, rate)
-        deadline = period[0].invoke.time + self._limit
-        examined = period if is_over else after[start:]
-        overdue = [attempt for attempt in examined if attempt.invoke.time >= deadline]
-        if not is_over and _served_fraction(examined) >= healthy / 2:
-            return
-        yield Disruption(
-            group,
-            last_served=period[0].invoke.time,
-            attempts=len(examined),
-            last_failure=period[-1].invoke.time,
-            is_over=is_over,
-            is_overdue=baseline is not None and _is_rate_below(overdue, healthy / 2),
-            served=sum(attempt.served for attempt in examined),
-            baseline=baseline,
+                return True
+        if len(self._calls) < self._next_analysis:
+            return True
+        analysis = RecoveryAnalysis(
+            self._calls, History(self._nemesis_ops), self._placement, self._limit
         )
-
-    def _at_serving_nodes(self, attempts: Sequence[_Attempt]) -> list[_Attempt]:
-        """Filter the requests down to those that went to nodes with a high success rate.
-
-        A node qualifies if its success rate is at least half that of the best node. The periods
-        before and after the faults are filtered separately. Requests during the faults are dropped.
-
-        This filter matters if only the leader serves requests. The overall success rate then
-        depends on how many clients happen to use the leader, so a change of leader would look like
-        a failure to recover.
-        """
-        selected: list[_Attempt] = []
-        for period in (self._before_faults(attempts), self._after_faults(attempts)):
-            by_node = group_by(period, lambda attempt: attempt.node)
-            rates = {
-                node: sum(attempt.served for attempt in sent) / (len(sent) + 1)
-                for node, sent in by_node.items()
-            }
-            best = max(rates.values(), default=0)
-            selected += [attempt for attempt in period if rates[attempt.node] >= best / 2]
-        return selected if self._has_faults else []
-
-    def _min_node_baseline(self) -> int:
-        return MIN_BASELINE_OPS * len(self._nodes)
-
-    def _group_by_node(
-        self, by_f: Mapping[str, Sequence[_Attempt]]
-    ) -> Iterator[tuple[RequestGroup, Sequence[_Attempt]]]:
-        """Group the requests by node, in order to check the recovery of each node separately.
-
-        Yields `(group, requests)` for each node, and for each operation on each node. `by_f` holds
-        all requests by operation name.
-
-        A node legitimately stops serving if only the leader serves, or if a spare replaces the
-        node. An operation is therefore included only if, before the faults, every node served more
-        than half of its requests for that operation.
-
-        The faults may have begun too early to measure that. In that case, a node is included only
-        if it fails with server errors while all other nodes serve.
-        """
-        if self._has_shrunk or len(self._nodes) < 2:
-            return  # A removed member is not expected to serve.
-
-        def find_serving_nodes(attempts: Sequence[_Attempt]) -> set[NodeId]:
-            return {
-                node
-                for node, sent in group_by(attempts, lambda attempt: attempt.node).items()
-                if len(sent) >= MIN_BASELINE_OPS and _served_fraction(sent) > 0.5
-            }
-
-        by_node = group_by(self._attempts, lambda attempt: attempt.node)
-        if len(self._before_faults(self._attempts)) < self._min_node_baseline():
-            idle = set(self._nodes) - find_serving_nodes(self._after_faults(self._attempts))
-            idle -= self._damaged_nodes
-            for node in idle if len(idle) == 1 else ():
-                late = self._after_faults(by_node.get(node, ()))
-                if late and all(is_server_error(attempt.completion) for attempt in late):
-                    yield RequestGroup(node=node), by_node[node]
-            return
-        common_fs = [
-            f
-            for f, attempts in by_f.items()
-            if not may_block(attempts[0].invoke)
-            and find_serving_nodes(self._before_faults(attempts)) >= set(self._nodes)
-        ]
-        for node in self._nodes:
-            sent = [attempt for attempt in by_node.get(node, ()) if attempt.invoke.f in common_fs]
-            yield RequestGroup(node=node), sent
-            for f in common_fs:
-                yield RequestGroup(f, node), [attempt for attempt in sent if attempt.invoke.f == f]
-
-    def _find_suspect_groups(
-        self, attempts: Sequence[_Attempt], groups: Mapping[RequestGroup, Sequence[_Attempt]]
-    ) -> Iterator[tuple[RequestGroup, Sequence[_Attempt]]]:
-        """Yield those `groups` of `attempts` that seem to stay unavailable after the faults.
-
-        Such a group has a series of consecutive failures that is too long to be chance, given the
-        failure rate of the other requests.
-        """
-        fault_free = self._after_faults(attempts)
-        fault_free += self._before_faults(attempts) if self._has_faults else []
-        failures = sum(not attempt.served for attempt in fault_free)
-        for group, sent in groups.items():
-            runs = groupby(self._after_faults(sent), lambda attempt: attempt.served)
-            series = max((list(run) for served, run in runs if not served), key=len, default=[])
-            if len(series) < MIN_FAILED_ATTEMPTS:
-                continue
-            # A key that was never written may be rejected as unknown.
-            if not any(a.served or is_outage_error(a.completion) for a in sent):
-                continue
-            other_rate = (failures - len(series) + 1) / (len(fault_free) - len(series) + 2)
-            if len(fault_free) > failures and other_rate ** len(series) * len(sent) < (
-                SIGNIFICANCE / len(groups)
-            ):
-                yield group, sent
+        if not analysis.needs_requests(now, self._depth):
+            return False
+        # An analysis reads the whole run, so repeat it less often as the run grows.
+        self._next_analysis = len(self._calls) + 1 + extra // 10 + len(self._calls) // 50
+        return True
 
 
-def _group_by_key(
-    scope: RequestGroup, attempts: Sequence[_Attempt]
-) -> dict[RequestGroup, list[_Attempt]]:
-    """Group the requests of `scope` by key. A request may have several keys."""
-    by_key: dict[str, list[_Attempt]] = {}
-    for attempt in attempts:
-        for key in _list_keys(attempt.invoke):
-            by_key.setdefault(key, []).append(attempt)
-    return {replace(scope, key=key): sent for key, sent in by_key.items()}
+def _ends_with(found: Disruption, other: Disruption) -> bool:
+    """Return whether a group was not tried again after a disruption like its own had ended.
+
+    A workload may have moved on to other keys, or to its final reads.
+    """
+    return (
+        bool(other.group.f and not other.group.key)
+        and other.group.node in ("", found.group.node)
+        and other.is_over
+        and (other.is_overdue or not found.is_overdue)
+        and found.last_failure <= other.next_served
+    )
 
 
-def _find_new_rejection(
-    group: RequestGroup, attempts: Sequence[_Attempt], fault_free: Sequence[_Attempt]
-) -> Iterator[LastingRejection]:
-    """Yield the undeclared rejection that `fault_free` lacks, if none of `attempts` succeeded."""
-    known = {str(attempt.completion.code) for attempt in fault_free}
-    completions = [attempt.completion for attempt in attempts]
-    new = [
-        done
-        for done in completions
-        if _is_undeclared_rejection(done) and str(done.code) not in known
-    ]
-    if len(new) >= MIN_BASELINE_OPS and not any(done.type == OK for done in completions):
-        yield LastingRejection(group, new[0], len(new))
+def _sent_since(attempts: Sequence[_Attempt], time: Nanos) -> Sequence[_Attempt]:
+    return attempts[bisect_left(attempts, time, key=lambda attempt: attempt.invoke.time) :]
 
 
-def _is_undeclared_rejection(completion: Op) -> bool:
-    if completion.type == OK or completion.code in (ASSERTION_FAILED, UNEXPLAINED_EXCEPTION):
-        return False  # Another checker reports these.
-    return completion.served is True and completion.declared is not True
+def _count_served(attempts: Sequence[_Attempt]) -> int:
+    return sum(1 for attempt in attempts if attempt.served)
+
+
+def _find_serving_nodes(attempts: Sequence[_Attempt]) -> set[NodeId]:
+    return {
+        node
+        for node, sent in group_by(attempts, lambda attempt: attempt.node).items()
+        if len(sent) >= MIN_SAMPLE and 2 * _count_served(sent) > len(sent)
+    }
+
+
+def _estimate_usual_share(
+    peers: Sequence[_Attempt], suspects: Sequence[_Attempt], is_bad: Callable[[_Attempt], bool]
+) -> float:
+    """Estimate the share of good `peers`, apart from the longest bad series of `suspects`."""
+    longest = max((len(list(run)) for bad, run in groupby(suspects, is_bad) if bad), default=0)
+    good = sum(1 for attempt in peers if not is_bad(attempt))
+    return (good + 1) / (len(peers) - longest + 2)
 
 
 def _list_keys(invocation: Op) -> list[str]:
@@ -598,50 +641,33 @@ def _list_keys(invocation: Op) -> list[str]:
     return [f"{name}={value}" for name, value in scalar_fields(invocation).items()]
 
 
-def _served_fraction(attempts: Sequence[_Attempt]) -> float:
-    return sum(attempt.served for attempt in attempts) / len(attempts)
+def _unless_seen_in(
+    baseline: Sequence[_Attempt], is_bad: Callable[[_Attempt], bool]
+) -> Callable[[_Attempt], bool]:
+    """Restrict `is_bad` to the error codes that `baseline` does not have."""
+    known = {str(attempt.completion.code) for attempt in baseline}
+    return lambda attempt: is_bad(attempt) and str(attempt.completion.code) not in known
 
 
-def _is_sustained(attempts: Sequence[_Attempt]) -> bool:
-    """Return whether a series of failing requests is long enough to count as a disruption."""
-    return (
-        len(attempts) >= MIN_FAILED_ATTEMPTS
-        and attempts[-1].invoke.time - attempts[0].invoke.time >= MIN_DISRUPTION
-    )
+def _is_unserved(attempt: _Attempt) -> bool:
+    return not attempt.served
 
 
-def _find_worst_period(attempts: Sequence[_Attempt], rate: float) -> tuple[int, int]:
-    """Return the `(start, end)` indices of the stretch of `attempts` that did worst.
-
-    `rate` is the expected fraction of served requests. The worst stretch is the one whose number of
-    served requests is furthest below the expected number. This is Kadane's algorithm for the
-    maximum subarray.
-    """
-    worst, bounds, shortfall, start = 0.0, (0, 0), 0.0, 0
-    for i, attempt in enumerate(attempts):
-        shortfall += rate - attempt.served
-        if shortfall <= 0:
-            shortfall, start = 0.0, i + 1
-        elif shortfall > worst:
-            worst, bounds = shortfall, (start, i + 1)
-    return bounds
+def _has_unserved_step(attempt: _Attempt) -> bool:
+    return not attempt.served or attempt.completion.served is False
 
 
-def _is_rate_below(attempts: Sequence[_Attempt], rate: float) -> bool:
-    return bool(attempts) and _served_fraction(attempts) < rate and _is_significant(attempts, rate)
+def _is_error_reply(attempt: _Attempt) -> bool:
+    return not attempt.served and attempt.completion.code != "timeout"  # Busy machines time out.
 
 
-def _is_rate_above(attempts: Sequence[_Attempt], rate: float) -> bool:
-    return bool(attempts) and _served_fraction(attempts) > rate and _is_significant(attempts, rate)
+def _is_rejected(attempt: _Attempt) -> bool:
+    """Return whether a request got a rejection that the plan does not declare."""
+    completion = attempt.completion
+    if completion.type == OK or completion.code in (ASSERTION_FAILED, UNEXPLAINED_EXCEPTION):
+        return False  # Another checker reports these.
+    return completion.served is True and completion.declared is not True
 
 
-def _is_significant(attempts: Sequence[_Attempt], rate: float) -> bool:
-    """Return whether the fraction of served requests differs significantly from `rate`.
-
-    `rate` is the expected fraction. The difference is significant if the Chernoff bound shows that
-    chance is a very unlikely explanation.
-    """
-    observed = _served_fraction(attempts)
-    pairs = ((observed, rate), (1 - observed, 1 - rate))
-    divergence = sum(p * math.log(p / q) for p, q in pairs if p)
-    return len(attempts) * divergence > -math.log(SIGNIFICANCE)
+def _is_rejected_despite_login(attempt: _Attempt) -> bool:
+    return _is_rejected(attempt) and not is_access_denied(attempt.completion)

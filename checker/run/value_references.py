@@ -7,12 +7,12 @@ same field of the same other operation.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.history import History
+from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
 
 FieldValue = int | str
@@ -45,11 +45,11 @@ def scalar_fields(op: Op) -> dict[str, FieldValue]:
     return {name: value for name, value in fields.items() if isinstance(value, int | str)}
 
 
-def find_value_references(history: History) -> Iterator[ValueReference]:
+def find_value_references(calls: Sequence[Call]) -> Iterator[ValueReference]:
     """Yield each field of a custom operation that refers to values from other operations."""
     invocations: dict[str, list[Op]] = {}
     acknowledged: dict[tuple[str, str], dict[FieldValue, Nanos]] = {}
-    for call in history.calls:
+    for call in calls:
         invocations.setdefault(call.invoke.f, []).append(call.invoke)
         for name, value in scalar_fields(call.last_op).items() if call.is_ok else ():
             times = acknowledged.setdefault((call.invoke.f, name), {})

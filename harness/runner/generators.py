@@ -6,8 +6,8 @@ from itertools import chain, count
 from typing import Any
 
 from weaklink.checker.run.availability import MIN_RECOVERY_TIME
+from weaklink.checker.run.recovery import ClientPlacement, RecoveryWatcher, SampleDepth
 from weaklink.harness import generator as gen
-from weaklink.harness.analysis.excused_errors import ExcusedErrorTracker
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.client.served import is_served
@@ -67,19 +67,17 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         # Listed operations have fixed times, so the faults between them must keep theirs.
         # A step may be reached before the first response.
         awaits_startup = runs_processes and plan.ops is None and not plan.tracks_steps
-        # The many cases of a sweep must stay short unless something is suspicious.
-        tracker = ExcusedErrorTracker(
-            limit, samples_all=not plan.tracks_steps, may_relapse=has_connection_errors(plan)
-        )
+        # Simulated runs must stay short, and their final reads examine the nodes and keys.
+        is_brief = not runs_processes and final_reads is not None
+        depth = SampleDepth.OPERATIONS if is_brief else _choose_sample_depth(plan)
+        placement = ClientPlacement(built.nodes, plan.concurrency)
         main = gen.until_recovered(
             stoppable(ops),
             nemesis,
             timeout,
+            RecoveryWatcher(placement, limit, depth),
             is_served=is_served,
             startup_timeout=SERVICE_TIMEOUT if awaits_startup else 0,
-            observer=tracker if plan.has_custom_operations else None,
-            # Simulated runs must stay short, and their final reads examine the nodes and keys.
-            types_only=not runs_processes and final_reads is not None,
         )
         healing = []
     else:
@@ -96,6 +94,15 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         threads = range(first_reader, first_writer), range(first_writer, plan.concurrency)
         main = gen.with_pinned_clients(main, *threads, built.nodes, is_read_op)
     return gen.concat(main, *healing, gen.phases(*map(stoppable, final)))
+
+
+def _choose_sample_depth(plan: Plan) -> SampleDepth:
+    if not plan.has_custom_operations:
+        return SampleDepth.NODES
+    if has_connection_errors(plan):  # A pool may use a broken connection only now and then.
+        return SampleDepth.AFTER_LIMIT
+    # The many cases of a sweep must stay short unless something is suspicious.
+    return SampleDepth.SUSPECTS if plan.tracks_steps else SampleDepth.FULL
 
 
 def _client_generators(plan: Plan, workload: Workload, timeout: Nanos) -> tuple[Any, Any]:

@@ -188,8 +188,8 @@ def check_orders(fails: Callable[[int], bool], end: int = END_MS, **fields: Any)
         (KILL_MS, {"served": False}, "invalid"),
         (KILL_MS, {"served": True}, "unknown"),
         (KILL_MS, {"served": True, "declared": True}, "valid"),
-        (KILL_MS - 500, {"served": True}, "valid"),
-        (RESTART_MS + 500, {"served": True}, "valid"),
+        (KILL_MS - 500, {"served": True}, "unknown"),
+        (RESTART_MS + 500, {"served": True}, "unknown"),
     ],
 )
 def test_verdict_follows_the_client_and_ignores_the_error_code(

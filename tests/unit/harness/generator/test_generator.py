@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from tests.support.fakes.generator_runner import get_invocations, respond_randomly, run_generator
+from weaklink.checker.run.recovery import ClientPlacement, RecoveryWatcher, SampleDepth
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op, fail, info, invoke, ok
@@ -394,6 +395,10 @@ def test_each_thread_and_each_process_get_their_own_copy():
     ]
 
 
+def watch_recovery() -> RecoveryWatcher:
+    return RecoveryWatcher(ClientPlacement(), 5 * SECOND, SampleDepth.NODES)
+
+
 @pytest.mark.parametrize(
     ("recovers_at", "expected_end"), [(3 * SECOND, 3300 * MS), (99 * SECOND, 12 * SECOND)]
 )
@@ -407,7 +412,9 @@ def test_clients_continue_after_faults_until_every_f_succeeds(
 
     ops = gen.delay(10 * MS, gen.mix([gen.repeat(READ), gen.repeat(WRITE)], Random(1)))
     faults = [gen.sleep(SECOND), Op(-1, -1, NEMESIS, "info", "kill"), gen.until(2 * SECOND)]
-    history = run_generator(gen.until_recovered(ops, faults, 10 * SECOND), respond=respond)
+    history = run_generator(
+        gen.until_recovered(ops, faults, 10 * SECOND, watch_recovery()), respond=respond
+    )
     assert abs(history[-1].time - expected_end) <= 100 * MS
 
 
@@ -421,7 +428,9 @@ def test_clients_continue_while_more_requests_fail_than_before_the_faults(
 
     faults = [gen.sleep(SECOND), Op(-1, -1, NEMESIS, "info", "kill"), gen.until(2 * SECOND)]
     ops = gen.delay(10 * MS, gen.repeat(READ))
-    history = run_generator(gen.until_recovered(ops, faults, 5 * SECOND), respond=respond)
+    history = run_generator(
+        gen.until_recovered(ops, faults, 5 * SECOND, watch_recovery()), respond=respond
+    )
     assert (history[-1].time > 6 * SECOND) == continues
 
 
@@ -432,7 +441,9 @@ def test_fault_schedule_starts_when_the_system_serves(serves_at_s: float, fault_
 
     faults = [gen.sleep(2 * SECOND), Op(-1, -1, NEMESIS, "info", "kill"), gen.until(3 * SECOND)]
     ops = gen.delay(20 * MS, gen.repeat(READ))
-    generator = gen.until_recovered(ops, faults, SECOND, startup_timeout=6 * SECOND)
+    generator = gen.until_recovered(
+        ops, faults, SECOND, watch_recovery(), startup_timeout=6 * SECOND
+    )
     history = run_generator(generator, respond=respond)
     kill = next(op for op in history if op.f == "kill")
     assert 0 <= kill.time - fault_at_s * SECOND < 100 * MS
@@ -446,7 +457,9 @@ def test_idle_client_does_not_prolong_recovery() -> None:
     reads = gen.delay(10 * MS, gen.repeat(READ))
     ops = gen.concat(gen.time_limit(2 * SECOND, reads), gen.on_threads([1], reads))
     faults = [gen.sleep(SECOND), Op(-1, -1, NEMESIS, "info", "kill"), gen.until(2 * SECOND)]
-    history = run_generator(gen.until_recovered(ops, faults, 10 * SECOND), respond=respond)
+    history = run_generator(
+        gen.until_recovered(ops, faults, 10 * SECOND, watch_recovery()), respond=respond
+    )
     assert 2 * SECOND < history[-1].time < 3 * SECOND
 
 
