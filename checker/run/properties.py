@@ -10,8 +10,10 @@ from typing import Any
 
 from weaklink.checker.base.op_queries import filter_calls
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.run.list_growth import has_stopped_growing
 from weaklink.checker.run.operation_assertions import find_unclassified_dependency
 from weaklink.harness.analysis.fault_intervals import (
+    find_disturbed_periods,
     find_fault_and_epoch_intervals,
     format_fault_context,
 )
@@ -88,6 +90,7 @@ class PropertyChecker:
         )
         baseline, outages, timeline = None, _Outages(), _Timeline()
         evaluations = [*filter(None, (decode_evaluation(prop, op) for op in history.ops))]
+        answered: list[tuple[Evaluation, Assessment]] = []
         for evaluation in evaluations:
             if evaluation.phase is EvaluationPhase.BASELINE:
                 baseline = evaluation.answer
@@ -95,6 +98,8 @@ class PropertyChecker:
                 assessment = assess_evaluation(prop, evaluation, log, baseline)
                 monitor.add(evaluation, assessment)
                 timeline.append((evaluation.asked, assessment.status))
+                if assessment.status is not AssessmentStatus.FAILED:
+                    answered.append((evaluation, assessment))
                 if assessment.is_unserved:
                     outages.setdefault(monitor.evaluated, []).append((evaluation, assessment))
 
@@ -106,6 +111,7 @@ class PropertyChecker:
             if assessment.is_shortfall or assessment.code is FindingCode.PROPERTY_ITEMS_MISSING:
                 question = question or self._question_expiry(history, timeline, assessment)
                 question = question or self._question_user(log, last, assessment)
+                question = question or _question_page(history, log, assessment, answered)
             if not question and may_be_waiting(prop, assessment):
                 question = _question_hang(prop, assessment)
             if question:
@@ -253,6 +259,9 @@ class PropertyChecker:
         headline = f'"{self.name}" is broken: {failure.message}'
         if failure.summary:
             headline = f'{failure.summary}, which breaks "{self.name}"'
+        if evaluation.node:
+            cause += f" on {evaluation.node}"
+            headline += f" on {evaluation.node}"
         rule, related = (
             ConsistencyRule(failure.code, failure.label, headline),
             _find_related_calls(history.calls, failure),
@@ -283,6 +292,37 @@ class PropertyChecker:
             rule, cause + hint, first, others, lost_write=lost, similar_ops=similar, fields=fields
         )
         return result_from_violations(history, [violation], data)
+
+
+def _question_page(
+    history: History,
+    log: OperationLog,
+    loss: Assessment,
+    answered: Sequence[tuple[Evaluation, Assessment]],
+) -> Finding | None:
+    """Return a finding if a list that lacks elements has stopped growing, and was never longer."""
+    evaluation, latest = answered[-1]
+    page = latest.page
+    if page is None or page != loss.page:
+        return None
+    for _, earlier in answered:
+        if earlier.page and earlier.page.size > page.size:
+            return None
+        if earlier.status is AssessmentStatus.HOLDS and earlier.compared > page.size:
+            return None
+    calls = log.calls(page.operation)
+    acknowledged = [call for call in calls if call.is_ok and call.end_time <= evaluation.asked]
+    lost = {equality_key(value) for value in latest.related_values}
+    missing = [c for c in acknowledged if equality_key(get_fields(c).get(page.field)) in lost]
+    fault_times = [time for period in find_disturbed_periods(history) for time in period]
+    count = latest.missing_count or int(latest.distance)
+    if not has_stopped_growing(acknowledged, count, missing, fault_times):
+        return None
+    return FindingCode.PROPERTY_AMBIGUOUS_RESULT.finding(
+        f"the list may be only one page (it stopped growing at {pluralize(page.size, 'element')}); "
+        f"otherwise {latest.message}",
+        remedy=page.remedy,
+    )
 
 
 def _question_hang(prop: Property, failure: Assessment) -> Finding:

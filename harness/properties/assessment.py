@@ -23,6 +23,15 @@ class AssessmentStatus(Enum):
     FAILED = auto()  # The query was not served, or failed as the plan declares.
 
 
+class PossiblePage(Struct, frozen=True):
+    """A list of the `field` of each `operation`, which the plan does not declare to be complete."""
+
+    size: int
+    operation: str
+    field: str
+    remedy: str
+
+
 class Assessment(Struct, frozen=True):
     """How one evaluation compares with the expectation.
 
@@ -47,6 +56,7 @@ class Assessment(Struct, frozen=True):
         hint: The change to the plan that would allow this result.
         found: The result, if it is a single wrong value.
         condition: The source of the assertion that failed, if any.
+        page: The list that was compared, if it may be only one page.
     """
 
     status: AssessmentStatus
@@ -68,6 +78,7 @@ class Assessment(Struct, frozen=True):
     hint: str = ""
     found: str | None = None
     condition: str = ""
+    page: PossiblePage | None = None
 
     @property
     def is_unserved(self) -> bool:

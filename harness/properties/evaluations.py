@@ -68,6 +68,7 @@ class Evaluation(Struct, frozen=True):
         evaluated: The number of successful evaluations so far, whether recorded or not.
         failed: The number of failed evaluations so far.
         control: The lookup of a value that no operation used, if the property needs one.
+        node: The replica that answered, if another one had a better result.
     """
 
     phase: EvaluationPhase
@@ -78,6 +79,7 @@ class Evaluation(Struct, frozen=True):
     evaluated: int = 0
     failed: int = 0
     control: QueryLookup | None = None
+    node: str = ""
 
 
 def encode_evaluation(prop: Property, evaluation: Evaluation) -> Op:
@@ -90,6 +92,8 @@ def encode_evaluation(prop: Property, evaluation: Evaluation) -> Op:
         "evaluated": evaluation.evaluated,
         "failed": evaluation.failed,
     }
+    if evaluation.node:
+        record["node"] = evaluation.node
     if isinstance(prop, QueryProperty) and prop.for_each:
         record["lookups"] = [*map(_encode_lookup, evaluation.lookups)]
         if evaluation.control:
@@ -113,6 +117,7 @@ def decode_evaluation(prop: Property, op: Op) -> Evaluation | None:
         record.get("evaluated", 0),
         record.get("failed", 0),
         _decode_lookup(record["control"]) if "control" in record else None,
+        record.get("node", ""),
     )
 
 

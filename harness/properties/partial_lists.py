@@ -10,7 +10,12 @@ from msgspec.structs import replace
 from weaklink.harness.client.requests import ListOutline
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import pluralize
-from weaklink.harness.properties.assessment import Assessment, AssessmentStatus, ambiguous_result
+from weaklink.harness.properties.assessment import (
+    Assessment,
+    AssessmentStatus,
+    PossiblePage,
+    ambiguous_result,
+)
 from weaklink.harness.properties.result_shapes import show_value
 from weaklink.harness.properties.syntax import Emptiness, Occurrence, QueryProperty
 
@@ -28,6 +33,8 @@ def question_partial_list(
 ) -> Assessment:
     """Return a question if `assessment` may be due to unread pages, or else `assessment` itself.
 
+    This examines one result. The checker also asks if the list stopped growing during the run.
+
     Args:
         prop: The property.
         assessment: The assessment of the result, on the assumption that the list is complete.
@@ -40,17 +47,21 @@ def question_partial_list(
     # In a lookup, the members beside a list are usually those of the record.
     is_record = prop.for_each and not assessment.is_shortfall
     signs = {} if is_record else _find_signs(outline, baseline)
+    remedy = remedy or (
+        "If the list is complete, add `next_page: none` to the query. "
+        f"Otherwise add {_suggest_next_page(signs)}."
+    )
     is_cut_off = assessment.is_shortfall and outline.size in COMMON_PAGE_SIZES
     if not (signs or is_cut_off):
-        return assessment
+        if not (prop.counted_operation and assessment.is_shortfall):
+            return assessment
+        page = PossiblePage(outline.size, prop.counted_operation, prop.counted_field, remedy)
+        return replace(assessment, page=page)
     shown = [f"`{path}` is {show_value(value)}" for path, value in signs.items()]
     reasons = [f"it has exactly {pluralize(outline.size, 'element')}", *shown[:_MAX_SHOWN_MEMBERS]]
     finding = f"; otherwise {assessment.message}" if assessment.message else ""
     question = ambiguous_result(
-        f"the list may be only one page ({', '.join(reasons)}){finding}",
-        remedy
-        or "If the list is complete, add `next_page: none` to the query. "
-        f"Otherwise add {_suggest_next_page(signs)}.",
+        f"the list may be only one page ({', '.join(reasons)}){finding}", remedy
     )
     return replace(question, distance=assessment.distance, has_shape=assessment.has_shape)
 

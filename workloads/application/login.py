@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.request_trace import trace_step
@@ -125,6 +125,13 @@ async def log_in(
     return session
 
 
+class _GeneratedUser(NamedTuple):
+    """The first session of a login with generated values, and the source of its later sessions."""
+
+    session: HttpSession
+    renewals: SessionKeeper
+
+
 class LoginStep:
     """The login of a run. Its clients and queries share it, so that `{unique}` differs for each.
 
@@ -135,6 +142,28 @@ class LoginStep:
     def __init__(self, system: MultiServiceSystem, template: OperationTemplate | None) -> None:
         self._system, self.template = system, template
         self._sampler = OperationSampler({}, Random(0))
+        self._users: list[_GeneratedUser] = []
+
+    def find_owner(self, session: HttpSession) -> int | None:
+        """Return the number of the login that opened a session, if its user was generated."""
+        return next((i for i, user in enumerate(self._users) if user.session is session), None)
+
+    async def get_owner_session(
+        self, owner: int, requests: Sequence[ServiceRequest], wait_s: float | None
+    ) -> HttpSession:
+        """Return a session of the login number `owner`, repeating that login if it has expired.
+
+        Raises:
+            DefiniteFailureError: If that fails, as it does if the login registers its user.
+        """
+        user = self._users[owner]
+        if not user.session.is_rejected:
+            return user.session
+        try:
+            return await user.renewals.get_session(requests, wait_s)
+        except DefiniteFailureError as error:
+            reason = f"the record's owner has lost its session, and {error.args[-1]}"
+            raise DefiniteFailureError("not-sent", reason) from error
 
     def make_session_keeper(
         self, addresses: NodeAddresses, node_index: int = 0, script_rng: Random | None = None
@@ -150,9 +179,16 @@ class LoginStep:
         if script_rng:
             sampler, timeout_s = sampler.fork(script_rng), SCRIPT_TIMEOUT_S
 
-        async def open_session() -> HttpSession:
-            values = sampler.generate_values(template)
+        async def log_in_with(values: Mapping[str, Any]) -> HttpSession:
             sender = make_sender(self._system, addresses, node_index, timeout_s)
             return await log_in(sender, template.requests, values)
+
+        async def open_session() -> HttpSession:
+            values = sampler.generate_values(template)
+            session = await log_in_with(values)
+            if template.expressions and not script_rng:  # A script uses only its own records.
+                renewals = SessionKeeper(lambda: log_in_with(values), timeout_s)
+                self._users.append(_GeneratedUser(session, renewals))
+            return session
 
         return SessionKeeper(open_session, timeout_s)

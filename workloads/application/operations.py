@@ -14,6 +14,7 @@ from weaklink.harness.base.options import (
     collect_errors,
     raise_errors,
 )
+from weaklink.harness.client.http_session import HttpSession
 from weaklink.harness.client.op_templates import (
     LOGIN,
     OperationOptions,
@@ -39,7 +40,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.request_faults import REPEATABLE_REQUEST_HEADER
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op, fail
+from weaklink.harness.history.op import OK, Op, fail
 from weaklink.harness.properties.response_expectations import check_response, validate_expectation
 from weaklink.workloads.application.headers import (
     add_default_headers,
@@ -47,6 +48,7 @@ from weaklink.workloads.application.headers import (
     parse_default_headers,
 )
 from weaklink.workloads.application.login import LoginStep, SessionKeeper
+from weaklink.workloads.application.sampler import OWNER
 from weaklink.workloads.application.scripts import SCRIPT_TIMEOUT_S, ScriptedRandom
 
 
@@ -136,6 +138,7 @@ class OperationClients:
             make_sender(self._system, addresses, node_index),
             self._login.make_session_keeper(addresses, node_index),
             login_wait_s=settings.timeout / SECOND / 2,  # Leave time for the operation itself.
+            owners=self._login,
         )
 
     def create_scripted_client(self, addresses: NodeAddresses, variation: int) -> ServiceClient:
@@ -155,6 +158,7 @@ class ServiceClient:
         sender: Sends the requests.
         sessions: Provides the session.
         login_wait_s: How long an operation waits for the login before it fails, in seconds.
+        owners: Provides the session for an operation that refers to a generated user's record.
     """
 
     def __init__(
@@ -163,7 +167,9 @@ class ServiceClient:
         sender: RequestSender,
         sessions: SessionKeeper,
         login_wait_s: float | None = None,
+        owners: LoginStep | None = None,
     ) -> None:
+        self._owners = owners
         self._requests, self._sender = requests, sender
         self._sessions, self._login_wait_s = sessions, login_wait_s
         self._lock = asyncio.Lock()
@@ -185,10 +191,22 @@ class ServiceClient:
         requests = self._requests[op.f]
         async with self._lock:  # An operation that timed out may still be using a connection.
             try:
-                session = await self._sessions.get_session(requests, self._login_wait_s)
+                session = await self._get_session(op)
             except DefiniteFailureError as error:
                 return fail(op, [*error.args], served=False)
-            return await self._sender.perform(op, requests, session, check=check_response)
+            completion = await self._sender.perform(op, requests, session, check=check_response)
+        owner = self._owners.find_owner(session) if self._owners else None
+        if owner is None or completion.type != OK:
+            return completion
+        return replace(completion, value={**completion.value, OWNER: owner})
+
+    async def _get_session(self, op: Op) -> HttpSession:
+        requests = self._requests[op.f]
+        if self._owners and OWNER in op.value:
+            return await self._owners.get_owner_session(
+                op.value[OWNER], requests, self._login_wait_s
+            )
+        return await self._sessions.get_session(requests, self._login_wait_s)
 
     async def close(self) -> None:
         """Close all connections."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -18,6 +19,7 @@ from weaklink.harness.contracts.external_system import (
     NodeAddresses,
 )
 from weaklink.harness.contracts.stub_calls import StubCall
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, observation
 from weaklink.harness.properties.absence import make_control_fields, needs_control
 from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
@@ -57,6 +59,12 @@ MAX_CONCURRENT_QUERIES = 10  # For each property.
 BASELINE_ATTEMPTS = 3
 _RETRY_INTERVAL_S = MIN_POLL_INTERVAL / SECOND
 SMOKE_RETRY_TIME = 3 * SECOND  # For an evaluation whose verdict is unknown.
+_SEVERITY = (
+    AssessmentStatus.HOLDS,
+    AssessmentStatus.FAILED,
+    AssessmentStatus.UNDECIDED,
+    AssessmentStatus.WRONG,
+)
 _SMOKE_VERDICTS = {AssessmentStatus.HOLDS: Verdict.VALID, AssessmentStatus.WRONG: Verdict.INVALID}
 
 
@@ -311,8 +319,9 @@ class PropertyPoller:
             return self._assess(prop, alone).status is AssessmentStatus.WRONG
 
         wrong = next(filter(is_wrong, reversed(last.lookups or ())), None)
+        replica = self._list_replicas(prop).index(last.node) if last.node else 0
         return wrong is not None and is_wrong(
-            QueryLookup(wrong.fields, await self._run_query(prop, wrong.fields))
+            QueryLookup(wrong.fields, await self._run_query(prop, wrong.fields, replica))
         )
 
     async def _evaluate(self, prop: Property, monitor: PropertyMonitor) -> Evaluation:
@@ -333,7 +342,36 @@ class PropertyPoller:
         record(encode_evaluation(prop, counted))
 
     async def _run_queries(self, prop: Property, phase: EvaluationPhase) -> Evaluation:
-        """Query the system for a property, and return the answers with their timing.
+        """Evaluate a property at every replica, and return the worst evaluation."""
+        nodes = self._list_replicas(prop)
+        if len(nodes) < 2:
+            return await self._query_replica(prop, phase, 0)
+        results = []
+        for replica, node in enumerate(nodes):
+            evaluation = await self._query_replica(prop, phase, replica)
+            assessment = self._assess(prop, evaluation)
+            results.append(
+                ((_SEVERITY.index(assessment.status), assessment.distance), node, evaluation)
+            )
+        severity, node, worst = max(results, key=itemgetter(0))
+        if all(other == severity for other, _, _ in results):
+            return worst
+        outline = worst.answer.outline
+        sizes = [other.answer.outline.size for _, _, other in results if other.answer.outline]
+        if outline and outline.size < max(sizes):  # So this list is not a full page.
+            worst = replace(worst, answer=replace(worst.answer, outline=None))
+        return replace(worst, node=node)
+
+    def _list_replicas(self, prop: Property) -> list[NodeId]:
+        if isinstance(prop, QueryProperty):
+            return self._queries.list_replicas(prop.query, self._addresses)
+        assert self._python is not None
+        return self._python.list_replicas(self._addresses)
+
+    async def _query_replica(
+        self, prop: Property, phase: EvaluationPhase, replica: int
+    ) -> Evaluation:
+        """Query one replica for a property, and return the answers with their timing.
 
         Most properties need one query. A property with `for_each` needs one query for each
         successful operation of that name. `phase` is the stage of the run, and is stored in the
@@ -341,7 +379,7 @@ class PropertyPoller:
         """
         asked = self._clock.now()
         if isinstance(prop, PythonProperty) or not prop.for_each:
-            answer = await self._run_query(prop, {})
+            answer = await self._run_query(prop, {}, replica)
             return Evaluation(phase, asked, self._clock.now(), answer)
         semaphore, failures = asyncio.Semaphore(MAX_CONCURRENT_QUERIES), list[QueryAnswer]()
         give_up_at = asked + QUERY_TIMEOUT_S * SECOND
@@ -351,7 +389,7 @@ class PropertyPoller:
                 # If the service hangs, do not wait for a timeout for every operation.
                 if len(failures) >= MAX_CONCURRENT_QUERIES and self._clock.now() > give_up_at:
                     return QueryLookup(fields, failures[-1])
-                answer = await self._run_query(prop, fields)
+                answer = await self._run_query(prop, fields, replica)
                 failures[:] = [*failures, answer] if answer.error is not None else []
                 return QueryLookup(fields, answer)
 
@@ -364,14 +402,18 @@ class PropertyPoller:
             control = await look_up(make_control_fields(prop, complete))
         return Evaluation(phase, asked, self._clock.now(), lookups=tuple(lookups), control=control)
 
-    async def _run_query(self, prop: Property, fields: Mapping[str, Any]) -> QueryAnswer:
+    async def _run_query(
+        self, prop: Property, fields: Mapping[str, Any], replica: int = 0
+    ) -> QueryAnswer:
         self._running_queries += 1
         try:
-            return await self._send_query(prop, fields)
+            return await self._send_query(prop, fields, replica)
         finally:
             self._running_queries -= 1
 
-    async def _send_query(self, prop: Property, fields: Mapping[str, Any]) -> QueryAnswer:
+    async def _send_query(
+        self, prop: Property, fields: Mapping[str, Any], replica: int
+    ) -> QueryAnswer:
         """Send a property's query to the system once, and return the answer.
 
         `fields` has the values for the query's placeholders. An error or a timeout is returned as
@@ -383,10 +425,10 @@ class PropertyPoller:
         if isinstance(prop, PythonProperty):
             assert self._python is not None
             context = EvaluationContext(self._clock.now(), self.operations, self._stub_calls)
-            return await self._python.evaluate(prop, self._addresses, context)
+            return await self._python.evaluate(prop, self._addresses, context, replica)
         try:
             async with asyncio.timeout(QUERY_TIMEOUT_S):
-                result = await self._queries.run_query(prop.query, self._addresses, fields)
+                result = await self._queries.run_query(prop.query, self._addresses, fields, replica)
         except PathNotFoundError as error:
             return QueryAnswer(error.document, path_missing=True)
         except Exception as error:  # A client library can raise anything.

@@ -73,6 +73,7 @@ from weaklink.harness.contracts.external_system import (
     NodeAddresses,
     format_client_error,
 )
+from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.operation_report import (
     CAPTURE_FAILED,
     ERROR_REPLY,
@@ -89,39 +90,54 @@ _DATA_SQLSTATES = ("21", "22")  # Such as a subquery with several rows, or a div
 
 
 class QueryExecutor:
-    """Sends the queries of one run. They share one login, and reuse their SQL connections."""
+    """Sends the queries of one run. They share a login at each replica, and SQL connections."""
 
     def __init__(
         self, system: MultiServiceSystem, login: LoginStep, headers: Mapping[str, str] | None = None
     ) -> None:
         self._system, self._login, self._headers = system, login, headers or {}
-        self._sessions: SessionKeeper | None = None
+        self._sessions: dict[int, SessionKeeper] = {}
         self._idle_sessions: IdleSqlSessions = {}
 
     def validate_query(self, query: ServiceRequest, placeholders: Collection[str]) -> None:
         """Raise OptionErrors unless a service can answer a query that is built during the run."""
         validate_query(self._system, query, placeholders, self._login.template)
 
+    def list_replicas(self, query: ServiceRequest, addresses: NodeAddresses) -> list[NodeId]:
+        """Return the nodes at which clients could send a query. A command or a stub has none."""
+        if isinstance(query, StubQuery) or query.kind is RequestKind.RUN:
+            return []
+        routed = replace(query, service=self._system.route_request(query))
+        targets = (self._system.resolve_target(routed, addresses, i) for i in range(len(addresses)))
+        return list(dict.fromkeys(target.node.name for target in targets))
+
     async def run_query(
-        self, query: ServiceRequest, addresses: NodeAddresses, placeholders: Mapping[str, Any]
+        self,
+        query: ServiceRequest,
+        addresses: NodeAddresses,
+        placeholders: Mapping[str, Any],
+        replica: int = 0,
     ) -> QueryResult:
-        """Send a query to `addresses`, and return its result as `send_query` does."""
+        """Send a query to replica number `replica`, and return its result as `send_query` does."""
         system = self._system
         if isinstance(query, StubQuery):
             return _find_stub(system.stubs, query).run_stub_query(query, placeholders)
 
         def resolve(request: ServiceRequest) -> RequestTarget:
             routed = replace(request, service=system.route_request(request))
-            return system.resolve_target(routed, addresses)
+            return system.resolve_target(routed, addresses, replica)
 
         placeholders = {**system.url_placeholders(addresses), **placeholders}
-        self._sessions = self._sessions or self._login.make_session_keeper(addresses)
+        if replica not in self._sessions:
+            self._sessions[replica] = self._login.make_session_keeper(addresses, replica)
         while len(self._idle_sessions) > MAX_IDLE_SQL_SESSIONS:
             self._idle_sessions.pop(next(iter(self._idle_sessions))).close()
         query = add_default_headers(query, self._headers)
-        return await send_query(query, resolve, placeholders, self._idle_sessions, self._sessions)
+        return await send_query(
+            query, resolve, placeholders, self._idle_sessions, self._sessions[replica]
+        )
 
-    async def render_headers(self, addresses: NodeAddresses) -> dict[str, str]:
+    async def render_headers(self, addresses: NodeAddresses, replica: int = 0) -> dict[str, str]:
         """Return the workload's `headers` for another client, with a new login if necessary.
 
         Raises:
@@ -131,15 +147,14 @@ class QueryExecutor:
             return {}
         values = {**self._system.url_placeholders(addresses)}
         if omit_login_headers(self._headers) != self._headers:
-            with closing(self._login.make_session_keeper(addresses)) as sessions:
+            with closing(self._login.make_session_keeper(addresses, replica)) as sessions:
                 values.update((await sessions.get_session([ServiceRequest(get="/")])).placeholders)
         return {name: render_text(template, values) for name, template in self._headers.items()}
 
     def close(self) -> None:
         """Close the connections that `run_query` has left open."""
-        if self._sessions:
-            self._sessions.close()
-            self._sessions = None
+        while self._sessions:
+            self._sessions.popitem()[1].close()
         while self._idle_sessions:
             self._idle_sessions.popitem()[1].close()
 

@@ -16,6 +16,7 @@ from weaklink.harness.client.op_templates import (
 )
 
 UNIQUE = "unique"
+OWNER = "login#"  # The field with the number of the login that owns an operation's records.
 _DECIMAL_ALTERNATIVES = re.compile(r"(?=.*\.)-?\d+(\.\d+)?(\|-?\d+(\.\d+)?)+")
 MAX_REMEMBERED_OPS = 1_000  # Per operation name: how many recent operations can be referenced.
 
@@ -91,14 +92,34 @@ class OperationSampler:
             template
             for template in self._templates.values()
             if all(self._acknowledged[name] for name in template.dependencies)
+            and (len(template.dependencies) < 2 or self._find_owners(template))
         ]
+
+    def _find_owners(self, template: SampledOperation) -> set[int | None]:
+        """Return the logins for which each dependency has a record. None stands for no login."""
+        owners = [
+            {fields.get(OWNER) for fields in self._acknowledged[source]}
+            for source in template.dependencies
+        ]
+        candidates = set[int | None]().union(*owners)
+        return {owner for owner in candidates if all({owner, None} & known for known in owners)}
+
+    def _choose_records(self, template: SampledOperation) -> dict[str, Mapping[str, Any]]:
+        """Choose a record of each dependency, such that no two belong to different logins."""
+        owners = self._find_owners(template)
+        chosen = {}
+        for source in sorted(template.dependencies):
+            records = self._acknowledged[source]
+            chosen[source] = self._rng.choice(
+                [fields for fields in records if OWNER not in fields or fields[OWNER] in owners]
+            )
+            if OWNER in chosen[source]:
+                owners = {chosen[source][OWNER]}
+        return chosen
 
     def generate_values(self, template: SampledOperation) -> dict[str, Any]:
         """Return the placeholder values for one invocation of an eligible operation."""
-        referenced = {
-            source: self._rng.choice(self._acknowledged[source])
-            for source in sorted(template.dependencies)
-        }
+        referenced = self._choose_records(template)
         self._unique_counter = next(self._unique_numbers)
         values = {
             name: self._evaluate(expression, referenced)
@@ -106,6 +127,8 @@ class OperationSampler:
             if not expression.endswith(ALL_FIELDS)
         }
         for source, fields in referenced.items():
+            if OWNER in fields:
+                values[OWNER] = fields[OWNER]
             if f"{source}.{ALL_FIELDS}" in template.expressions.values():
                 values |= {f"{source}.{key}": it for key, it in fields.items() if "." not in key}
         for name, text in template.composed_fields.items():

@@ -107,8 +107,11 @@ class InMemoryRun:
         history = load_line_by_line(b"".join(self._lines), "history.jsonl")
         return describe_outcome(PropertyChecker(self.prop).check(history, default_budget()))
 
+    def list_replicas(self, query: ServiceRequest, addresses: object) -> list[str]:
+        return []
+
     async def run_query(
-        self, query: ServiceRequest, addresses: object, fields: Mapping[str, Any]
+        self, query: ServiceRequest, addresses: object, fields: Mapping[str, Any], replica: int
     ) -> QueryResult:
         asked = self._now()
         await asyncio.sleep(QUERY_LATENCY_S)
@@ -374,7 +377,9 @@ def test_polling_does_not_repeat_every_lookup_while_one_stays_wrong() -> None:
     assert isinstance(prop, QueryProperty)
     selector, counts, recorded = VirtualTimeSelector(), Counter[int](), list[Op]()
 
-    async def find_nothing(query: object, addresses: object, fields: Any) -> QueryResult:
+    async def find_nothing(
+        query: object, addresses: object, fields: Any, replica: int
+    ) -> QueryResult:
         counts[fields["id"]] += 1
         return QueryResult(None, not_found=True)
 
@@ -384,7 +389,7 @@ def test_polling_does_not_repeat_every_lookup_while_one_stays_wrong() -> None:
                 op = Op(index=0, time=0, process=0, type=event, f="order", value={"id": number})
                 poller.operations.add(op)
 
-    system: Any = SimpleNamespace(run_query=find_nothing)
+    system: Any = SimpleNamespace(run_query=find_nothing, list_replicas=lambda *_: [])
     clock: Any = SimpleNamespace(now=lambda: round(selector.now * SECOND))
     poller = PropertyPoller([prop], system, {}, clock, recorded.append)
     loop: Any = asyncio.SelectorEventLoop(selector)

@@ -78,6 +78,7 @@ class PropertyTarget(NamedTuple):
         users: The factory of the workload's clients.
         operation_names: The names of the workload's operations.
         stub_names: The names of the stub services.
+        replica: The number of the replica to which HTTP requests go.
     """
 
     queries: QueryExecutor
@@ -86,6 +87,7 @@ class PropertyTarget(NamedTuple):
     users: UserClientFactory
     operation_names: frozenset[str]
     stub_names: frozenset[str]
+    replica: int = 0
 
 
 class PropertyRun:
@@ -379,7 +381,9 @@ class PropertyRun:
         result, passed, target = CallResult(), HOOKS.passed, self._target
         try:
             session.start_user()
-            if headers := self._wait(lambda: target.queries.render_headers(target.addresses)):
+            if headers := self._wait(
+                lambda: target.queries.render_headers(target.addresses, target.replica)
+            ):
                 session.user.http.headers.update(headers)
         except Exception as error:
             if is_certainly_bug(error):

@@ -64,7 +64,7 @@ class PythonRuntime:
         timeout = system.client_settings.timeout
         self._users = UserClientFactory(code.user_class, code.operations, code.seed, timeout)
         self.client_settings = self._users.client_settings
-        self._evaluators: dict[str, PropertyEvaluator] = {}
+        self._evaluators: dict[tuple[str, int], PropertyEvaluator] = {}
         self._client_addresses: NodeAddresses = {}
 
     async def open_client(
@@ -85,13 +85,29 @@ class PythonRuntime:
         urls = self._find_urls(self._system.nodes[0], addresses, addresses)
         return ScriptedUser(self._users, urls, variation)
 
+    def list_replicas(self, addresses: NodeAddresses) -> list[NodeId]:
+        """Return the nodes to which users send their HTTP requests."""
+        system = self._system
+        return [
+            node
+            for node in system.nodes
+            if "client" in addresses[node].ports
+            and node_url(system.service_of(node), addresses[node]).startswith("http")
+        ]
+
     async def evaluate(
-        self, prop: PythonProperty, addresses: NodeAddresses, context: EvaluationContext
+        self,
+        prop: PythonProperty,
+        addresses: NodeAddresses,
+        context: EvaluationContext,
+        replica: int = 0,
     ) -> QueryAnswer:
-        """Call a property's function with the fault-free `addresses`."""
-        if prop.name not in self._evaluators:
+        """Call a property's function with the fault-free `addresses`, at one of the replicas."""
+        if (prop.name, replica) not in self._evaluators:
             system = self._system
-            urls = self._find_urls(system.nodes[0], addresses, self._client_addresses or addresses)
+            urls = self._find_urls(
+                system.nodes[replica], addresses, self._client_addresses or addresses
+            )
             target = PropertyTarget(
                 self._queries,
                 addresses,
@@ -99,11 +115,12 @@ class PythonRuntime:
                 self._users,
                 self._operation_names,
                 frozenset(system.stubs),
+                replica,
             )
-            self._evaluators[prop.name] = PropertyEvaluator(
+            self._evaluators[prop.name, replica] = PropertyEvaluator(
                 prop, self._functions[prop.name], target
             )
-        return await self._evaluators[prop.name].evaluate(context)
+        return await self._evaluators[prop.name, replica].evaluate(context)
 
     def close_evaluators(self) -> None:
         """End the threads of the properties."""

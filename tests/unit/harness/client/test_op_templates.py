@@ -100,3 +100,16 @@ def test_operation_whose_capture_failed_is_not_referenced() -> None:
     sampler = OperationSampler(templates, Random(1))
     sampler.record_ok("order", {"id": 7})
     assert {sampler.sample()[0] for _ in range(20)} == {"order"}
+
+
+def test_records_of_one_operation_belong_to_one_login() -> None:
+    create = {"post": "/", "json": {"id": "{unique}"}}
+    templates = parse_operations({"a": create, "b": create, "link": {"put": "/{a.id}/{b.id}"}})
+    sampler = OperationSampler(templates, Random(0))
+    sampler.record_ok("a", {"id": 1, "login#": 1})
+    sampler.record_ok("b", {"id": 2, "login#": 2})
+    assert templates["link"] not in sampler.list_eligible()
+    for name, owner in (("a", 2), ("b", 1), ("a", 3)):
+        sampler.record_ok(name, {"id": owner, "login#": owner})
+    drawn = {tuple(sampler.generate_values(templates["link"]).values()) for _ in range(30)}
+    assert drawn == {(1, 1, 1), (2, 2, 2)}

@@ -80,7 +80,7 @@ def poll(
             await asyncio.sleep(0.25)
             clock.now()
 
-    system: Any = SimpleNamespace(run_query=run_query)
+    system: Any = SimpleNamespace(run_query=run_query, list_replicas=lambda *_: [])
     poller = PropertyPoller(properties, system, {}, clock, record)
     with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=lambda: loop) as runner:
         time = SimpleNamespace(monotonic_ns=lambda: round(selector.now * SECOND))

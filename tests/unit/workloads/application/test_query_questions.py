@@ -60,7 +60,7 @@ def check(
     def connect(*_: Any, **__: Any) -> httpx.AsyncClient:
         return httpx.AsyncClient(base_url="http://api", transport=httpx.MockTransport(respond))
 
-    async def run_query(request: Any, _: Any, fields: Any) -> Any:
+    async def run_query(request: Any, _: Any, fields: Any, replica: int) -> Any:
         return await send_query(request, lambda _: fake, fields, {}, SessionKeeper())
 
     def record(op: Op) -> None:
@@ -79,7 +79,10 @@ def check(
                 record(Op(index=0, time=0, process=0, type=event, f="order", value=fields))
 
     fake: Any = SimpleNamespace(
-        node=None, run_query=run_query, now=lambda: round(selector.now * SECOND)
+        node=None,
+        run_query=run_query,
+        list_replicas=lambda *_: [],
+        now=lambda: round(selector.now * SECOND),
     )
     poller = PropertyPoller([prop], fake, {}, fake, record)
     loop = asyncio.SelectorEventLoop(selector)
