@@ -10,7 +10,6 @@ from __future__ import annotations
 import math
 import sys
 from bisect import bisect_left
-from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum, IntEnum, auto
 from functools import cached_property
@@ -355,16 +354,16 @@ class RecoveryAnalysis:
 
     def _list_groups(self) -> Iterator[tuple[RequestGroup, Sequence[_Attempt], OutcomeStandard]]:
         """Yield each group that must be served, with its requests and its standard."""
+        scopes: list[tuple[RequestGroup, Sequence[_Attempt]]] = [(ALL_REQUESTS, self._attempts)]
+        scopes += [(RequestGroup(f), sent) for f, sent in self._by_f.items()]
         # An operation that never worked is not a matter of recovery.
-        operations = [(RequestGroup(f), sent) for f, sent in self._by_f.items()]
-        for group, attempts in [(ALL_REQUESTS, self._attempts), *operations]:
-            if _count_served(attempts):
-                relevant = self._omit_misdirected(attempts)
-                yield group, relevant, self._require_half(relevant)
-        nodes = list(self._group_by_node())
-        for group, attempts in nodes:
+        scopes = [
+            (group, self._omit_misdirected(sent)) for group, sent in scopes if _count_served(sent)
+        ]
+        scopes += self._group_by_node()
+        for group, attempts in scopes:
             yield group, attempts, self._require_half(attempts)
-        for scope, attempts in [*operations, *nodes]:
+        for scope, attempts in scopes:
             peers = [*self._before(attempts), *self._after(attempts)] if self._faults else attempts
             if not (scope.f and _count_served(peers)):
                 continue
@@ -388,28 +387,29 @@ class RecoveryAnalysis:
         return OutcomeStandard(min(usual, _MAX_USUAL_SHARE), usual / 2)
 
     def _omit_misdirected(self, attempts: Sequence[_Attempt]) -> list[_Attempt]:
-        """Omit the failures of a node that does not serve an operation while another node does.
+        """Omit the requests that went to one node while it was another's turn to serve them.
 
-        If only the leader serves, the share would otherwise depend on how many clients use it.
+        If only the leader serves, the share would otherwise depend on how many clients use it. A
+        node's turn lasts from its first to its last served request of an operation, separately
+        before, during and after the faults. Between turns, each node that has one counts.
         """
+
+        def find_phase(attempt: _Attempt) -> tuple[str, bool, bool]:
+            time = attempt.invoke.time
+            return attempt.invoke.f, time >= self._faults_start, time >= self.faults_end
+
         kept = []
-        after = self._after(attempts)
-        for period in (attempts[: len(attempts) - len(after)], after):
-            streaks = {f: Counter[NodeId]() for f in self._by_f}  # Of served requests.
-            for attempt in period:
-                streak = streaks[attempt.invoke.f]
-                is_misdirected = (
-                    not attempt.served
-                    and not streak[attempt.node]
-                    and max(streak.values(), default=0) >= MIN_SAMPLE
-                )
-                if not is_misdirected:
+        for sent in group_by(attempts, find_phase).values():
+            served = [a for a in sent if a.served and a.node not in self._damaged_nodes]
+            turns = {
+                node: range(turn[0].invoke.time, turn[-1].invoke.time + 1)
+                for node, turn in group_by(served, lambda attempt: attempt.node).items()
+            }
+            for attempt in sent:
+                serving = [node for node, turn in turns.items() if attempt.invoke.time in turn]
+                if attempt.served or not turns or attempt.node in (serving or turns):
                     kept.append(attempt)
-                if attempt.served and attempt.node not in self._damaged_nodes:
-                    streak[attempt.node] += 1
-                else:
-                    streak[attempt.node] = 0
-        return kept
+        return sorted(kept, key=lambda attempt: attempt.invoke.time)
 
     def _has_tried_every_node(self, found: Disruption, attempts: Sequence[_Attempt]) -> bool:
         """Return False if the requests chose their nodes, and avoided one that may still serve."""

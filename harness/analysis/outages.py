@@ -126,7 +126,7 @@ def describe_outage(operation: str, outage: Outage, faults: Sequence[FaultInterv
     if earlier := [fault for fault in faults if fault.start < outage.end]:
         fault = max(earlier, key=measure_overlap)
         relation = "during" if measure_overlap(fault) >= 0 else "after"
-        name = f"{fault.name} {fault.target}" if fault.target else fault.label
+        name = f"{fault.name} {fault.target.removesuffix('.all')}" if fault.target else fault.label
         context = f"{relation} {name}"
     scope = f" for `{operation}`" if operation else ""
     length = format_duration(outage.length)

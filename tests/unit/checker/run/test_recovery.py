@@ -220,3 +220,14 @@ def test_history_without_served_flags_is_classified_by_error_codes(
     error: str, verdict: str
 ) -> None:
     assert check_orders(lambda at: at > 5000, error=[error, "message"]).verdict == verdict
+
+
+def test_rare_requests_to_a_new_leader_are_no_outage() -> None:
+    def respond(at: int, node: str, f: str) -> Any:
+        if node != ("n1" if at < KILL_MS else "n3"):
+            return "not-leader"
+        return "not-sent" if f == "write" and KILL_MS < at < 13_000 else None
+
+    result = check_availability(respond)
+    assert result.verdict == Verdict.VALID
+    assert "warning" not in result.data
