@@ -53,18 +53,18 @@ from weaklink.systems.craq.read_path import BOUNDED, STRONG, StalenessBound
 from weaklink.systems.craq.tolerated_faults import declare_craq_faults
 from weaklink.systems.craq.update_evaluation import TXN
 from weaklink.systems.craq.zookeeper_coordination import ElectedManager, RegisteredCraqNode
-from weaklink.systems.raft.liveness import RaftLiveness
-from weaklink.systems.raft.raft import RaftTimeouts
 from weaklink.systems.zookeeper.server import ZooKeeperServer
 from weaklink.systems.zookeeper.state_machine import ZooKeeperStateMachine
-from weaklink.systems.zookeeper.system import TICKS_PER_SESSION_TIMEOUT, BundledZooKeeper
+from weaklink.systems.zookeeper.system import (
+    TICKS_PER_SESSION_TIMEOUT,
+    BundledZooKeeper,
+    ZooKeeperOptions,
+)
 
 OPERATIONS = frozenset({"read", "write", "cas", "append", "increment", "txn"})
 # The timeout of an admin operation, as a multiple of the normal timeout.
 ADMIN_TIMEOUT_FACTOR = 4
 RETRY_BACKOFF: Nanos = 20 * MS  # After a node rejects a request.
-# A request to the ensemble takes up to 10 messages and syncs, and gets a quarter of the timeout.
-DELAYS_PER_SESSION_TIMEOUT = 40
 DEFAULT_LIMITS = CraqLimits()
 
 
@@ -287,13 +287,14 @@ class Craq(StateMachineSystem):
         """Return the rule for when the chains must make progress."""
         ensemble = None
         if self.zookeeper_servers:
-            # The old manager's session must expire, and so may one that its successor abandoned.
-            ensemble = RaftLiveness(
-                self.zookeeper_servers,
-                RaftTimeouts(),
-                client_time=2 * self.session_timeout,
-                delay_limits=[self.session_timeout // DELAYS_PER_SESSION_TIMEOUT],
+            # This allows for two session timeouts: the old manager's session must expire, and so
+            # may one that its successor abandoned.
+            options = ZooKeeperOptions(
+                timeout=self.session_timeout, session_timeout=self.session_timeout
             )
+            service = BundledZooKeeper(len(self.zookeeper_servers), options)
+            service.nodes = self.zookeeper_servers
+            ensemble = service.liveness()
         return CraqLiveness(
             self.manager_nodes,
             self.initial_layout,

@@ -123,7 +123,7 @@ def test_node_that_was_removed_as_a_learner_is_added_again(tmp_path: Path) -> No
 def test_corruption_spares_the_last_usable_node_of_a_chain(fault: str, tmp_path: Path) -> None:
     plan = make_plan(
         f"{fault}, targets: n1, at: 1s, duration: 2s",
-        "corrupt, targets: n2, at: 1300ms, duration: 2s",
+        "corrupt, targets: n2, at: 2s, duration: 2s",
         system={"name": "craq", "chains": 2},
         workload={"name": "register", "keys": 6},
         nodes=4,
