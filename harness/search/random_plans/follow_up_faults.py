@@ -303,7 +303,10 @@ class FollowUpSampler:
         if rng.random() < LATE_DUPLICATES_PROBABILITY:
             late = format_ms(self._failover * log_uniform(rng, 1, 8))
             fraction = rng.choice((0.3, 1))
-            effects.append({"targets": "all", "duplicate": fraction, "duplicate_delay": late})
+            everyone: Any = "all"
+            if self._system.managers:  # They receive the admin requests, and `all` omits them.
+                everyone = {"together": [*self._system.nodes, *self._system.managers]}
+            effects.append({"targets": everyone, "duplicate": fraction, "duplicate_delay": late})
         if rng.random() < 0.25:
             effects.append({"targets": "all", "loss": rng.choice((0.02, 0.05, 0.15))})
         for options in effects:
