@@ -173,6 +173,7 @@ class AvailabilityChecker:
         limit = self._recovery_time
         if limit is None:
             data["evidence"] = "not checked, because the faults may stop the system"
+            data["skips_recovery"] = True
             return None
         if unhealed := next((fault for fault in faults if not fault.ended), None):
             remedy = "Give the fault a `duration`, such as `duration: 1s`, and let the run finish."

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from msgspec import Struct
@@ -30,13 +30,16 @@ class DisabledCheck(Struct, frozen=True):
         return f"{': '.join(filter(None, [self.check, self.part]))} ({self.setting})"
 
 
-def find_disabled_checks(plan: Plan, checks: Collection[str]) -> tuple[DisabledCheck, ...]:
+def find_disabled_checks(
+    plan: Plan, checks: Mapping[str, Mapping[str, object]]
+) -> tuple[DisabledCheck, ...]:
     """Return the checks, or parts of checks, that a plan's settings turn off.
 
-    `checks` has the names of the checks that apply to the plan's run.
+    `checks` has the `data` of each check that applies to the plan's run, by name.
     """
     return (
         *(item for item in _find_run_settings(plan) if item.check in checks),
+        *_find_data_losses(plan, checks.get("availability", {})),
         *_find_zero_thresholds(plan),
         *_find_workload_settings(plan),
         *_find_property_settings(plan),
@@ -45,14 +48,21 @@ def find_disabled_checks(plan: Plan, checks: Collection[str]) -> tuple[DisabledC
 
 
 def _find_run_settings(plan: Plan) -> Iterator[DisabledCheck]:
-    """Yield the checks that a plan disables through driver options, thresholds or faults."""
+    """Yield the checks that a plan disables through driver options or thresholds."""
     if plan.driver_options.get("invariants") is False:
         yield DisabledCheck("invariants", "driver_options.invariants")
     if plan.nemesis and not plan.thresholds.all_faults_applied:
         yield DisabledCheck("faults-applied", "thresholds.all_faults_applied")
+
+
+def _find_data_losses(plan: Plan, availability: Mapping[str, object]) -> Iterator[DisabledCheck]:
+    """Yield the options that destroy data, if they kept the recovery from being checked."""
+    if not availability.get("skips_recovery"):
+        return
     for index, fault in enumerate(plan.nemesis):
-        if fault.options.get("silent_wipe"):
-            yield DisabledCheck("availability", f"nemesis.{index}.silent_wipe")
+        for option in ("silent_wipe", "last"):
+            if fault.options.get(option):
+                yield DisabledCheck("availability", f"nemesis.{index}.{option}")
 
 
 def _find_zero_thresholds(plan: Plan) -> Iterator[DisabledCheck]:

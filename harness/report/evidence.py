@@ -68,7 +68,7 @@ def collect_evidence(
             for name, outcome in outcomes.items()
             if outcome.data.get("warning")
         },
-        disabled=find_disabled_checks(plan, outcomes),
+        disabled=find_disabled_checks(plan, {name: check.data for name, check in outcomes.items()}),
         gaps=tuple(gap for outcome in outcomes.values() for gap in outcome.gaps),
     )
 

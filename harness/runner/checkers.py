@@ -92,9 +92,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
     checkers["faults-applied"] = FaultsAppliedChecker(
         kinds, required=plan.thresholds.all_faults_applied, requires_overlap=True, nodes=nodes
     )
-    # After silent wipes, a majority may have lost its data. A correct system then stops serving.
-    may_stop = any(fault.options.get("silent_wipe") for fault in plan.nemesis)
-    recovery = None if may_stop or allows_outage else plan.final_read_delay
+    recovery = None if built.may_destroy_data or allows_outage else plan.final_read_delay
     availability = AvailabilityChecker(
         max_outage=None if plan.max_outage is None else plan.max_outage / SECOND,
         recovery_time=recovery,

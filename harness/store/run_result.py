@@ -194,7 +194,8 @@ def compare_all_with_expected(
     results: Mapping[str, CheckResult], plan: Plan
 ) -> dict[str, CheckOutcome]:
     """Compare each check's result with what the plan expects."""
-    disabled = {item.check for item in find_disabled_checks(plan, results) if not item.part}
+    data = {name: result.data for name, result in results.items()}
+    disabled = {item.check for item in find_disabled_checks(plan, data) if not item.part}
     return {
         name: replace(
             compare_with_expected(name, apply_gaps(result, plan.accept_gaps), plan.expect),

@@ -30,7 +30,12 @@ from weaklink.harness.store.run_evidence import FaultCount
 from weaklink.harness.store.run_result import compare_all_with_expected
 
 PLAN = Plan("plain", ComponentSpec("raft"), ComponentSpec("set"), nemesis=(ComponentSpec("kill"),))
-CHECKS = ("invariants", "faults-applied", "availability", "lost-writes")
+CHECKS = {
+    "invariants": {},
+    "faults-applied": {},
+    "availability": {"skips_recovery": True},
+    "lost-writes": {},
+}
 
 
 def test_evidence_counts_operations_and_faults_and_quotes_the_checks() -> None:
