@@ -240,7 +240,8 @@ class ZkWireConnection:
             return
         packet = self._requests.complete_oldest()
         self._port.write(packets.encode_reply(packet, reply, self._adapter.epoch_ms))
-        if isinstance(packet.body, Close):
+        # ZooKeeper disconnects after a failed authentication. Otherwise kazoo can hang in `stop`.
+        if isinstance(packet.body, Close) or packet.xid == packets.AUTH_XID:
             self._close()
 
     def _close(self) -> None:

@@ -72,6 +72,7 @@ PROTOCOL_VERSION = 0
 PASSWORD_BYTES = 16
 NOTIFICATION_XID = -1
 PING_XID = -2
+AUTH_XID = -4
 NO_ZXID = -1
 SYNC_CONNECTED = 3  # The client's state in a watch event.
 OPEN_ACL = (31, "world", "anyone")  # All permissions, for everyone.

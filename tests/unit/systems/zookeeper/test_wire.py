@@ -168,13 +168,19 @@ def test_closing_session_sees_the_deletion_of_its_ephemeral_znode() -> None:
         wire.Create("/x", b"", READ_ACL_UNSAFE, 0),
         wire.Transaction([create("/x"), create("/container", mode=4)]),
         wire.SetACL("/", READ_ACL_UNSAFE, -1),
-        wire.Auth(0, "digest", "user:password"),
         wire.Reconfig("", "1", "", -1),
     ],
 )
 def test_unsupported_request_fails_in_order_and_without_effect(unsupported: Any) -> None:
     replies = SingleServer().connect().call(create("/a"), unsupported, wire.Exists("/x", False))
     assert [(reply.xid, reply.error) for reply in replies] == [(0, 0), (1, -6), (2, -101)]
+
+
+def test_authentication_fails_and_closes_the_connection() -> None:
+    client = SingleServer().connect()
+    client.feed(encode_request(-4, wire.Auth(0, "digest", "user:password")))
+    assert [(reply.xid, reply.error) for reply in client.replies] == [(-4, -6)]
+    assert client.is_closed
 
 
 def test_large_writes_reach_the_server_one_at_a_time() -> None:
