@@ -30,7 +30,7 @@ from weaklink.harness.store.run_evidence import FaultCount
 from weaklink.harness.store.run_result import compare_all_with_expected
 
 PLAN = Plan("plain", ComponentSpec("raft"), ComponentSpec("set"), nemesis=(ComponentSpec("kill"),))
-CHECKS = {
+CHECKS: dict[str, dict[str, Any]] = {
     "invariants": {},
     "faults-applied": {},
     "availability": {"skips_recovery": True},
@@ -143,7 +143,8 @@ def test_setting_that_weakens_a_check_is_listed(
 ) -> None:
     plan = replace(PLAN, **changes)
     assert [item.setting for item in find_disabled_checks(plan, CHECKS)] == [setting]
-    outcomes = compare_all_with_expected(dict.fromkeys(CHECKS, CheckResult(Verdict.VALID)), plan)
+    results = {name: CheckResult(Verdict.VALID, data=data) for name, data in CHECKS.items()}
+    outcomes = compare_all_with_expected(results, plan)
     turned_off = next((name for name in CHECKS if outcomes[name].is_disabled), None)
     assert turned_off == check_turned_off
 
