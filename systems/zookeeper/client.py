@@ -151,6 +151,7 @@ class SessionLink:
         self._rejections = 0  # Consecutive servers that were behind this session.
         self._last_heard_at: Nanos = 0
         self._last_sent_at: Nanos = 0
+        self._connecting_since: Nanos = 0
         self._last_progress_at: Nanos = 0  # The last reply, or the start of the current wait.
         self._has_retried = False
         self._unanswered_pings = self._unanswered_connects = 0
@@ -161,6 +162,7 @@ class SessionLink:
         self.session, self.state = "", IDLE
         self.last_seen_zxid = self.min_zxid = 0
         self._seq = self._last_write_seq = 0
+        self._seq_at_last_retry = 0
         self._unsent: deque[OutgoingZkRequest] = deque()
         self._outstanding: dict[int, OutgoingZkRequest] = {}
         self._watches: dict[WatchKey, None] = {}
@@ -247,6 +249,7 @@ class SessionLink:
         """Open or reattach the session at the current server, with a new connection ID."""
         self._fail_unretryable_reads()
         self.state = CONNECTING
+        self._connecting_since = now
         self.connection_id = self.client.next_connection_id()
         self._send_connect_request(now)
         if not self._is_timer_set:
@@ -426,8 +429,7 @@ class SessionLink:
             wait = self._timeouts.backoff if backs_off else self._timeouts.reply
             if now - self._last_sent_at >= wait:
                 self._rejections = 0
-                self._unanswered_connects += not self._pinned  # A repeated request is not logged.
-                self._send_connect_request(now) if self._pinned else self._fail_over(now)
+                self._retry_connect(now)
         elif not self._pinned and now - self._last_heard_at >= self._timeouts.session * 2 // 3:
             self._fail_over(now)
         elif self._outstanding and now - self._last_progress_at >= self._timeouts.reply:
@@ -439,14 +441,37 @@ class SessionLink:
         ):
             self._send_ping(now)
 
+    def _retry_connect(self, now: Nanos) -> None:
+        """Try the next server or, if the link is pinned, the same one again.
+
+        The leader logs each connection ID only once. A server that missed that entry, because it
+        restarted or installed a snapshot, can therefore answer only a request with a new ID.
+        """
+        if not self._pinned:
+            self._unanswered_connects += 1
+            self._fail_over(now)
+        elif now - self._connecting_since >= ATTEMPTS_PER_OP * self._timeouts.reply:
+            self._connect(now)
+        else:
+            self._send_connect_request(now)
+
     def _retry_or_fail_over(self, now: Nanos) -> None:
-        """Resend the oldest outstanding request, or fail over if it was already resent."""
+        """Resend the oldest outstanding request, or fail over if it was already resent.
+
+        If the last retry was answered, but requests from before it still wait, several were lost.
+        All are then resent, because one for each timeout may be fewer than the client adds.
+        """
         if self._has_retried and not self._pinned:
             self._fail_over(now)
             return
+        requests = list(self._outstanding.values())
+        if self._has_retried or requests[0].seq > self._seq_at_last_retry:
+            del requests[1:]
+        self._seq_at_last_retry = self._seq
         self._has_retried, self._last_progress_at = True, now
         self._send_ping(now)
-        self._send_request(next(iter(self._outstanding.values())), now)
+        for request in requests:
+            self._send_request(request, now)
 
     def _send_ping(self, now: Nanos) -> None:
         self._last_sent_at = now
