@@ -150,7 +150,7 @@ class Cluster(FaultInjector):
         """Wait until a running node of the bundled `zookeeper` is the leader.
 
         Returns:
-            The node's name. A partitioned leader counts until it steps down or is replaced.
+            The node's name. A leader that is partitioned from the majority does not count.
 
         Raises:
             UserError: If the system is another one.

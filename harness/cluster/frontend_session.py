@@ -19,10 +19,13 @@ from weaklink.harness.contracts.nemesis import (
     ActionResult,
     DirectedLink,
     DisruptRequests,
+    DropLinks,
+    HealLinks,
 )
 from weaklink.harness.contracts.steps import StepFault
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.history.node_state import NodeId
+from weaklink.nemesis.package import find_isolated_nodes
 
 FIRST_ELECTION_TIMEOUT_S = 60.0  # A test may choose a long election timeout.
 EXPIRY_TIMEOUT_S = 20.0
@@ -57,6 +60,7 @@ class FrontendSession(BaseClusterSession):
     ) -> None:
         super().__init__(blocking, reply, errors)
         self._frontend = frontend
+        self._cuts: dict[str, Sequence[DirectedLink]] = {}  # The active partitions, by tag.
 
     async def listen(self, client: str) -> dict[NodeId, str]:
         """Return the addresses at which a named client reaches the nodes."""
@@ -66,16 +70,25 @@ class FrontendSession(BaseClusterSession):
         """Apply actions of one type, and return their results."""
         if any(isinstance(action, DisruptRequests) for action in actions):
             return [ActionResult(False, NO_INTERCEPTION_REASON)] * len(actions)
-        return await self._frontend.apply_actions(*actions)
+        results = await self._frontend.apply_actions(*actions)
+        for action, result in zip(actions, results, strict=True):
+            if isinstance(action, DropLinks) and result.applied:
+                self._cuts[action.tag] = action.links
+            elif isinstance(action, HealLinks):
+                self._cuts.pop(action.tag, None)
+        return results
 
     async def arm_step_fault(self, fault: StepFault, duration: Nanos | None) -> None:
         """Raise FaultError, because this kind of cluster has no steps."""
         raise FaultError(f"cannot {fault.describe()}: {NO_INTERCEPTION_REASON}")
 
     async def find_leader(self) -> NodeId | None:
-        """Return the running node that leads the latest term, or None if there is none."""
+        """Return the leader of the latest term if it runs and reaches a majority, or else None."""
         view = self.blocking.environment.cluster.view()
-        return next(filter(view.is_running, view.nodes_with_role("leader")), None)
+        links = {link for links in self._cuts.values() for link in links}
+        isolated = find_isolated_nodes(view.members or view.nodes, links)
+        leaders = [node for node in view.nodes_with_role("leader") if node not in isolated]
+        return next(filter(view.is_running, leaders), None)
 
     async def reset_connections(self, links: Sequence[DirectedLink]) -> int:
         """Reset the clients' connections on these links, and return their number."""

@@ -126,6 +126,12 @@ def test_reset_and_delay_keep_the_session(cluster: Cluster, connect: Connect) ->
         assert time.monotonic() - started > 0.19
 
 
+def test_isolated_node_does_not_count_as_the_leader(cluster: Cluster) -> None:
+    old = cluster.leader()
+    with cluster.partition(old):
+        assert cluster.leader() != old
+
+
 def test_malformed_input_closes_only_its_connection(cluster: Cluster) -> None:
     address = cluster.url(cluster.leader())
     with closing(WireSession(address)) as bystander:
