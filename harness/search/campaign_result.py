@@ -47,6 +47,7 @@ class CampaignResult(Struct, frozen=True):
         accepted: The failed runs that have an `accepted_reason`, by failure signature. They count
             as passed in `exit_code`.
         failed_plan_files: The plans that have failures which `weaklink accept` can accept.
+        fault_runs: For `fuzz`, the number of generated runs in which each fault was applied.
         missing_fault_pairs: The pairs of tolerated faults that were never active at the same time.
             None unless `fuzz` tested a system that declares its tolerated faults.
     """
@@ -62,6 +63,7 @@ class CampaignResult(Struct, frozen=True):
     gaps: Sequence[Gap] = ()
     accepted: Mapping[str, Sequence[RunResult]] = {}
     failed_plan_files: Sequence[Path] = ()
+    fault_runs: Mapping[str, int] = {}
     missing_fault_pairs: Sequence[FaultPair] | None = None
 
     @property

@@ -80,6 +80,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
         self._evidence = CampaignEvidence()
         self._verdicts = [*map(BasePlanVerdicts, self.plans)]
         self._recording_gaps: list[Gap] = []
+        self._fault_runs = Counter[str]()
         self._overlaps: dict[str, set[FaultPair]] = {plan.system.name: set() for plan in self.plans}
 
     def _select_required_plans(self) -> set[int]:
@@ -114,6 +115,7 @@ class _FuzzSource(CaseSource[CampaignResult]):
             self._verdicts[base_index].add(result)
             self._evidence.add(self.plans[base_index], result)
             self._overlaps[plan.system.name] |= result.fault_overlaps
+            self._fault_runs.update({name for name, _ in result.fault_overlaps})
         return RunAssessment(replace(result, fault_overlaps=frozenset()), settings=settings)
 
     def list_gaps(self) -> Sequence[Gap]:
@@ -125,16 +127,21 @@ class _FuzzSource(CaseSource[CampaignResult]):
         ]
 
     def finish(self, campaign: CampaignResult) -> CampaignResult:
+        if not self._is_search:
+            return campaign
         missing: set[FaultPair] = set()
         has_declarations = False
         for plan in self.plans:
             if tolerated := ResolvedPlan(plan).system.capabilities.tolerated_faults:
                 has_declarations = True
+                self._fault_runs.update(dict.fromkeys(tolerated, 0))
                 pairs = set(combinations(sorted(tolerated), 2))
                 missing |= pairs - self._overlaps[plan.system.name]
-        if not (has_declarations and self._is_search):
-            return campaign
-        return replace(campaign, missing_fault_pairs=sorted(missing))
+        return replace(
+            campaign,
+            fault_runs=dict(sorted(self._fault_runs.items())),
+            missing_fault_pairs=sorted(missing) if has_declarations else None,
+        )
 
 
 def _describe_search_space(plans: Sequence[Plan]) -> Iterator[SearchNotice]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
+from itertools import groupby
 
 from msgspec.structs import replace
 
@@ -39,7 +40,6 @@ from weaklink.harness.search.fuzz import fuzz_search
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import NOT_RUN, TriageReport
 
-MAX_PAIRS_SHOWN = 10
 MAX_ITEMS_SHOWN = 3  # Truncates lists in the summary, such as the reasons for unknown verdicts.
 
 
@@ -88,6 +88,9 @@ def _print_result(result: CampaignResult) -> None:
     paragraphs += map(_format_accepted_runs, result.accepted.values())
     paragraphs += map(_format_unknown_reason, result.unknown_reasons[:MAX_ITEMS_SHOWN])
     paragraphs += _format_state_coverage(result.state_coverage, len(result.runs))
+    if result.fault_runs:
+        counts = ", ".join(f"{name} {count:,}" for name, count in result.fault_runs.items())
+        paragraphs.append(f"runs with each fault: {counts}")
     if result.missing_fault_pairs is not None:
         paragraphs.append(_format_missing_pairs(result.missing_fault_pairs))
     paragraphs += summary.format_uncovered_assertions(result.assertion_coverage)
@@ -174,11 +177,12 @@ def _format_common_settings(runs: Sequence[RandomizedSettings]) -> str:
 def _format_missing_pairs(pairs: Sequence[FaultPair]) -> str:
     if not pairs:
         return "every pair of tolerated faults overlapped"
-    shown = [f"{first} with {second}" for first, second in pairs[:MAX_PAIRS_SHOWN]]
-    if len(pairs) > MAX_PAIRS_SHOWN:
-        shown.append(f"{len(pairs) - MAX_PAIRS_SHOWN:,} more")
+    lines = [
+        f"{first} with {', '.join(second for _, second in group)}"
+        for first, group in groupby(pairs, key=lambda pair: pair[0])
+    ]
     subject = f"{pluralize(len(pairs), 'pair')} of tolerated faults"
-    return f"{subject} never overlapped: {join_with_conjunction(shown, 'and')}"
+    return format_block(f"{subject} never overlapped; a longer --max-time tries more", lines)
 
 
 def _format_state_coverage(coverage: Mapping[CoveragePoint, int], run_count: int) -> list[str]:
@@ -193,7 +197,7 @@ def _format_state_coverage(coverage: Mapping[CoveragePoint, int], run_count: int
     states = {state for state, _ in coverage} - {NO_ROLES}
     if not states:
         return []
-    late_count = sum(run_index >= 0.9 * run_count for run_index in coverage.values())
+    late_count = sum(run_index >= int(0.9 * run_count) for run_index in coverage.values())
     unfaulted = sorted(states - {state for state, fault in coverage if fault})
     shown = [f'"{state}"' for state in unfaulted[:MAX_ITEMS_SHOWN]]
     if len(unfaulted) > MAX_ITEMS_SHOWN:

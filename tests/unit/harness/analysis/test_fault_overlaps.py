@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import permutations
+from itertools import product
 from random import Random
 
 from tests.support.seeds import Seeds
@@ -23,8 +23,8 @@ def test_faults_overlap_if_both_are_active_at_some_time(seeds: Seeds) -> None:
         ]
         expected = {
             (NAMES[first.package], NAMES[second.package])
-            for first, second in permutations(faults, 2)
-            if NAMES[first.package] < NAMES[second.package]
+            for first, second in product(faults, faults)
+            if NAMES[first.package] <= NAMES[second.package]
             if set(range(first.start, first.end)) & set(range(second.start, second.end))
         }
         assert find_overlapping_faults(faults, NAMES) == expected
