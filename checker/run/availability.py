@@ -25,12 +25,15 @@ from weaklink.checker.run.recovery import (
 from weaklink.harness.analysis.fault_intervals import (
     FaultInterval,
     find_fault_intervals,
+    nemesis_events,
 )
 from weaklink.harness.analysis.outages import (
+    IDLE_THRESHOLD,
     FaultImpact,
     Outage,
     describe_outage,
     find_fault_impacts,
+    find_longest_failure_series,
     find_longest_outage,
 )
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration, parse_duration
@@ -154,9 +157,35 @@ class AvailabilityChecker:
                 "limit_ns": self._max_outage,
             }
             return result_from_violations(history, [Violation(rule, message, fields=fields)], data)
+        started = min([ok_times[0], *(fault.start for fault in faults)])
+        doubt = self._check_sparse_failures(history, started, data)
+        outcome = outcome or doubt
         if isinstance(outcome, Gap):
             return replace(result_from_violations(history, [], data), gaps=(outcome,))
         return result_from_violations(history, [], data, outcome)
+
+    def _check_sparse_failures(
+        self, history: History, started: Nanos, data: dict[str, Any]
+    ) -> Finding | None:
+        """Note in `data` if idle clients may hide a longer outage, and ask if that matters."""
+        operation, series = find_longest_failure_series(history, started)
+        message = (
+            f"every `{operation}` failed for {format_duration(series.length)} from "
+            f"{format_duration(series.start)}, but too few were sent to measure an outage"
+        )
+        if self._max_outage is not None and series.length > self._max_outage:
+            return FindingCode.OUTAGE_NOT_MEASURED.finding(
+                message,
+                remedy="`max_outage` needs several requests a second. Increase the plan's `rate`, "
+                "or the operation's `weight`.",
+                time_ns=series.start,
+                duration_ns=series.length,
+            )
+        if series.length > data["longest_ns"] + IDLE_THRESHOLD:
+            data["longest_outage"] += f"; {message}"
+        if self._max_outage is not None:
+            data["longest_outage"] += f" (`max_outage` is {format_duration(self._max_outage)})"
+        return None
 
     def _check_recovery(
         self, history: History, faults: Sequence[FaultInterval], data: dict[str, Any]
@@ -214,6 +243,7 @@ class AvailabilityChecker:
         data["evidence"] = (
             f"recovered {'at most ' * analysis.is_upper_bound()}{duration} after the last fault"
         )
+        data["evidence"] += _describe_slow_healing(history, analysis.faults_end)
         if self._has_lasting_faults:
             data["evidence"] += _describe_silence(history)
         if not is_late:
@@ -258,6 +288,15 @@ class AvailabilityChecker:
         if self._may_end_early:
             return None
         return Gap(GapCode.RECOVERY_NOT_CHECKED, f"recovery was {data['evidence']}", remedy)
+
+
+def _describe_slow_healing(history: History, faults_end: Nanos) -> str:
+    """Mention a slow restart, which counts as part of its fault and not of the recovery."""
+    for event in nemesis_events(history):
+        duration = faults_end - event.invoked_at
+        if event.state == "healed" and event.completed_at == faults_end and duration > SECOND:
+            return f", whose healing took {format_duration(round(duration, -8))}"
+    return ""
 
 
 def _describe_change(found: Disruption) -> str:

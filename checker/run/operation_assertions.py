@@ -249,7 +249,8 @@ class OperationAssertionChecker:
             remedy = (
                 "These errors followed a fault, and continued until the end of the run, so the "
                 "system has probably not recovered. Look for the cause in the logs of the nodes. "
-                "To make this a violation, set a limit in the plan, such as `recovery_time: 10s`."
+                "If no other check reports a violation, set a limit in the plan, such as "
+                "`recovery_time: 10s`."
             )
         elif follows_faults:
             remedy += (

@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.imported_faults import describe_imported_value, infer_fault_kind
-from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.contracts.nemesis import (
     KILL_POINT,
     FaultKind,
@@ -118,6 +118,8 @@ class FaultInterval(Struct, frozen=True):
     @property
     def effect_end(self) -> Nanos:
         """The time until which operations test the fault. A permanent change has no such limit."""
+        if self.kind == "transfer":  # It takes a moment, and leaves an ordinary cluster.
+            return self.end + SECOND
         return sys.maxsize if self.is_permanent else self.end
 
     @property

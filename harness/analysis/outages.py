@@ -75,6 +75,30 @@ def _is_answer(completion: Op) -> bool:
     return is_served(completion) and was_sent(completion) and completion.code != "timeout"
 
 
+def find_longest_failure_series(history: History, since: Nanos) -> tuple[str, Outage]:
+    """Find the longest series of one operation's requests, of which none was served.
+
+    Unlike an outage, it may contain idle periods, in which the system may or may not have worked.
+
+    Returns:
+        The operation, and the time from its first to its last failure after `since`.
+    """
+    failing_since: dict[str, Nanos] = {}
+    name = ""
+    longest = Outage(0, 0)
+    for op in _client_ops_by_time(history):
+        if op.type == INVOKE or op.time < since or not was_sent(op):
+            continue
+        if is_served(op):
+            failing_since.pop(op.f, None)
+            continue
+        series = Outage(failing_since.setdefault(op.f, op.time), op.time)
+        if series.length > longest.length:
+            name = op.f
+            longest = series
+    return name, longest
+
+
 def find_longest_outage(history: History, faults: Sequence[FaultInterval]) -> tuple[str, Outage]:
     """Find the longest outage of the whole system, or of one operation.
 
@@ -126,6 +150,8 @@ def describe_outage(operation: str, outage: Outage, faults: Sequence[FaultInterv
     if earlier := [fault for fault in faults if fault.start < outage.end]:
         fault = max(earlier, key=measure_overlap)
         relation = "during" if measure_overlap(fault) >= 0 else "after"
+        if relation == "during" and 2 * (outage.end - fault.end) > outage.length:
+            relation = "during and after"
         name = f"{fault.name} {fault.target.removesuffix('.all')}" if fault.target else fault.label
         context = f"{relation} {name}"
     scope = f" for `{operation}`" if operation else ""

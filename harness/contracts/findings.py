@@ -127,6 +127,7 @@ class FindingCode(StrEnum):
     NO_OPERATION_DURING_FAULTS = "no-operation-during-faults"
     CLUSTER_STALLED = "cluster-stalled"
     MEMBER_NOT_BACK = "member-not-back"
+    OUTAGE_NOT_MEASURED = "outage-not-measured"
     OUTAGE_TOO_LONG = "outage-too-long"
     SERVICE_STOPPED = "service-stopped", "operations", "after_faults"
     NODE_STOPPED_SERVING = "node-stopped-serving", "operations", "after_faults"

@@ -175,6 +175,20 @@ def test_failure_before_idle_period_does_not_extend_outage() -> None:
     assert (data["longest_ns"], data["longest_from_ns"]) == (300 * MS, 5_010 * MS)
 
 
+def test_sparse_failures_neither_meet_nor_exceed_the_limit() -> None:
+    history = build_history(
+        ok_op(0, 1, 0, "read", 1),
+        *(failed_op(at, at + 1, 0, "read", "unavailable") for at in (2_000, 4_000, 6_000)),
+        ok_op(8_000, 8_001, 0, "read", 1),
+    )
+    result = run_checker(AvailabilityChecker("3s"), history)
+    assert result.verdict == Verdict.UNKNOWN
+    assert [finding.code for finding in result.findings] == ["outage-not-measured"]
+    result = run_checker(AvailabilityChecker("5s"), history)
+    assert result.verdict == Verdict.VALID
+    assert "every `read` failed for 4 s" in result.data["longest_outage"]
+
+
 def test_outage_just_before_a_fault_is_attributed_to_it() -> None:
     started = {"fault": "kill", "state": "installed", "targets": ["n3"]}
     history = build_history(
