@@ -97,14 +97,15 @@ class FollowUpSampler:
         """Return a fault that starts around the time limit, and that the cluster should survive."""
         rng = self._rng
         kind = rng.choice(("partition", "partition", "partition", "kill", "pause"))
-        candidates = [*self._leaders, *self._leaders, "one", "minority"]
+        candidates = [*self._leaders * 4, "one", "minority"]
         if self._system.managers:
             candidates += sorted(self._system.roles & {"manager", "leader"})
         options = {"targets": rng.choice(candidates)}
         if kind == "partition" and rng.random() < 0.15:
             options["targets"] = "bridge"
-        elif kind == "partition" and rng.random() < 0.4:
-            options["direction"] = rng.choice(("inbound", "outbound"))
+        elif kind == "partition" and rng.random() < 0.6:
+            # A node that can still send is the one that can keep the others from taking over.
+            options["direction"] = rng.choice(("inbound", "inbound", "outbound"))
         start = self._time_limit + self._failover * rng.uniform(0, MAX_LASTING_FAULT_LAG)
         return [ComponentSpec(kind, {**options, "at": format_ms(start)})]
 
