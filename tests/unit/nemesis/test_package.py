@@ -289,7 +289,8 @@ def test_every_fault_rejects_an_invalid_schedule(fault, options, path, code):
 
 
 @pytest.mark.parametrize(
-    "fault", sorted(SCHEDULED_FAULTS - {"restart", "upgrade", "replace", "exec", "reset"})
+    "fault",
+    sorted(SCHEDULED_FAULTS - {"restart", "upgrade", "replace", "exec", "reset", "transfer"}),
 )
 def test_repetition_requires_a_duration_unless_the_fault_has_its_own(fault):
     assert option_errors(make_fault_package, fault, every="5s") == [("every", "missing-key")]

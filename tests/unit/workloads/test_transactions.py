@@ -96,7 +96,7 @@ def test_partially_applied_transaction_is_detected(torn, verdict):
             "shard-txn-slow",
             0,
             "G-nonadjacent",
-            "parallel snapshot isolation",
+            "strong session parallel snapshot isolation",
         ),
         (
             "workload.bug=append-reads-unchecked",

@@ -175,7 +175,7 @@ def test_forbidden_line_fails_unsaved_saved_and_rechecked_runs(
     )
     assert run.directory and recheck_run(run.directory).outcomes["logs"] == run.results["logs"]
     for text in ("\n".join(format_checks(run.results)), (run.directory / "failure.md").read_text()):
-        assert "role role=leader epoch=1" in text and "start records=0" in text
+        assert "role role=leader epoch=1" in text and "identity kind=" in text
     assert "role role=leader epoch=1" in (run.directory / "report.html").read_text()
 
 

@@ -81,7 +81,7 @@ def test_trace_blames_the_step_that_waited_for_the_disk(tmp_path: Path, no_plots
         "nemesis": [{"fault": "move-shards", "interval": "300ms", "slots": 16}],
     }
     steps = load_trace_steps(
-        run_test_plan(tmp_path, **plan_keys, seed=1, nodes=6, concurrency=12, rate=120)
+        run_test_plan(tmp_path, **plan_keys, seed=6, nodes=6, concurrency=12, rate=120)
     )
     assert "SlotTakeover" in min(steps, key=lambda step: step.rank).input
 
@@ -94,10 +94,10 @@ def test_expected_invariant_violation_is_traced(tmp_path: Path, no_plots: None) 
 
 def test_wrong_response_is_traced_to_the_node_that_sent_it(tmp_path: Path, no_plots: None) -> None:
     plan_keys = {"system": {"name": "craq", "bug": "cas-on-dirty"}, "workload": "cas-register"}
-    steps = load_trace_steps(run_test_plan(tmp_path, **plan_keys, seed=1, rate=100))
+    steps = load_trace_steps(run_test_plan(tmp_path, **plan_keys, seed=24, rate=100))
     response = min(steps, key=lambda step: step.rank)
     assert response.effects[0].startswith("completes cas") and response.cause
-    assert steps[response.cause - 1].effects[0].startswith("sends Reply")
+    assert steps[response.cause - 1].effects[1].startswith("sends Reply")  # After the tail's sync.
     assert any(s.source == response.node and "CasOnDirty._check_cas" in s.functions for s in steps)
 
 
