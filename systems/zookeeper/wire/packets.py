@@ -65,6 +65,7 @@ class ZkOpcode(IntEnum):
     CHECK = 13
     MULTI = 14
     CREATE2 = 15
+    CREATE_CONTAINER = 19
     SET_WATCHES = 101
 
 
@@ -76,7 +77,8 @@ AUTH_XID = -4
 NO_ZXID = -1
 SYNC_CONNECTED = 3  # The client's state in a watch event.
 OPEN_ACL = (31, "world", "anyone")  # All permissions, for everyone.
-FLAGS_BY_CREATE_MODE = {0: "", 1: "e", 2: "s", 3: "es"}
+# Mode 4 is a container, which a server may delete once it is empty. These servers never do.
+FLAGS_BY_CREATE_MODE = {0: "", 1: "e", 2: "s", 3: "es", 4: ""}
 EVENT_TYPES = {"created": 1, "deleted": 2, "changed": 3, "child": 4}
 QUERY_TYPES: dict[int, type[ZkQuery]] = {
     ZkOpcode.EXISTS: Exists,
@@ -186,7 +188,7 @@ def _read_body(opcode: int, reader: JuteReader) -> ZkWrite | Exists | SetWatches
 
 def _read_write(opcode: int, reader: JuteReader) -> Create | Delete | SetData:
     match opcode:
-        case ZkOpcode.CREATE | ZkOpcode.CREATE2:
+        case ZkOpcode.CREATE | ZkOpcode.CREATE2 | ZkOpcode.CREATE_CONTAINER:
             return _read_create(reader)
         case ZkOpcode.DELETE:
             return Delete(reader.read_string(), reader.read_int())
@@ -306,7 +308,7 @@ def _encode_value(opcode: int, value: Any, epoch_ms: int) -> bytes:
     content, stat = value
     if opcode == ZkOpcode.GET_DATA:
         encoded = encode_buffer(None if content is None else data_to_bytes(content))
-    elif opcode in (ZkOpcode.CREATE, ZkOpcode.CREATE2):
+    elif opcode in (ZkOpcode.CREATE, ZkOpcode.CREATE2, ZkOpcode.CREATE_CONTAINER):
         encoded = encode_string(content)
     else:
         encoded = encode_vector([encode_string(name) for name in content])

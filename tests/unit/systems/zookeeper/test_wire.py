@@ -166,7 +166,7 @@ def test_closing_session_sees_the_deletion_of_its_ephemeral_znode() -> None:
     "unsupported",
     [
         wire.Create("/x", b"", READ_ACL_UNSAFE, 0),
-        wire.Transaction([create("/x"), create("/container", mode=4)]),
+        wire.Transaction([create("/x"), create("/ttl", mode=5)]),
         wire.SetACL("/", READ_ACL_UNSAFE, -1),
         wire.Reconfig("", "1", "", -1),
     ],
@@ -174,6 +174,16 @@ def test_closing_session_sees_the_deletion_of_its_ephemeral_znode() -> None:
 def test_unsupported_request_fails_in_order_and_without_effect(unsupported: Any) -> None:
     replies = SingleServer().connect().call(create("/a"), unsupported, wire.Exists("/x", False))
     assert [(reply.xid, reply.error) for reply in replies] == [(0, 0), (1, -6), (2, -101)]
+
+
+def test_container_can_be_the_parent_of_a_lock() -> None:
+    class CreateContainer(wire.Create2):
+        type = 19
+
+    container = CreateContainer(*create("/locks", mode=4))
+    parent, child = SingleServer().connect().call(container, create("/locks/a", mode=1))
+    path, stat = parent.value
+    assert (path, stat.ephemeralOwner, child.value) == ("/locks", 0, "/locks/a")
 
 
 def test_authentication_fails_and_closes_the_connection() -> None:
