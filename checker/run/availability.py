@@ -133,12 +133,12 @@ class AvailabilityChecker:
         by_fault = group_by(
             fault_stalls, lambda stall: f"{stall.fault.name} {stall.fault.target}".strip()
         )
-        operation, longest = find_longest_outage(history, faults)
+        scope, longest = find_longest_outage(history, faults)
         data: dict[str, Any] = {
             "ok": len(ok_times),
             "longest_ns": longest.length,
             "longest_from_ns": longest.start,
-            "longest_outage": describe_outage(operation, longest, faults),
+            "longest_outage": describe_outage(scope, longest, faults),
             "recovery": [_recovery_metrics(stall, ok_times) for stall in fault_stalls],
             "without_ok": {name: _summarize_stalls(by_fault[name]) for name in sorted(by_fault)},
         }
@@ -168,16 +168,16 @@ class AvailabilityChecker:
         self, history: History, started: Nanos, data: dict[str, Any]
     ) -> Finding | None:
         """Note in `data` if idle clients may hide a longer outage, and ask if that matters."""
-        operation, series = find_longest_failure_series(history, started)
+        scope, series = find_longest_failure_series(history, started)
         message = (
-            f"every `{operation}` failed for {format_duration(series.length)} from "
+            f"every request for {scope} failed for {format_duration(series.length)} from "
             f"{format_duration(series.start)}, but too few were sent to measure an outage"
         )
         if self._max_outage is not None and series.length > self._max_outage:
             return FindingCode.OUTAGE_NOT_MEASURED.finding(
                 message,
-                remedy="`max_outage` needs several requests a second. Increase the plan's `rate`, "
-                "or the operation's `weight`.",
+                remedy="`max_outage` needs several requests a second. Increase the plan's `rate` "
+                "and `concurrency`, or the operation's `weight`.",
                 time_ns=series.start,
                 duration_ns=series.length,
             )

@@ -6,12 +6,14 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Sequence
 from itertools import pairwise
+from math import inf
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.client.served import is_served, may_block, was_sent
+from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op
 
@@ -75,38 +77,50 @@ def _is_answer(completion: Op) -> bool:
     return is_served(completion) and was_sent(completion) and completion.code != "timeout"
 
 
-def find_longest_failure_series(history: History, since: Nanos) -> tuple[str, Outage]:
-    """Find the longest series of one operation's requests, of which none was served.
+def find_longest_failure_series(
+    history: History, since: Nanos, max_idle: float = inf
+) -> tuple[str, Outage]:
+    """Find the longest series of requests of one operation or key, of which none was served.
 
-    Unlike an outage, it may contain idle periods, in which the system may or may not have worked.
+    Args:
+        history: The history.
+        since: The time before which failures do not count.
+        max_idle: How long the series may go without a pending request, in nanoseconds. The system
+            may or may not have worked in that time.
 
     Returns:
-        The operation, and the time from its first to its last failure after `since`.
+        The operation or key, such as "key 3", and the time from its first to its last failure.
     """
-    failing_since: dict[str, Nanos] = {}
+    current: dict[str, Outage] = {}
     name = ""
     longest = Outage(0, 0)
-    for op in _client_ops_by_time(history):
-        if op.type == INVOKE or op.time < since or not was_sent(op):
+    for call in sorted(history.calls, key=lambda call: call.end_time):
+        op = call.completion
+        if op is None or op.time < since or not was_sent(op):
             continue
-        if is_served(op):
-            failing_since.pop(op.f, None)
-            continue
-        series = Outage(failing_since.setdefault(op.f, op.time), op.time)
-        if series.length > longest.length:
-            name = op.f
-            longest = series
+        scopes = [f"`{op.f}`"] if op.key is UNSET else [f"`{op.f}`", f"key {op.key}"]
+        for scope in scopes:
+            earlier = current.pop(scope, None)
+            if is_served(op):
+                continue
+            start = op.time
+            if earlier is not None and call.invoke.time - earlier.end <= max_idle:
+                start = earlier.start
+            current[scope] = Outage(start, op.time)
+            if current[scope].length > longest.length:
+                name = scope
+                longest = current[scope]
     return name, longest
 
 
 def find_longest_outage(history: History, faults: Sequence[FaultInterval]) -> tuple[str, Outage]:
-    """Find the longest outage of the whole system, or of one operation.
+    """Find the longest outage of the whole system, of one operation, or of one key.
 
     The start-up is no outage. It lasts until the first served request or the first fault. Neither
     is the wait of an operation that may block in a healthy system, as on a held lock.
 
     Returns:
-        The operation, and the outage. The operation is "" if nothing at all was served for at
+        The operation or key, and the outage. The former is "" if nothing at all was served for at
             least nine tenths of that time.
     """
     ignored = set[int]()
@@ -131,15 +145,21 @@ def find_longest_outage(history: History, faults: Sequence[FaultInterval]) -> tu
         for outage in tracker.finish(end):
             start = max(outage.start, started)
             if outage.end - start > longest.length:
-                name, longest = f, Outage(start, outage.end)
+                name = f"`{f}`" if f else ""
+                longest = Outage(start, outage.end)
+    # Requests for one key are rare, so the wait for the next one must not count.
+    scope, series = find_longest_failure_series(history, started, IDLE_THRESHOLD)
+    if series.length > longest.length:
+        name = scope
+        longest = series
     total = longest_outage(trackers[""].finish(end), longest.start, longest.end)
     return ("" if total.length >= 0.9 * longest.length else name), longest
 
 
-def describe_outage(operation: str, outage: Outage, faults: Sequence[FaultInterval]) -> str:
-    """Describe an outage, with the fault that overlaps most of it, or else the one before it.
+def describe_outage(scope: str, outage: Outage, faults: Sequence[FaultInterval]) -> str:
+    """Describe an outage, with the faults that overlap most of it, or else the one before it.
 
-    >>> describe_outage("write", Outage(2 * SECOND, 5 * SECOND), [])
+    >>> describe_outage("`write`", Outage(2 * SECOND, 5 * SECOND), [])
     '3 s for `write`, from 2 s, without a fault'
     """
 
@@ -148,15 +168,21 @@ def describe_outage(operation: str, outage: Outage, faults: Sequence[FaultInterv
 
     context = "without a fault"
     if earlier := [fault for fault in faults if fault.start < outage.end]:
-        fault = max(earlier, key=measure_overlap)
-        relation = "during" if measure_overlap(fault) >= 0 else "after"
-        if relation == "during" and 2 * (outage.end - fault.end) > outage.length:
+        main = max(earlier, key=measure_overlap)
+        relation = "during"
+        if measure_overlap(main) < 0:
+            relation = "after"
+        elif 2 * (outage.end - main.end) > outage.length:
             relation = "during and after"
-        name = f"{fault.name} {fault.target.removesuffix('.all')}" if fault.target else fault.label
-        context = f"{relation} {name}"
-    scope = f" for `{operation}`" if operation else ""
+        others = [fault for fault in earlier if 2 * measure_overlap(fault) > outage.length]
+        names = dict.fromkeys(
+            f"{fault.name} {fault.target.removesuffix('.all')}" if fault.target else fault.label
+            for fault in (main, *others)
+        )
+        context = f"{relation} {join_with_conjunction(list(names), 'and')}"
+    affected = f" for {scope}" if scope else ""
     length = format_duration(outage.length)
-    return f"{length}{scope}, from {format_duration(outage.start)}, {context}"
+    return f"{length}{affected}, from {format_duration(outage.start)}, {context}"
 
 
 def find_outages_by_f(history: History) -> dict[str, list[Outage]]:

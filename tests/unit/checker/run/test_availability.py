@@ -175,6 +175,20 @@ def test_failure_before_idle_period_does_not_extend_outage() -> None:
     assert (data["longest_ns"], data["longest_from_ns"]) == (300 * MS, 5_010 * MS)
 
 
+def test_outage_of_one_key_counts_while_another_key_is_served() -> None:
+    rows = []
+    for at in range(0, 6_000, 100):
+        fields: dict[str, Any] = {"key": at // 100 % 2}
+        rows.append([(at, 0, "invoke", "read", None, fields)])
+        if fields["key"] == 1 and 1_000 < at < 5_000:
+            rows.append([(at + 1, 0, "fail", "read", None, fields | {"error": "unavailable"})])
+        else:
+            rows.append([(at + 1, 0, "ok", "read", 1, fields)])
+    result = run_checker(AvailabilityChecker("3s"), build_history(*rows))
+    assert [finding.code for finding in result.findings] == ["outage-too-long"]
+    assert result.data["longest_outage"].startswith("3.8 s for key 1")
+
+
 def test_sparse_failures_neither_meet_nor_exceed_the_limit() -> None:
     history = build_history(
         ok_op(0, 1, 0, "read", 1),
@@ -186,7 +200,7 @@ def test_sparse_failures_neither_meet_nor_exceed_the_limit() -> None:
     assert [finding.code for finding in result.findings] == ["outage-not-measured"]
     result = run_checker(AvailabilityChecker("5s"), history)
     assert result.verdict == Verdict.VALID
-    assert "every `read` failed for 4 s" in result.data["longest_outage"]
+    assert "`read` failed for 4 s" in result.data["longest_outage"]
 
 
 def test_outage_just_before_a_fault_is_attributed_to_it() -> None:
