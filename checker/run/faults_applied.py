@@ -61,6 +61,7 @@ _PER_NODE_KINDS = frozenset({"kill", "pause", "restart", "upgrade", "replace", "
 _UNSYNCED_REMEDY = (
     "To leave data unsynced for longer, add the fault `{fault: slow-disk, targets: all, at: 0s}`."
 )
+_WIPE_REMEDY = "Add nodes, or let the fault end at a time when the other members are healthy."
 _OVERLAP_REMEDY = "Change the faults' `at`, `duration` or `targets`, so that they do not overlap."
 
 
@@ -246,7 +247,12 @@ def _check_package(
         return _not_applied_finding(kind, starts, problem, obstacles)
     if counts["to be wiped"] and not counts["wiped"]:
         message = f"{starts[0].name} was configured to wipe disks, but wiped none"
-        return FindingCode.FAULT_WITHOUT_EFFECT.finding(message, fault=kind)
+        heals = [event for event in fault_events if event.state == "healed" and event.reason]
+        if not heals:
+            return FindingCode.FAULT_WITHOUT_EFFECT.finding(message, fault=kind)
+        return FindingCode.FAULT_WITHOUT_EFFECT.finding(
+            f"{message} ({heals[0].reason})", remedy=_WIPE_REMEDY, fault=kind
+        )
     for fault in (kind, *sorted({event.f for event in starts})):
         name = starts[0].name if fault == kind else fault
         no_effect_text, *counters = REQUIRED_EVIDENCE.get(fault, ("",))

@@ -21,6 +21,7 @@ class NoteCode(StrEnum):
     STALE_READS_PERMITTED = "stale-reads-permitted"
     DUPLICATE_DELIVERIES = "duplicate-deliveries"
     NO_MAJORITY = "no-majority"
+    FAULT_NOT_TOLERATED = "fault-not-tolerated"
     FAULT_DELAYED = "fault-delayed"
     MESSAGES_PER_OPERATION = "messages-per-operation"
     CONNECTIONS_REFUSED = "connections-refused"

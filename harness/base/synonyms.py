@@ -63,6 +63,8 @@ SYNONYMS = (
     SynonymEntry("replay", "rerun reproduce"),
     # Faults.
     SynonymEntry("kill", "stop down sigkill kill-node pod-kill pod-failure container-kill"),
+    SynonymEntry("kill", "silent-wipe", "with `silent_wipe: true`"),
+    SynonymEntry("corrupt", "corrupt-last", "with `last: true`"),
     SynonymEntry("kill", "wipe wipe-disk disk-loss amnesia", "with `wipe: true`"),
     SynonymEntry("pause", "freeze hang stall suspend sigstop gc-pause hammer-time"),
     SynonymEntry("restart", "reboot bounce rolling-restart"),

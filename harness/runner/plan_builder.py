@@ -38,7 +38,7 @@ from weaklink.harness.properties.python_declarations import PythonDeclarations
 from weaklink.harness.properties.syntax import Property, parse_properties
 from weaklink.harness.properties.watch_periods import apply_default_periods
 from weaklink.harness.runner import components, validation
-from weaklink.harness.runner.data_loss import may_destroy_data
+from weaklink.harness.runner.fault_limits import may_destroy_data
 from weaklink.harness.runner.lasting_faults import has_lasting_faults
 from weaklink.harness.runner.resolved_plan import ResolvedPlan, try_build
 from weaklink.harness.runner.system_config import (

@@ -84,6 +84,7 @@ from weaklink.harness.runner.accepted_failures import (
 )
 from weaklink.harness.runner.check_suite import CheckSuite, note_omissions
 from weaklink.harness.runner.driver_options import get_max_events
+from weaklink.harness.runner.fault_limits import warn_untolerated_faults
 from weaklink.harness.runner.health_check import OperationHealthCheck
 from weaklink.harness.runner.log_monitor import LogMonitor, find_forbidden_lines
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
@@ -650,6 +651,7 @@ def _collect_notes(
     if not system.services:  # Each service may be available without a majority.
         yield from warn_lost_majority(history, system.nodes)
     yield from warn_weak_reads(plan, check_results, system.capabilities.linearizable_read_mode)
+    yield from warn_untolerated_faults(plan, system)
     yield from warn_delayed_faults(history)
     yield from warn_duplicate_deliveries(check_results)
     if not hash_seed.is_hash_seed_fixed() and plan_info.simulates_user_code(plan, system):

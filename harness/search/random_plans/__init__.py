@@ -93,10 +93,13 @@ def select_base_plans(plans: Sequence[Plan]) -> list[Plan]:
 def list_fuzzable_settings(plan: Plan) -> list[str]:
     """Return the names of the settings that the fuzzer may change for this base plan."""
     resolved = ResolvedPlan(plan)
-    names = boundary_values.list_fuzzable(resolved.settings)
+    constants = resolved.system.capabilities.internal_constants
+    names = [
+        name for name in boundary_values.list_fuzzable(resolved.settings) if name not in constants
+    ]
     if resolved.driver is DriverKind.SIM:
-        names += resolved.system.capabilities.internal_constants
-    return [name for name in dict.fromkeys(names) if name not in plan.overrides]
+        names += constants
+    return [name for name in names if name not in plan.overrides]
 
 
 def choose_base_index(plans: Sequence[Plan], seed: int) -> int:

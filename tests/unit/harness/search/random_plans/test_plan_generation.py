@@ -13,7 +13,7 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.build import find_plan_errors, load_plan
-from weaklink.harness.runner.data_loss import may_destroy_data
+from weaklink.harness.runner.fault_limits import may_destroy_data
 from weaklink.harness.runner.plan_loader import find_bundled_plan
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run import run_plan

@@ -1,4 +1,4 @@
-"""Only a data loss that the system does not tolerate excuses it from recovering."""
+"""Faults beyond the declared limits get a note, and only they excuse a system from recovering."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from weaklink.harness.runner.build import load_built_plan
+from weaklink.harness.runner.fault_limits import warn_untolerated_faults
 
 SILENT_WIPE = {"fault": "kill", "silent_wipe": True}
 
@@ -30,3 +31,19 @@ def test_data_loss_beyond_the_declared_limit(
 ) -> None:
     built = load_built_plan({"system": system, "workload": "register", "nemesis": [fault]})
     assert built.may_destroy_data == expected
+
+
+@pytest.mark.parametrize(
+    ("system", "fault", "count"),
+    [
+        ("raft", {"fault": "bump-clock"}, 0),
+        ({"name": "raft", "read_mode": "lease"}, {"fault": "bump-clock"}, 1),
+        ("craq", {"fault": "bump-clock"}, 1),
+        ("craq", {"fault": "bump-clock", "delta": "-10ms"}, 0),
+        ("craq", {"fault": "strobe-clock"}, 1),
+        ("raft", SILENT_WIPE | {"targets": "all"}, 1),
+    ],
+)
+def test_untolerated_fault_gets_a_note(system: Any, fault: dict[str, Any], count: int) -> None:
+    built = load_built_plan({"system": system, "workload": "register", "nemesis": [fault]})
+    assert len(list(warn_untolerated_faults(built.plan, built.system))) == count
