@@ -44,6 +44,10 @@ from weaklink.systems.craq.update_evaluation import UpdateOutcome, evaluate_txn,
 from weaklink.systems.craq.versioned_store import TxnId
 
 BUSY = "busy"
+# In a longer queue for locks, the newest request goes first. Otherwise an overloaded head would
+# run only requests whose clients have given up ("adaptive LIFO": Maurer, "Fail at Scale", 2015).
+OVERLOAD_QUEUE_LENGTH = 4
+MAX_BLOCKED_REQUESTS = 32
 TXN_MESSAGES = (TxnPrepare, TxnVote, TxnDecision)
 
 
@@ -67,8 +71,10 @@ class TwoPhaseCommit:
         return any(key in self.node.store.locks for key in keys)
 
     def defer(self, request: Request) -> None:
-        """Hold an update of a locked key until `take_blocked_requests` is called."""
+        """Hold an update of a locked key. If too many wait, drop the oldest; its client retries."""
         self.blocked_requests[request.client] = request
+        if len(self.blocked_requests) > MAX_BLOCKED_REQUESTS:
+            del self.blocked_requests[next(iter(self.blocked_requests))]
 
     def take_blocked_requests(self) -> list[Request]:
         """Remove and return the updates that were waiting for locks."""
@@ -255,8 +261,12 @@ class TwoPhaseCommit:
     ) -> list[Effect]:
         """Log a transaction's outcome, which releases its locks, and retry blocked updates."""
         effects = self.node.append_txn_entry(*txn_id, outcome, now, txn_phase)
-        for request in self.take_blocked_requests():
-            effects += self.node.receive(request.client, request, now)
+        waiting = list(self.blocked_requests.values())
+        if len(waiting) > OVERLOAD_QUEUE_LENGTH:
+            waiting.reverse()
+        for request in waiting:
+            if not self.is_blocked(request) and self.blocked_requests.pop(request.client, None):
+                effects += self.node.receive(request.client, request, now)
         return effects
 
     def _send_prepares(self, entry: ChainEntry, txn_phase: TxnPhase) -> list[Effect]:
