@@ -55,7 +55,7 @@ from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, ProcessId
 from weaklink.harness.properties.python_declarations import ASSERTION_FAILED, UNEXPLAINED_EXCEPTION
 
 MIN_SAMPLE = 3  # The fewest requests that show how something usually behaves.
-FULL_SAMPLE = 60  # So many requests miss an error rate of 10% in one of 500 runs.
+FULL_SAMPLE = 60  # This sample misses an error rate of 10% in one of 500 runs.
 SAMPLE_TIME = 10 * SECOND  # How long after the limit clients try to reach `FULL_SAMPLE`.
 # How many of the latest requests show the current failure rate. A system that lost everything ends
 # with about this many records, so the number must not be a common page size.

@@ -176,7 +176,7 @@ class DriverConfig(Struct, frozen=True):
             of the nodes. If empty, the driver selects them.
         has_unplanned_faults: Whether faults are chosen during the run. A network fault that the
             hosts cannot inject is then skipped, instead of preventing the start.
-        may_destroy_data: Whether the faults may destroy so much data that a correct system stops.
+        may_destroy_data: Whether the faults may destroy more data than the system tolerates.
         records_steps: Whether the history records the requests between services.
         has_disk_steps: Whether faults may be added at syncs and renames, without `records_steps`.
         step_faults: The faults that wait for their steps from the start of the workload.

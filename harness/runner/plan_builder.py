@@ -59,7 +59,7 @@ class CheckablePlan(Struct, frozen=True):
         properties: Its properties.
         python: The operations and properties that its Python code defines.
         custom_checkers: The user-defined checkers, by their "module:factory" reference.
-        may_destroy_data: Whether the faults may destroy so much data that a correct system stops.
+        may_destroy_data: Whether the faults may destroy more data than the system tolerates.
     """
 
     plan: Plan

@@ -83,7 +83,7 @@ def fence_admin_decision(
         request: The request.
 
     Returns:
-        The decision that the manager must carry out.
+        The decision that the manager must execute.
     """
     if decision.done and layout.last_admin_ops.get(client) == request.id:
         return decision

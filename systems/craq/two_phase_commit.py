@@ -265,7 +265,8 @@ class TwoPhaseCommit:
         if len(waiting) > OVERLOAD_QUEUE_LENGTH:
             waiting.reverse()
         for request in waiting:
-            if not self.is_blocked(request) and self.blocked_requests.pop(request.client, None):
+            if request.client in self.blocked_requests and not self.is_blocked(request):
+                del self.blocked_requests[request.client]
                 effects += self.node.receive(request.client, request, now)
         return effects
 

@@ -176,7 +176,7 @@ class LivenessMonitor:
             self._report(FindingCode.CLUSTER_STALLED, message, stall.start, duration, core)
 
     def is_catching_up(self, workload_end: Nanos, now: Nanos) -> bool:
-        """Return whether the run must go on, because a member is behind and still has time."""
+        """Return whether the run must continue, because a member is behind and still has time."""
         health = self._read_health()
         if health is None or not self._is_healed(health):
             return False
