@@ -283,7 +283,7 @@ class ProtocolFrontend:
 
     def _tick(self) -> None:
         asyncio.get_running_loop().call_later(TICK_S, self._tick)
-        self._follow_nodes()  # A node may have crashed automatically.
+        self._follow_nodes()  # A node may have crashed without a fault.
         for connection in list(self.connections.values()):
             if connection.is_open:
                 connection.state_machine.on_tick()
