@@ -91,6 +91,7 @@ class ChainManager:
         # When each node was last known to have two-way contact with this manager.
         self.last_healthy_at: dict[NodeId, Nanos] = {}
         self.lease_requests: dict[NodeId, LeaseRequest] = {}  # The latest from each node.
+        self.request_numbers: dict[tuple[NodeId, int], int] = {}  # The highest, by incarnation.
         self.evicting: frozenset[NodeId] = frozenset()  # Their leases are no longer renewed.
         self.last_tick_at: Nanos = 0
         self._proposals: dict[int, _ProposedEviction] = {}  # By chain ID.
@@ -159,6 +160,10 @@ class ChainManager:
 
     def _on_lease_request(self, node: NodeId, request: LeaseRequest, now: Nanos) -> list[Effect]:
         """Record a node's heartbeat, and reply with the layout and, if permitted, a lease."""
+        # Late copies of its old heartbeats would keep a failed node in its chain.
+        if request.number < self.request_numbers.get((node, request.incarnation), 0):
+            return []
+        self.request_numbers[node, request.incarnation] = request.number
         self.lease_requests[node] = request
         if not self.layout.accepts_disk(node, request.disk_id):
             # Without waiting for the next tick, once a single write can register all members.

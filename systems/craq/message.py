@@ -369,6 +369,7 @@ class LeaseRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=True
         finished_migration: The ID of the migration that the sender's chain has fully taken over, or
             0.
         disk_id: The ID of the sender's disk.
+        number: Counts this incarnation's requests. Unlike `sent_at`, it never goes back.
     """
 
     epoch: int
@@ -379,6 +380,7 @@ class LeaseRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=True
     is_caught_up: bool
     finished_migration: int = 0
     disk_id: int = NO_DISK
+    number: int = 0
 
 
 class LeaseGrant(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):

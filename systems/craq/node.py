@@ -116,6 +116,7 @@ class CraqNode(ChainReplica):
         self.managers = tuple(managers)
         self.last_heard_at: dict[NodeId, Nanos] = {}
         self.last_lease_request_at = self.last_acked_at = 0
+        self.lease_request_count = 0
         staleness = (
             self.staleness_type(staleness_bound, timeouts.drift) if staleness_bound else None
         )
@@ -349,6 +350,7 @@ class CraqNode(ChainReplica):
     def request_lease(self, now: Nanos) -> list[Effect]:
         """Send a lease request to all managers. Only the leader replies."""
         self.last_lease_request_at = now
+        self.lease_request_count += 1
         cutoff = now - self.timeouts.failure_timeout
         reachable = tuple(
             peer for peer, heard_at in self.last_heard_at.items() if heard_at > cutoff
@@ -366,6 +368,7 @@ class CraqNode(ChainReplica):
             is_caught_up,
             finished_migration,
             self.disk_id,
+            self.lease_request_count,
         )
         return [Send(manager, request) for manager in self.managers]
 
