@@ -602,6 +602,7 @@ class RaftFollower(Generic[CommandT]):
         self._raft = raft
         self._match_index = 0  # The log matches the current leader's up to here.
         self._leader_commit = 0  # The current leader's commit index.
+        self._latest_round = (0, 0)  # The highest (term, heartbeat round) that has arrived.
         # ((term, last included index), chunks received so far)
         self._incoming_snapshot: tuple[tuple[int, int], list[bytes]] = ((0, 0), [])
 
@@ -614,7 +615,7 @@ class RaftFollower(Generic[CommandT]):
     ) -> None:
         """Check log consistency, append the entries, advance the commit index, and reply."""
         raft = self._raft
-        if not self._accept_leader(source, message.term, message.prev_log_index, now):
+        if not self._accept_leader(source, message, message.prev_log_index, now):
             return
         message = self._trim_compacted(message)
         disk_id = raft.identity.claimed_disk_id
@@ -634,12 +635,19 @@ class RaftFollower(Generic[CommandT]):
         self._advance_commit(message.leader_commit)
         raft.send(source, AppendAccepted(raft.term, match_index, message.round, disk_id))
 
-    def _accept_leader(self, source: NodeId, term: int, prev_index: int, now: Nanos) -> bool:
-        """Accept `source` as the leader of `term` and return True, unless the term is stale.
+    def _accept_leader(
+        self,
+        source: NodeId,
+        message: AppendEntries[CommandT] | InstallSnapshot,
+        prev_index: int,
+        now: Nanos,
+    ) -> bool:
+        """Accept `source` as the leader and return True, unless the message's term is stale.
 
         For a stale term, send a rejection for `prev_index` and return False.
         """
         raft = self._raft
+        term = message.term
         if term < raft.term:
             raft.send(
                 source, AppendRejected(raft.term, prev_index, 0, 0, raft.identity.claimed_disk_id)
@@ -647,7 +655,11 @@ class RaftFollower(Generic[CommandT]):
             return False
         if raft.is_new_leader(source, term):
             raft.become_follower(term, source, now)
-        raft.on_leader_contact(now)
+        # Late copies of a dead leader's heartbeats must not postpone the election. The reply to one
+        # is safe for a lease, because this node has had contact since a later round began.
+        if (term, message.round) >= self._latest_round:
+            self._latest_round = (term, message.round)
+            raft.on_leader_contact(now)
         return True
 
     def _trim_compacted(self, message: AppendEntries[CommandT]) -> AppendEntries[CommandT]:
@@ -720,7 +732,7 @@ class RaftFollower(Generic[CommandT]):
     def on_install_snapshot(self, source: NodeId, message: InstallSnapshot, now: Nanos) -> None:
         """Store a chunk of the leader's snapshot, and reply with the number received."""
         raft = self._raft
-        if not self._accept_leader(source, message.term, message.last_included_index, now):
+        if not self._accept_leader(source, message, message.last_included_index, now):
             return
         chunks_received = message.total_chunks  # Unless the snapshot is still needed.
         if message.last_included_index > raft.commit_index:
@@ -1112,7 +1124,8 @@ class RaftLeader(Generic[CommandT]):
                     self.raft.log.last_index + 1, now
                 )
             progress.disk_id = message.disk_id
-        progress.last_heard_at = now
+        if message.round >= progress.acked_round:  # An older reply is no sign of life.
+            progress.last_heard_at = now
         if message.round > progress.acked_round:
             progress.acked_round = message.round
             progress.acked_round_start = self._lease.round_start_time(message.round, now)

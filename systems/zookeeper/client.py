@@ -154,6 +154,7 @@ class SessionLink:
         self._connecting_since: Nanos = 0
         self._last_progress_at: Nanos = 0  # The last reply, or the start of the current wait.
         self._has_retried = False
+        self._ping_count = 0
         self._unanswered_pings = self._unanswered_connects = 0
         self._reset_session()
 
@@ -476,7 +477,10 @@ class SessionLink:
     def _send_ping(self, now: Nanos) -> None:
         self._last_sent_at = now
         self._unanswered_pings += 1
-        self._send_to_server(SessionPing(self.session, self.connection_id, self._stream_seq))
+        self._ping_count += 1
+        self._send_to_server(
+            SessionPing(self.session, self.connection_id, self._stream_seq, self._ping_count)
+        )
 
 
 class PendingZkOp:

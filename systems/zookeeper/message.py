@@ -320,11 +320,15 @@ class SessionRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class SessionPing(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """A client's heartbeat, which also acknowledges the stream up to `stream_ack`."""
+    """A client's heartbeat, which also acknowledges the stream up to `stream_ack`.
+
+    `number` counts the client's pings, so that the server can recognize a late copy.
+    """
 
     session: str
     connection_id: int
     stream_ack: int
+    number: int = 0
 
 
 class SessionPong(Struct, frozen=True, tag=True, array_like=True, gc=False):
@@ -395,9 +399,13 @@ class ForwardedConnect(Struct, frozen=True, tag=True, array_like=True, gc=False)
 
 
 class TouchSessions(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """A server's report to the leader of the sessions whose clients are alive."""
+    """A server's report to the leader of the sessions whose clients are alive.
+
+    `sent_at` is on the sender's clock. It only serves to recognize a copy of the same report.
+    """
 
     sessions: tuple[str, ...]
+    sent_at: int = 0
 
 
 class ServerStatusRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):

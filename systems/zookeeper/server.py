@@ -66,6 +66,8 @@ from weaklink.systems.zookeeper.state_machine import (
 
 SESSION_TIMER = "sessions"
 
+REMEMBERED_REPORTS = 512  # Of type TouchSessions. Each follower sends one in a tick.
+
 
 class QueuedZkRequest:
     """A request that awaits its reply.
@@ -108,6 +110,8 @@ class ClientConnection:
         self.connection_id = response.connection_id
         self.timeout = timeout
         self.last_heard_at = now
+        self._highest_ack = 0
+        self._highest_ping = 0
         self.is_ended = False
         self.is_third_party = request.is_third_party
         self.queue: deque[QueuedZkRequest] = deque()
@@ -182,6 +186,14 @@ class ClientConnection:
         self._unacked.append(item)
         return item
 
+    def record_activity(self, message: SessionRequest | SessionPing, now: Nanos) -> None:
+        """Count a message as a sign of life, unless one that was sent later has arrived."""
+        ping = message.number if isinstance(message, SessionPing) else self._highest_ping
+        if message.stream_ack >= self._highest_ack and ping >= self._highest_ping:
+            self._highest_ack = message.stream_ack
+            self._highest_ping = ping
+            self.last_heard_at = now
+
     def acknowledge(self, stream_seq: int) -> None:
         """Stop retransmitting the messages up to `stream_seq`, which the client has received."""
         unacked = self._unacked
@@ -236,12 +248,12 @@ class LeaderSessionTracker:
         session = self._machine.sessions.get(session_id)
         if session is None or write.connection_id < session.connection_id:
             return  # The forwarding server will learn this from the log.
-        self.touch_sessions((session_id,), now)
         connection_id, last_seq = self._last_proposed.get(session_id, (0, 0))
         if connection_id != write.connection_id:
             last_seq = session.last_write_seq
         if write.seq <= last_seq:
             return
+        self.touch_sessions((session_id,), now)
         if write.prev_write_seq != last_seq:
             buffered = self._out_of_order.setdefault(session_id, {})
             if len(buffered) < self._machine.limits.reorder_buffer:
@@ -338,6 +350,7 @@ class ZooKeeperServer(ReplicatedService):
         self._syncs_awaiting_index: dict[int, tuple[str, int]] = {}
         # The (read index, session ID) of confirmed syncs whose index is not yet applied.
         self._syncs_awaiting_apply: list[tuple[int, str]] = []
+        self._recent_reports: deque[tuple[NodeId, Nanos]] = deque(maxlen=REMEMBERED_REPORTS)
         self._last_tick_at: Nanos = 0
         self._handlers |= {
             ConnectRequest: self._on_connect_request,
@@ -544,7 +557,7 @@ class ZooKeeperServer(ReplicatedService):
             return None
         if not self._has_leader_contact(connection.timeout):
             return None
-        connection.last_heard_at = self.now
+        connection.record_activity(message, self.now)
         connection.acknowledge(message.stream_ack)
         return connection
 
@@ -648,6 +661,9 @@ class ZooKeeperServer(ReplicatedService):
 
     def _on_touch_sessions(self, source: NodeId, message: TouchSessions) -> None:
         """On the leader, postpone the expiry of the sessions that a follower reports as alive."""
+        if (source, message.sent_at) in self._recent_reports:
+            return  # Late copies would keep the session of a dead client alive.
+        self._recent_reports.append((source, message.sent_at))
         if self.session_tracker is not None:
             self.session_tracker.touch_sessions(message.sessions, self.now)
 
@@ -843,7 +859,7 @@ class ZooKeeperServer(ReplicatedService):
             self.session_tracker.touch_sessions(live_sessions, self.now)
             self.session_tracker.expire_sessions(self.now)
         elif live_sessions and self.raft.leader is not None and not self.raft.is_active_leader:
-            self.send(self.raft.leader, TouchSessions(live_sessions))
+            self.send(self.raft.leader, TouchSessions(live_sessions, self.now))
 
 
 class WatchManager:

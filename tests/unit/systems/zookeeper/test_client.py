@@ -544,7 +544,7 @@ def test_idle_session_pings_at_a_third_of_its_timeout() -> None:
     client = ZooKeeperClientFixture(READ).reply(8, DATA_RESULT).advance(1999)
     assert not any(type(m) is SessionPing for _, m in client.sent)
     client.advance(251)
-    assert client.sent[-1] == ("n2", SessionPing("0x1", 1, 1))
+    assert client.sent[-1] == ("n2", SessionPing("0x1", 1, 1, 2))
 
 
 def test_idle_session_whose_pings_are_answered_stays() -> None:

@@ -193,11 +193,11 @@ def test_session_expiry_is_streamed_and_removes_its_watches() -> None:
 
 def test_server_reports_sessions_active_since_last_tick_to_leader() -> None:
     follower = FollowerFixture().tick(1000).replicate()
-    assert follower.to_leader[-1] == TouchSessions((SESSION,))
+    assert follower.to_leader[-1].sessions == (SESSION,)
     count = len(follower.to_leader)
     assert len(follower.tick(1000).to_leader) == count
     follower.replicate().receive(SessionPing(SESSION, 1, 0)).tick(1000)
-    assert follower.to_leader[count:] == [TouchSessions((SESSION,))]
+    assert [report.sessions for report in follower.to_leader[count:]] == [(SESSION,)]
 
 
 def test_server_without_leader_ignores_pings_and_eventually_reads() -> None:

@@ -1,0 +1,10 @@
+title: Late copies of replies do not keep an isolated leader in office
+system: raft
+workload: {name: register, keys: 2}
+nemesis:
+  - {fault: packet, targets: all, duplicate: 1, duplicate_delay: 12s, at: 0s, duration: 10s}
+  - {fault: partition, direction: inbound, targets: leader, at: 10s, duration: 10s}
+time_limit: 20s
+rate: 20
+seed: 1
+max_outage: 3s
