@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from tests.support.paths import ROOT, bundled_system_plans
 from tests.support.seeds import Seeds
+from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.errors import IS_DEFINITE_FAILURE
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec
@@ -20,7 +21,7 @@ from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run
 
 PLANS = bundled_system_plans()
-# Covers each system and kind of fault. `make test-slow` and the nightly workflow run all plans.
+# Covers each system and kind of fault. `make real` and the nightly workflow run all plans.
 QUICK_PLANS = set(
     """
     toy-split-brain chain-storm craq-storm craq-member craq-lost-disk shard-storm raft-storm
@@ -35,7 +36,7 @@ STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 @pytest.mark.parametrize(
     "path",
     [
-        pytest.param(p, id=p.stem, marks=pytest.mark.quick if p.stem in QUICK_PLANS else [])
+        pytest.param(p, id=p.stem, marks=pytest.mark.quick if p.stem in QUICK_PLANS else NIGHT_ONLY)
         for p in PLANS
     ],
 )

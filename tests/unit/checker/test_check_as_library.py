@@ -78,7 +78,8 @@ def test_doc_examples_pass_in_another_project(project: Path) -> None:
     assert "3 passed" in run_python(project, "-m", "pytest", "-q", "-p", "no:cacheprovider")
 
 
-@pytest.mark.slow
+@pytest.mark.real
+@pytest.mark.nightly
 def test_user_code_type_checks_under_strict_mypy(project: Path) -> None:
     """The mypy cache is kept between runs, because analyzing the checker takes ten seconds."""
     (project / "user.py").write_text(USER_MODULE_SOURCE)
