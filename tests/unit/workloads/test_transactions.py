@@ -94,7 +94,7 @@ def test_partially_applied_transaction_is_detected(torn, verdict):
         (
             "system.bug=reads-not-locked",
             "shard-txn-slow",
-            0,
+            30,
             "G-nonadjacent",
             "strong session parallel snapshot isolation",
         ),
