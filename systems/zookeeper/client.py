@@ -98,14 +98,17 @@ class ZkClientTimeouts(Struct, frozen=True):
         """The interval at which a session checks its timeouts, in nanoseconds."""
         return min(self.reply, self.session // 6)
 
-    @property
-    def backoff(self) -> Nanos:
-        """The time between attempts to connect after many have failed, in nanoseconds.
+    def get_backoff(self, *, has_session: bool) -> Nanos:
+        """Return the time between attempts to connect after many have failed, in nanoseconds.
 
         Each attempt is a log entry, and supersedes the previous one. Without a backoff, clients
         whose attempts queue for longer than `reply` would keep the servers overloaded forever.
+        Only a client that has a session must hurry, because that session would expire.
         """
-        return max(self.reply, min(ATTEMPTS_PER_OP * self.reply, self.session // 3))
+        operation_timeout = ATTEMPTS_PER_OP * self.reply
+        if not has_session:
+            return operation_timeout
+        return max(self.reply, min(operation_timeout, self.session // 3))
 
 
 class OutgoingZkRequest:
@@ -426,8 +429,9 @@ class SessionLink:
             return
         self.client.effects.append(SetTimer(self._timer_name, self._timeouts.tick_interval))
         if self.state == CONNECTING:
-            backs_off = self._unanswered_connects >= ATTEMPTS_BEFORE_BACKOFF
-            wait = self._timeouts.backoff if backs_off else self._timeouts.reply
+            wait = self._timeouts.reply
+            if self._unanswered_connects >= ATTEMPTS_BEFORE_BACKOFF:
+                wait = self._timeouts.get_backoff(has_session=bool(self.session))
             if now - self._last_sent_at >= wait:
                 self._rejections = 0
                 self._retry_connect(now)
