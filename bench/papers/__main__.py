@@ -40,7 +40,7 @@ def measure(
 ) -> int:
     """Measure the bundled systems, and compare the results with the papers and lectures.
 
-    Measuring all claims takes ten CPU minutes. Results and plots are saved in results/claims/.
+    Measuring all claims takes 20 CPU minutes. Results and plots are saved in results/claims/.
     The exit code is 0 if every claim holds, 1 if one is violated, 2 if one is unknown for lack of
     evidence, and 255 after an error.
     """
