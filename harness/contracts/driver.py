@@ -186,6 +186,8 @@ class DriverConfig(Struct, frozen=True):
             this configuration, the `LiveEnvironment`, and a function that records an event.
         capture_directory: Where a live run of state machines captures its steps and messages,
             without redacting them. None captures nothing.
+        checkpoint_store: The path of the `CheckpointStore` that the run saves to or starts from.
+        restored_checkpoint: The checkpoint from which the nodes start, or "" for a new cluster.
     """
 
     spec: SystemSpec
@@ -218,6 +220,8 @@ class DriverConfig(Struct, frozen=True):
     monitors_bypasses: bool = True
     session: Callable[[DriverConfig, Any, Callable[[Op], None]], Awaitable[None]] | None = None
     capture_directory: Path | None = None
+    checkpoint_store: Path | None = None
+    restored_checkpoint: str = ""
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:
         """Return this configuration with `hook` applied, or unchanged if it is None."""

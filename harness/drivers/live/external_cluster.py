@@ -18,7 +18,7 @@ import contextlib
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
@@ -77,6 +77,7 @@ from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
 from weaklink.harness.drivers.live.backend_selection import select_fabric, select_network_class
 from weaklink.harness.drivers.live.certificates import RunAuthority
+from weaklink.harness.drivers.live.checkpoints import CheckpointError
 from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, LiveCluster
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.crash_loops import MAX_UNEXPLAINED_EXITS, CrashLoopDetector
@@ -170,6 +171,9 @@ class ExternalCluster(LiveCluster):
         self._bypass_monitor: BypassMonitor | None = None
         self._monitored_starts: list[ClusterMember] = []
         self._damaged_exits: dict[NodeId, RunNote] = {}  # The first of each node.
+        self._restored_directory: Path | None = None
+        if config.checkpoint_store and config.restored_checkpoint:
+            self._restored_directory = config.checkpoint_store / config.restored_checkpoint
 
     async def open(self) -> None:
         """Check the required programs, set up the hosts and network, and start all nodes."""
@@ -211,7 +215,12 @@ class ExternalCluster(LiveCluster):
             await self._open_interception()
         self._launcher.operator.check_upgrade_commands(self._nodes)
         startup = self._startup_class(
-            system, network, self._supervisor, self._launcher, self._probe
+            system,
+            network,
+            self._supervisor,
+            self._launcher,
+            self._probe,
+            is_restored=bool(self._restored_directory),
         )
         await startup.run(self._nodes, self._job_host)
         network.share_ports()
@@ -650,6 +659,40 @@ class ExternalCluster(LiveCluster):
             if time.monotonic() > deadline:
                 return
             await asyncio.sleep(CRASH_LOOP_POLL_INTERVAL_S)
+
+    # Checkpoints
+
+    async def save_checkpoint(self, name: str) -> None:
+        """Pause all nodes, copy their files and the stubs' state, and let them continue.
+
+        Args:
+            name: A new file name in the run's `checkpoint_store`.
+
+        Raises:
+            CheckpointError: If copying is impossible or unsafe. The nodes continue.
+        """
+        assert self._config.checkpoint_store
+        directory = self._config.checkpoint_store / name
+        directory.mkdir()
+        await self._prepare_checkpoint()
+        async with self._pause_nodes():
+            await self._save_files(directory)
+
+    async def _prepare_checkpoint(self) -> None:
+        """Have the running nodes write out their data, or raise CheckpointError."""
+        raise CheckpointError("the files of these hosts cannot be copied")
+
+    async def _save_files(self, directory: Path) -> None:
+        """Copy the paused nodes' files to a checkpoint, from which `_open_hosts` restores them."""
+
+    @contextlib.asynccontextmanager
+    async def _pause_nodes(self) -> AsyncIterator[None]:
+        async with contextlib.AsyncExitStack() as paused:
+            for node, member in self._nodes.items():
+                if member.is_active():
+                    await self.pause(node)
+                    paused.push_async_callback(self.resume, node)
+            yield
 
     # Faults
 
