@@ -36,6 +36,10 @@ class EffectObserver(Protocol):
         """Return the number of commits to each embedded store for which it is known."""
         ...
 
+    async def advance_sequences(self) -> None:
+        """Skip some values of the databases' sequences, or raise StoreUnavailableError."""
+        ...
+
     async def close(self) -> None:
         """Close all connections."""
         ...

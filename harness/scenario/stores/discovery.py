@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -34,6 +35,7 @@ class StoreInventory(Struct):
     unnamed_redis: dict[str, str] = {}  # The service of each URL, without `observe.redis`.
     http_services: list[str] = []  # Those that the plan does not ignore, and that may serve HTTP.
     programs: dict[str, Sequence[NodeId]] = {}
+    private_servers: set[str] = set()  # The stores whose data belongs to the run.
 
 
 def find_stores(
@@ -59,6 +61,8 @@ def find_stores(
                         partial(rules.is_ignored, store),
                     )
                     _add_server(inventory, store, url, is_ignored)
+                    if _is_private_server(cluster, node, url):
+                        inventory.private_servers.add(store)
                     if url.startswith("redis://") and not redis_patterns:
                         inventory.unnamed_redis[url] = name
         else:
@@ -74,6 +78,19 @@ def _name_stores(
     """Return the nodes to read. Only those of a built-in database are known to be replicas."""
     is_builtin = not isinstance(cluster.system.service_of(nodes[0]), ProgramSystem)
     return {service: nodes[0]} if is_builtin or len(nodes) == 1 else {it: it for it in nodes}
+
+
+def _is_private_server(cluster: ExternalCluster, node: NodeId, url: str) -> bool:
+    """Return whether a URL is known to lead to a server that the run has started.
+
+    A program's `url` may name any server, and the program may be a proxy for a host service.
+    """
+    if not isinstance(cluster.system.service_of(node), ProgramSystem):
+        return True
+    if not url or cluster.system.node_settings.host_services:
+        return False
+    endpoint = urlsplit(url).netloc.rpartition("@")[2]
+    return endpoint == cluster.network.direct_addresses[node].endpoint("client")
 
 
 def _get_direct_url(cluster: ExternalCluster, node: NodeId) -> str:

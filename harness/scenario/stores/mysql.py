@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from urllib.parse import unquote, urlsplit
 
 from asyncmy.errors import MySQLError
@@ -58,6 +59,10 @@ _LIST_COLUMNS = f"""
 select table_schema, table_name, column_name, column_key from information_schema.columns
 where {_IN_USER_SCHEMA} order by ordinal_position
 """
+_LIST_SEQUENCES = f"""
+select table_schema, table_name, auto_increment from information_schema.tables
+where {_IN_USER_SCHEMA} and (auto_increment is not null or table_type = 'SEQUENCE')
+"""
 
 
 class _Definition(Struct, frozen=True):
@@ -102,6 +107,19 @@ class MySqlReader:
             self._own_counters = await _read_counters(session, "session")
             self._version = None if running else version
         return self._tables
+
+    async def advance_sequences(self, count: int) -> None:
+        session = self._session or await self._connect()
+        with suppress(SqlStatementError):  # Only MySQL caches the counters.
+            await session.execute("set session information_schema_stats_expiry = 0")
+        for database, table, next_value in await session.execute(_LIST_SEQUENCES):
+            source = f"{_quote(database)}.{_quote(table)}"
+            if next_value is None:
+                statement = "do " + ", ".join([f"nextval({source})"] * count)
+            else:
+                statement = f"alter table {source} auto_increment = {next_value + count}"
+            with suppress(SqlStatementError):  # It is forbidden, locked or exhausted.
+                await session.execute(statement)
 
     def _may_have_new_schema(self, version: Mapping[str, int]) -> bool:
         return self._version is None or any(

@@ -24,12 +24,14 @@ from weaklink.harness.scenario.stores.tables import (
     StoreAccessError,
     StoreReader,
     StoreTables,
+    SupportsSequences,
 )
 from weaklink.harness.scenario.stores.times import TimeFrame
 from weaklink.harness.scenario.stores.values import ValueFormatter
 
 READ_TIMEOUT_S = 10.0
 FIRST_READ_TIMEOUT_S = 60.0  # The first read fetches every table.
+SKIPPED_SEQUENCE_VALUES = 7
 
 
 class StoreSnapshot(Struct, frozen=True):
@@ -111,6 +113,27 @@ class StoreObserver:
             if not isinstance(error, StoreAccessError) or name in self._latest:
                 raise StoreUnavailableError(redact(reason)) from error
             self._refusals[name] = f"{reason.rstrip('.')}; put a valid login in the service's `url`"
+
+    async def advance_sequences(self) -> None:
+        """Skip some values of all sequences and auto-increment counters, as rollbacks would.
+
+        Servers outside the run stay unchanged, as do sequences that the login may not change.
+
+        Raises:
+            StoreUnavailableError: If a server does not respond.
+        """
+        await self.take_snapshot()  # Reconnects, and finds the logins that are refused.
+        async with self._lock:
+            for name, reader in self._inventory.readers.items():
+                is_writable = name in self._inventory.private_servers and name not in self._refusals
+                if is_writable and isinstance(reader, SupportsSequences):
+                    try:
+                        async with asyncio.timeout(FIRST_READ_TIMEOUT_S):
+                            await reader.advance_sequences(SKIPPED_SEQUENCE_VALUES)
+                    except Exception as error:  # A client library can raise anything.
+                        await reader.close()
+                        reason = f"the sequences of {name} cannot be advanced: {error!r}"
+                        raise StoreUnavailableError(redact(reason)) from error
 
     def compare(
         self, before: StoreSnapshot, after: StoreSnapshot, *, keeps_secrets: bool = False

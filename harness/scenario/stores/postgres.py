@@ -63,6 +63,17 @@ _FETCH_ROWS = f"""
 select case when sum(octet_length(data)) over () <= {MAX_TABLE_BYTES} then data end
 from (select row_to_json(t.*)::text as data from {{source}} t offset 0) t
 """
+_ADVANCE_SEQUENCES = """
+do $$ declare target oid; begin
+  set local lock_timeout = '1s';
+  for target in select oid from pg_class where relkind = 'S' loop
+    begin
+      perform nextval(target) from generate_series(1, {count});
+    exception when others then null;  -- It is forbidden, locked or exhausted.
+    end;
+  end loop;
+end $$
+"""
 
 
 class PostgresReader:
@@ -88,6 +99,13 @@ class PostgresReader:
                     await self._connections.pop(database).close()
             self._tables, self._version = tables, version
         return self._tables
+
+    async def advance_sequences(self, count: int) -> None:
+        for database in await self._list_databases(await self._connect("")):
+            connection = await self._connect(database)
+            await connection.execute(_ADVANCE_SEQUENCES.format(count=count))
+            if database not in self._initial_databases:
+                await self._connections.pop(database).close()
 
     async def _connect(self, database: str) -> Any:
         if database not in self._connections:

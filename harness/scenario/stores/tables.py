@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
-from typing import Any, NamedTuple, Protocol, TypeAlias
+from typing import Any, NamedTuple, Protocol, TypeAlias, runtime_checkable
 
 from msgspec import Struct
 
@@ -44,6 +44,15 @@ class TableContents(Struct, frozen=True):
 
 StoreTables: TypeAlias = Mapping[TableId, TableContents]
 EMPTY_TABLE = TableContents()
+
+
+@runtime_checkable
+class SupportsSequences(Protocol):
+    """A `StoreReader` of a database that generates numbers, which a rollback does not return."""
+
+    async def advance_sequences(self, count: int) -> None:
+        """Skip `count` values of each sequence, unless the server refuses that."""
+        ...
 
 
 class StoreReader(Protocol):

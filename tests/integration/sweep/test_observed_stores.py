@@ -18,7 +18,7 @@ from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.scenario.ports import StoreUnavailableError
 from weaklink.harness.scenario.stores.discovery import StoreInventory, create_server_reader
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
-from weaklink.harness.scenario.stores.observer import StoreObserver
+from weaklink.harness.scenario.stores.observer import SKIPPED_SEQUENCE_VALUES, StoreObserver
 from weaklink.harness.scenario.stores.tables import MAX_TABLE_ROWS, TableId
 
 pytestmark = pytest.mark.live
@@ -43,10 +43,11 @@ class Watcher:
 
 
 @contextmanager
-def watch(url: str) -> Iterator[Watcher]:
+def watch(url: str, *, is_private: bool = True) -> Iterator[Watcher]:
     reader = create_server_reader(url, ["k:*"], lambda _: False)
     assert reader
-    observer = StoreObserver(StoreInventory({"db": reader}), IgnoreRules([]))
+    inventory = StoreInventory({"db": reader}, private_servers={"db"} if is_private else set())
+    observer = StoreObserver(inventory, IgnoreRules([]))
     with asyncio.Runner() as runner:
         try:
             yield Watcher(runner, observer)
@@ -109,6 +110,23 @@ def test_sql_server(is_postgres: bool, tmp_path: Path) -> None:
         assert change("delete from s.b where n = 9") == {"delete s.b": 1}
         assert change("insert into s.b values (9)") == {"insert s.b": 1}
         assert watcher.observer.coverage.oversized == ("db.s.b",)
+
+        change("create table s.ids (id serial, n int)", "create sequence s.numbers")
+        number = "nextval('s.numbers')" if is_postgres else "nextval(s.numbers)"
+        insert = f"insert into s.ids (n) values ({number})"
+        guest = "guest" if is_postgres else "guest@127.0.0.1"
+        change(f"create user {guest}", f"grant select on s.ids to {guest}")
+        if is_postgres:
+            guest_url = url.replace("postgres@", "guest@") + "/postgres"
+        else:
+            guest_url = url.replace("root@", "guest@")
+        with watch(url, is_private=False) as outside, watch(guest_url) as unprivileged:
+            outside.run(outside.observer.advance_sequences())
+            unprivileged.run(unprivileged.observer.advance_sequences())
+        assert change(insert) == {"insert s.ids": [{"id": 1, "n": 1}]}
+        watcher.run(watcher.observer.advance_sequences())
+        expected = 2 + SKIPPED_SEQUENCE_VALUES
+        assert change(insert) == {"insert s.ids": [{"id": expected, "n": expected}]}
 
         change("create database other")
         with closing(
