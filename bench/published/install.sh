@@ -11,6 +11,11 @@ install_python_packages() {
     venv/bin/pip install -q --disable-pip-version-check "$@"
 }
 
+install_node_packages() {
+    micromamba create -qy -p "$PWD/node" -c conda-forge nodejs=22 # It caches compiled code.
+    PATH=$PWD/node/bin:$PATH npm install --prefix . --ignore-scripts --no-audit --no-fund --save-exact "$@"
+}
+
 # Runs the shell function $2 with a temporary server of the database $1.
 with_database() {
     export -f "$2" dump_postgres
@@ -58,9 +63,7 @@ seed_pretalx() {
 }
 
 install_vendure() {
-    micromamba create -qy -p "$PWD/node" -c conda-forge nodejs=22 # It caches compiled code.
-    PATH=$PWD/node/bin:$PATH npm install --prefix . --ignore-scripts --no-audit --no-fund --save-exact \
-        @vendure/core@3.7.3 @vendure/email-plugin@3.7.3 pg@8.16.3
+    install_node_packages @vendure/core@3.7.3 @vendure/email-plugin@3.7.3 pg@8.16.3
     with_database postgres seed_vendure
 }
 
@@ -100,7 +103,25 @@ seed_wordpress() {
         weaklink >dump.sql
 }
 
-for application in ${*:-kinto pretalx vendure gitea wordpress}; do
+install_oscar() {
+    install_python_packages 'django-oscar[sorl-thumbnail]==4.2.1' django==5.2.20 gunicorn==27.0.1 whitenoise \
+        dj-database-url psycopg2-binary==2.9.13 playwright pytest==9.2.0
+    with_database postgres seed_oscar
+}
+
+seed_oscar() {
+    DJANGO_SETTINGS_MODULE=shop venv/bin/python "$SOURCE/oscar/seed.py"
+    dump_postgres
+}
+
+install_parse() {
+    install_python_packages requests pytest==9.2.0
+    install_node_packages parse-server@9.12.0 nodemailer
+    # Fills the cache of compiled code.
+    NODE_COMPILE_CACHE=$PWD/cache node/bin/node -e 'require("parse-server"); require("nodemailer")'
+}
+
+for application in ${*:-kinto pretalx vendure gitea wordpress oscar parse}; do
     mkdir -p "$PUBLISHED/$application"
     cd "$PUBLISHED/$application"
     "install_$application"
