@@ -48,7 +48,7 @@ def parse_body(text: str, content_type: str = "") -> tuple[Any, bool]:
     if "json" in content_type.lower() or text.startswith(("{", "[", '"')):
         try:
             return json.loads(text, parse_constant=str), False
-        except ValueError:
+        except (ValueError, RecursionError):
             pass
     return text or None, True
 

@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Annotated
 
 from msgspec import Meta
 
-from weaklink.harness.base.options import EnvironmentValue, OneOrMany, OsString, VariableName
-from weaklink.harness.client.requests import CommandArgv
+from weaklink.harness.base.json_path import find_path_error
+from weaklink.harness.base.options import (
+    EnvironmentValue,
+    OneOrMany,
+    OptionError,
+    OsString,
+    VariableName,
+)
+from weaklink.harness.client.requests import CommandArgv, ResponseCondition
 from weaklink.harness.contracts.workload import WorkloadOptions
 
 
@@ -22,9 +29,19 @@ class CommandOptions(WorkloadOptions):
         cwd: The directory in which the command runs. By default, the current directory.
         repeated: The labels of the requests that clients send again after an error, such as
             `POST /webhooks/payment`. Repeating one must not repeat its effects.
+        fail_if: Conditions under which a response reports a failure although its status is below
+            400, such as `{path: ok, equals: false}`. They apply to all of the command's requests.
     """
 
     command: Annotated[CommandArgv, Meta(min_length=1)]
     environment: Mapping[VariableName, EnvironmentValue] = {}
     cwd: OsString = ""
     repeated: OneOrMany[str] = ()
+    fail_if: OneOrMany[ResponseCondition] = ()
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each malformed path in `fail_if`."""
+        yield from super().find_errors()
+        for condition in self.fail_if:
+            if error := find_path_error(condition.path):
+                yield OptionError(("fail_if",), error)

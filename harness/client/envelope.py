@@ -34,7 +34,7 @@ def find_error_condition(
     )
     if is_classified or not isinstance(body, dict):
         return ""
-    signs = list_error_signs(body)
+    signs = _list_error_signs(body)
     selected = set(re.findall(r"(?<![\w.?])\w+", " ".join((*paths, *request.capture.values()))))
     if not signs or selected & body.keys() & {"error", "errors", "ok", "success", "status"}:
         return ""
@@ -48,7 +48,7 @@ def find_error_condition(
     return f"{{path: {key}, equals: {format_text(body[key])}}}"
 
 
-def list_error_signs(body: Mapping[str, Any]) -> list[str]:
+def _list_error_signs(body: Mapping[str, Any]) -> list[str]:
     """Return the members with which GraphQL, JSON-RPC and similar APIs report an error."""
     return [
         key

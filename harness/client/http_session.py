@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
+from contextvars import ContextVar
 from http.cookiejar import CookieJar, DefaultCookiePolicy
 from typing import Any
 from urllib.parse import unquote, urljoin, urlsplit
@@ -17,6 +18,8 @@ from weaklink.harness.client.requests import HttpRequest
 from weaklink.harness.client.response import ServiceResponse
 
 UNAUTHORIZED, FORBIDDEN = 401, 403
+# Is called with each request as the plan has it, just before the current task sends it.
+TEMPLATE_OBSERVER = ContextVar[Callable[[HttpRequest], None]]("template_observer")
 
 
 class AnyOriginPolicy(DefaultCookiePolicy):
@@ -85,6 +88,8 @@ class HttpSession:
         if self._cookie_values:
             self._add_cookies(request)
         trace_http_request(request)
+        if observer := TEMPLATE_OBSERVER.get(None):
+            observer(template)
         response = await http.send(request)
         register_http_secrets(response)
         trace_http_response(response)

@@ -56,7 +56,7 @@ def describe_request(method: str, target: str, headers: Headers, json_body: byte
     label, is_read = f"{method} {mask_identifiers(path)}", method in _READ_METHODS
     if aws_target := headers.get(b"x-amz-target"):
         label += " " + mask_identifiers(aws_target.decode("latin-1").rpartition(".")[2].strip())
-    elif (query or json_body) and (operations := _find_graphql_operations(query, json_body)):
+    elif (query or json_body) and (operations := find_graphql_operations(query, json_body)):
         label += " " + ", ".join(dict.fromkeys(operations))[:MAX_LABEL_LENGTH]
         is_read = is_read or all(operation.startswith("query ") for operation in operations)
     is_repeatable = method in _IDEMPOTENT_METHODS or not IDEMPOTENCY_HEADERS.isdisjoint(headers)
@@ -72,7 +72,8 @@ def make_injected_headers(status: int, *, is_for_client: bool) -> dict[str, str]
     return headers
 
 
-def _find_graphql_operations(query: str, json_body: bytes) -> list[str]:
+def find_graphql_operations(query: str, json_body: bytes) -> list[str]:
+    """Return the labels of the GraphQL operations in a request's query string or body."""
     try:
         if b'"query"' in json_body or b'"operationName"' in json_body:
             parsed = _GRAPHQL_BODY.decode(json_body)

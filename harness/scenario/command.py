@@ -33,6 +33,7 @@ from weaklink.harness.scenario.command_engine import EXPLANATION, EngineBlocker
 from weaklink.harness.scenario.command_network import CommandNetwork
 from weaklink.harness.scenario.gate import RequestGate
 from weaklink.harness.scenario.gate_queue import RequestGroup, RequestQueue
+from weaklink.harness.scenario.reply_errors import ReplyConditions
 from weaklink.systems.services.placeholders import CA_FILE_PLACEHOLDER
 
 LOG_FILE = "command.log"
@@ -95,6 +96,7 @@ class CommandScenario:
         output = CommandOutput(Path(self._spec.log_path))
         self._engine_blocker.was_contacted = False
         execution = CommandExecution(self._gate, output, self._explain_isolation)
+        execution.declared = ReplyConditions(tuple(self._options.fail_if))
         self._gate.queue = self._execution = execution
         spec = replace(self._spec, log_path=output.pipe_path)
         try:

@@ -161,11 +161,13 @@ class RequestGate:
             request = await read_request(client, protocol, self._repeated)
             if isinstance(request, bytes):
                 return request
+            request.declared = queue.declared
             queue.waiting.append(exchange := HeldExchange(request, client, upstream))
             queue.notify()
             await exchange.may_send.wait()
             with closing(UpstreamCall(request, upstream)) as call:
                 exchange.reply = await call.fetch_reply()
+                exchange.content = call.content
                 queue.notify()
                 await exchange.may_respond.wait()
                 if not exchange.reply.status:

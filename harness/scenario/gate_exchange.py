@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import socket
 import struct
 from collections.abc import Callable, Collection, Iterator
@@ -16,21 +17,25 @@ import h11
 import httpx
 
 from weaklink.harness.base.captured_secrets import register_http_secrets
+from weaklink.harness.base.json_path import parse_body
 from weaklink.harness.base.tls_contexts import get_client_context
-from weaklink.harness.client.envelope import list_error_signs
 from weaklink.harness.client.http_transport import READ_CHUNK_BYTES
 from weaklink.harness.client.keepalive import connect_with_keepalive
+from weaklink.harness.client.response import ServiceResponse
 from weaklink.harness.contracts.request_faults import REPEATABLE_REQUEST_HEADER
 from weaklink.harness.contracts.scenarios import ClientReply
 from weaklink.harness.contracts.steps import StepKind
 from weaklink.harness.protocols.decoder import MAX_BUFFER_BYTES, MAX_PREFIX_BYTES
 from weaklink.harness.protocols.http_semantics import describe_request
 from weaklink.harness.scenario.origins import list_members
+from weaklink.harness.scenario.reply_errors import ReplyConditions, find_error_member, reports_error
 
 MAX_HELD_BYTES = 256 << 20  # A longer message is treated as an endless stream.
 # So is a body without a length that takes this long.
 READ_STREAM_TIMEOUT_S, WRITE_STREAM_TIMEOUT_S = 1.0, 10.0
 MAX_EXCERPT_LENGTH = 200
+# Browsers accept these, but httpx decodes them only with optional packages.
+_UNREADABLE_ENCODING = re.compile(rb"\b(br|zstd)\b")
 _CONSUMED_HEADERS = (b"expect", b"transfer-encoding", b"upgrade", b"http2-settings", b"connection")
 
 
@@ -88,9 +93,14 @@ class GateUpstream(NamedTuple):
 
 
 class BufferedRequest:
-    """A complete request. It is marked as repeatable if its label is in `repeated`."""
+    """A complete request. It is marked as repeatable if its label is in `repeated`.
+
+    Attributes:
+        declared: The plan's conditions on the response, such as `fail_if`.
+    """
 
     def __init__(self, head: h11.Request, body: bytes, repeated: Collection[str]) -> None:
+        self.declared = ReplyConditions()
         named = dict(head.headers)
         is_json = b"/json" in named.get(b"content-type", b"") and len(body) <= MAX_PREFIX_BYTES
         target = head.target.decode(errors="replace")
@@ -101,11 +111,17 @@ class BufferedRequest:
         if b"transfer-encoding" in named:
             headers = [it for it in headers if it[0].lower() != b"content-length"]
             headers.append((b"Content-Length", b"%d" % len(body)))
+        if _UNREADABLE_ENCODING.search(named.get(b"accept-encoding", b"")):
+            headers = [pair for pair in headers if pair[0].lower() != b"accept-encoding"]
+            encoding = b"gzip" if b"gzip" in named[b"accept-encoding"] else b"identity"
+            headers.append((b"Accept-Encoding", encoding))
         if b"host" not in named:
             headers.append((b"Host", b"localhost"))
         if step.label in repeated:
             headers.append((REPEATABLE_REQUEST_HEADER.encode(), b"true"))
-        self._head = h11.Request(method=head.method, target=head.target, headers=headers)
+        self._method = head.method
+        self._target = head.target
+        self._headers = headers
         self._body = body
 
     def list_inputs(self) -> Iterator[tuple[str, str]]:
@@ -125,6 +141,27 @@ class BufferedRequest:
     def encode(self, protocol: h11.Connection) -> bytes:
         events = self._head, h11.Data(data=self._body), h11.EndOfMessage()
         return b"".join(protocol.send(event) or b"" for event in events)
+
+    @property
+    def _head(self) -> h11.Request:  # It is not stored, because it cannot be unpickled.
+        return h11.Request(method=self._method, target=self._target, headers=self._headers)
+
+    def is_error(self, response: httpx.Response) -> bool:
+        """Return whether a response to this request reports an error that its status hides."""
+        headers = dict(self._head.headers)
+        pairs = headers.get(b"cookie", b"").decode("latin-1").split(";")
+        pairs += [line.partition(";")[0] for line in response.headers.get_list("set-cookie")]
+        cookies = {}
+        for pair in pairs:
+            name, _, value = pair.strip().partition("=")
+            cookies[name] = unquote(value.strip('"'))
+        body, is_text = parse_body(response.text, response.headers.get("content-type", ""))
+        parsed = ServiceResponse(
+            body, is_text, response.status_code, response.headers, cookies=cookies
+        )
+        target = self._head.target.decode(errors="replace")
+        member = find_error_member(target, headers.get(b"content-type", b""), self._body)
+        return reports_error(parsed, self.declared, member)
 
 
 async def read_request(
@@ -163,8 +200,30 @@ def _switches_protocol(head: h11.Request) -> bool:
     return head.method == b"CONNECT" or dict(head.headers).get(b"upgrade", b"h2c") != b"h2c"
 
 
+class ResponseContent(NamedTuple):
+    """A response without the headers that differ each time."""
+
+    status: int
+    location: str
+    text: str
+
+    def summarize(self, *, has_error: bool) -> ClientReply:
+        """Return the reply to record. Only a failure has an excerpt."""
+        if self.status < HTTPStatus.BAD_REQUEST and not has_error:
+            return ClientReply(self.status)
+        text = " ".join(self.text.split())
+        if len(text) > MAX_EXCERPT_LENGTH:  # A part of a secret would escape redaction.
+            end = max(0, *(text.rfind(separator, 0, MAX_EXCERPT_LENGTH) for separator in ' "<'))
+            text = text[:end] + "..."
+        return ClientReply(self.status, text, has_error)
+
+
 class UpstreamCall:
-    """One delivery of a request, on a new connection. The creator must call `close`."""
+    """One delivery of a request, on a new connection. The creator must call `close`.
+
+    Attributes:
+        content: The response, once `fetch_reply` has received one.
+    """
 
     def __init__(self, request: BufferedRequest, upstream: GateUpstream) -> None:
         self._request, self._upstream = request, upstream
@@ -173,6 +232,7 @@ class UpstreamCall:
         self._head: h11.Response | None = None
         self._body = bytearray()
         self._end: h11.EndOfMessage | None = None
+        self.content: ResponseContent | None = None
 
     async def fetch_reply(self) -> ClientReply:
         """Send the request, and buffer the response, or the beginning of an endless one."""
@@ -184,7 +244,11 @@ class UpstreamCall:
             await self._buffer_body(has_length=b"content-length" in dict(self._head.headers))
         except (OSError, h11.ProtocolError):
             return ClientReply()
-        return _summarize_response(self._head, bytes(self._body[:MAX_BUFFER_BYTES]))
+        response = _decode_response(self._head, bytes(self._body[:MAX_BUFFER_BYTES]))
+        register_http_secrets(response)
+        location = response.headers.get("location", "")
+        self.content = ResponseContent(response.status_code, location, response.text)
+        return self.content.summarize(has_error=self._request.is_error(response))
 
     async def _buffer_body(self, *, has_length: bool) -> None:
         limit_s = READ_STREAM_TIMEOUT_S if self._request.is_safe else WRITE_STREAM_TIMEOUT_S
@@ -231,26 +295,10 @@ class UpstreamCall:
             self._server.reset()
 
 
-def _summarize_response(head: h11.Response, body: bytes) -> ClientReply:
+def _decode_response(head: h11.Response, body: bytes) -> httpx.Response:
+    headers = head.headers.raw_items()
+    request = httpx.Request("GET", "/")
     try:
-        response = httpx.Response(head.status_code, headers=head.headers.raw_items(), content=body)
+        return httpx.Response(head.status_code, headers=headers, content=body, request=request)
     except httpx.DecodingError:
-        return ClientReply(head.status_code)
-    response.request = httpx.Request("GET", "/")
-    register_http_secrets(response)
-    has_error = response.is_success and _has_error_member(response)
-    if head.status_code < HTTPStatus.BAD_REQUEST and not has_error:
-        return ClientReply(head.status_code)
-    text = " ".join(response.text.split())
-    if len(text) > MAX_EXCERPT_LENGTH:  # A part of a secret would escape redaction.
-        end = max(0, *(text.rfind(separator, 0, MAX_EXCERPT_LENGTH) for separator in ' "<'))
-        text = text[:end] + "..."
-    return ClientReply(head.status_code, text, has_error)
-
-
-def _has_error_member(response: httpx.Response) -> bool:
-    try:
-        body = response.json()
-    except (ValueError, RecursionError):
-        return False
-    return isinstance(body, dict) and bool(list_error_signs(body))
+        return httpx.Response(head.status_code, headers=headers, request=request)

@@ -12,8 +12,10 @@ from weaklink.harness.scenario.gate_exchange import (
     BufferedRequest,
     GateStream,
     GateUpstream,
+    ResponseContent,
     UpstreamCall,
 )
+from weaklink.harness.scenario.reply_errors import ReplyConditions
 
 LONG_POLL_TIMEOUT_S = 1.0  # How long a pending read may delay the client's other requests.
 _LONG_POLL_REPLY = ClientReply(HTTPStatus.ACCEPTED.value)
@@ -28,6 +30,7 @@ class HeldExchange:
         self.request, self.client, self.upstream = request, client, upstream
         self.may_send, self.may_respond = asyncio.Event(), asyncio.Event()
         self.reply: ClientReply | None = None
+        self.content: ResponseContent | None = None
         self._task = asyncio.current_task()
 
     @property
@@ -45,9 +48,17 @@ class HeldExchange:
         self.reply = ClientReply()
         self._task.cancel()
 
+    def declare_failed(self) -> None:
+        """Record that the client's own code took the response for a failure."""
+        if self.content and not self.has_failed:
+            self.reply = self.content.summarize(has_error=True)
+
     async def resend(self) -> ClientReply:
         with closing(UpstreamCall(self.request, self.upstream)) as call:
-            return await call.fetch_reply()
+            reply = await call.fetch_reply()
+        if self.reply and self.reply.has_error and call.content == self.content:
+            return self.reply  # The client's code does not see this one, but has judged its equal.
+        return reply
 
 
 class RequestQueue:
@@ -56,11 +67,13 @@ class RequestQueue:
     Attributes:
         waiting: The requests that are in no group yet.
         long_polls: The labels of the reads that were left pending.
+        declared: The plan's conditions on the responses to the requests that arrive now.
     """
 
     def __init__(self) -> None:
         self.waiting: list[HeldExchange] = []
         self.long_polls: set[str] = set()
+        self.declared = ReplyConditions()
         self._changed = asyncio.Event()
 
     def notify(self) -> None:

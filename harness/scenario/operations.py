@@ -10,11 +10,15 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import WorkloadCodeError
+from weaklink.harness.client.http_session import TEMPLATE_OBSERVER
+from weaklink.harness.client.op_templates import OperationTemplate
 from weaklink.harness.client.outcome import complete_from_exception
+from weaklink.harness.client.requests import HttpRequest
 from weaklink.harness.contracts.external_system import NodeAddresses
 from weaklink.harness.history.op import INFO, OK, Op, info, invoke
 from weaklink.harness.scenario.gate import RequestGate
 from weaklink.harness.scenario.gate_queue import RequestGroup, RequestQueue
+from weaklink.harness.scenario.reply_errors import collect_conditions
 from weaklink.workloads.application.assembly import ApplicationWorkload
 from weaklink.workloads.application.sampler import OperationSampler, SampledOperation
 from weaklink.workloads.application.scripts import (
@@ -143,7 +147,11 @@ class WorkloadExecution(RequestQueue):
         await asyncio.gather(self._task, return_exceptions=True)
         await self._client.close()
 
+    def _observe_template(self, template: HttpRequest) -> None:
+        self.declared = collect_conditions(template)
+
     async def _run(self, script: OperationScript) -> None:
+        TEMPLATE_OBSERVER.set(self._observe_template)
         await self._pause()
         self.failure = await self._client.log_in((*script.required, *script.reads))
         if self.failure:
@@ -166,6 +174,7 @@ class WorkloadExecution(RequestQueue):
             return f"the operation {name} needs a value that no earlier operation captured"
         await self._pause()
         self._rng.seed(name)
+        earlier_group = self._group
         op = self._recorder.begin(name, self._sampler.generate_values(template))
         try:
             completion = await self._client.invoke(op)
@@ -179,5 +188,10 @@ class WorkloadExecution(RequestQueue):
         if completion.type == OK:
             self._sampler.record_ok(name, completion.value)
             return ""
+        # Python code has no conditions: it raises an exception after it has seen the response.
+        is_raised = completion.declared and not isinstance(template, OperationTemplate)
+        if is_raised and self._group and self._group is not earlier_group:
+            for member in self._group.members:
+                member.declare_failed()
         reasons = completion.error if isinstance(completion.error, list) else [completion.error]
         return f"the operation {name} did not succeed: {': '.join(map(str, reasons))}"

@@ -34,7 +34,7 @@ class GateAppHandler(BaseHTTPRequestHandler):
             self.reply(200, posted)
 
     def do_POST(self) -> None:
-        size = len(self.rfile.read(int(self.headers.get("Content-Length", 0))))
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         is_first = self.path not in posted
         posted.append(self.path)
         if self.path == "/publish":
@@ -43,10 +43,12 @@ class GateAppHandler(BaseHTTPRequestHandler):
             pair.wait()
         if self.path == "/drop":
             self.close_connection = True
+        elif self.path == "/echo":
+            self.reply(200, json.loads(body))
         elif self.path.endswith("flaky") and is_first:
             self.reply(503, "try again")
         else:
-            self.reply(201, {"id": len(posted), "size": size})
+            self.reply(201, {"id": len(posted), "size": len(body)})
 
 
 if __name__ == "__main__":

@@ -79,3 +79,14 @@ async def execute_and_abort(scenario: ScenarioClient) -> dict[str, list[str]]:
         assert await execution.next_request()
         await execution.close()
     return lines
+
+
+async def list_errors(scenario: ScenarioClient) -> list[tuple[bool, bool]]:
+    """Return whether the reply to each request of the first script, and its retry, has an error."""
+    execution = await scenario.start(scenario.scripts[0], 0)
+    errors = []
+    while request := await execution.next_request():
+        reply = await request.send()
+        second_reply = await request.retry()
+        errors.append((reply.has_error, second_reply.has_error))
+    return errors

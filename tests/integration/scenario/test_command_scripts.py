@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import trustme
 
-from tests.support.scenario_runs import GATE_APP, run_session, send_all
+from tests.support.scenario_runs import GATE_APP, list_errors, run_session, send_all
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.scenario import command
 from weaklink.harness.scenario.ports import HeldRequest, ScenarioClient, ScriptExecution
@@ -140,3 +140,10 @@ def test_https_client_outlasts_a_hold_that_exceeds_its_timeout(tmp_path: Path) -
         system={"services": {"api": api}},
     )
     assert lines == ["POST /orders 201", ""]
+
+
+def test_fail_if_decides_which_replies_are_errors(tmp_path: Path) -> None:
+    code = "for name in ('ok', 'accepted'): http.post('/echo', json={name: False})"
+    workload = make_workload(tmp_path, code, fail_if={"path": "accepted", "equals": False})
+    errors, _ = run_session(tmp_path, list_errors, workload=workload)
+    assert errors == [[False, False], [True, True]]

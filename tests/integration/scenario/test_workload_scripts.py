@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.scenario_runs import execute_and_abort, run_session
+from tests.support.scenario_runs import execute_and_abort, list_errors, run_session
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
 
@@ -75,3 +75,26 @@ def test_python_user_follows_redirects_through_the_gate(tmp_path: Path, driver: 
     (tmp_path / f"scripted_{driver}.py").write_text(USER)
     lines = run_workload(tmp_path, driver, f"scripted_{driver}:Buyer")
     assert lines == {"order": [*ORDER, "GET /moved 302", "GET /posted 200", ""]}
+
+
+def test_fail_if_applies_only_to_the_request_that_declares_it(tmp_path: Path) -> None:
+    request = {"post": "/echo", "json": {"accepted": False}}
+    requests = [request, request | {"fail_if": {"path": "accepted", "equals": False}}]
+    workload = {"operations": {"order": requests}}
+    errors, _ = run_session(tmp_path, list_errors, workload=workload, driver="sim")
+    assert errors == [[False, False], [True, True]]
+
+
+def test_python_operation_declares_its_last_reply_an_error(tmp_path: Path) -> None:
+    (tmp_path / "rejecting.py").write_text("""
+import weaklink
+
+class Buyer(weaklink.User):
+    @weaklink.operation
+    def order(self):
+        self.http.post("/echo", json={"ok": False})
+        self.http.post("/echo", json={"accepted": False})
+        raise weaklink.Rejected("not accepted")
+""")
+    errors, _ = run_session(tmp_path, list_errors, workload="rejecting:Buyer", driver="sim")
+    assert errors == [[False, False], [True, True]]
