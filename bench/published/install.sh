@@ -124,5 +124,6 @@ install_parse() {
 for application in ${*:-kinto pretalx vendure gitea wordpress oscar parse}; do
     mkdir -p "$PUBLISHED/$application"
     cd "$PUBLISHED/$application"
+    rm -f image.tar
     "install_$application"
 done

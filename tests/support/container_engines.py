@@ -98,10 +98,12 @@ class PrivateEngine(NamedTuple):
     Attributes:
         client: A client of its API.
         init: The first process of its namespaces.
+        cgroup: The name of the parent cgroup of Docker's containers.
     """
 
     client: docker.DockerClient
     init: psutil.Process
+    cgroup: str
 
 
 class PrintedRun(msgspec.Struct):
@@ -298,7 +300,7 @@ def _list_runtime_directories() -> set[Path]:
     return {*(it.resolve() for it in paths), *(it.parent.resolve() for it in programs)}
 
 
-def _connect(kind: str, process: subprocess.Popen[bytes], log: Path) -> PrivateEngine:
+def _connect(kind: str, cgroup: str, process: subprocess.Popen[bytes], log: Path) -> PrivateEngine:
     """Wait until the engine that `process` is starting responds."""
     import docker
 
@@ -313,7 +315,7 @@ def _connect(kind: str, process: subprocess.Popen[bytes], log: Path) -> PrivateE
                 with socket.socket(socket.AF_UNIX) as probe:  # The SDK leaks a refused socket.
                     probe.connect(root + path)
                 client = docker.DockerClient(f"unix://{root}{path}", timeout=TIMEOUT_S)
-                return PrivateEngine(client, init)
+                return PrivateEngine(client, init, cgroup)
         time.sleep(0.1)
     lines = log.read_text(errors="replace").splitlines()
     raise EngineUnavailableError(f"it did not start: {' '.join(lines[-2:])}")
@@ -358,7 +360,7 @@ def start_engine(kind: str, directory: Path) -> Iterator[PrivateEngine]:
             start_new_session=True,
         ) as process,
     ):
-        engine = _connect(kind, process, log)
+        engine = _connect(kind, cgroup, process, log)
         with closing(engine.client):
             load_images(engine.client, directory)
             _check_container_runs(engine.client)

@@ -24,7 +24,7 @@ import sys
 import sysconfig
 import tarfile
 import tempfile
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -251,7 +251,7 @@ def _list_standard_library(base: Path) -> Iterable[Path]:
         )
 
 
-def _add_python(root: RootFileSystem, *packages: str) -> dict[str, Any]:
+def add_python(root: RootFileSystem, *packages: str) -> dict[str, Any]:
     """Add this interpreter with pip and `packages`, and return the settings of the image."""
     version = f"python{sysconfig.get_python_version()}"
     interpreter = Path(sys.executable).resolve()
@@ -287,7 +287,7 @@ def _add_python(root: RootFileSystem, *packages: str) -> dict[str, Any]:
 def _build_python(root: RootFileSystem) -> dict[str, Any]:
     """Add Python, and the packages that the shop's Dockerfile installs with pip."""
     redis_dependencies = ["async-timeout"] if sys.version_info < (3, 11, 3) else []
-    return _add_python(root, "asyncpg", "redis", *redis_dependencies)
+    return add_python(root, "asyncpg", "redis", *redis_dependencies)
 
 
 def _build_helper_base(root: RootFileSystem) -> dict[str, Any]:
@@ -297,7 +297,7 @@ def _build_helper_base(root: RootFileSystem) -> dict[str, Any]:
         root.add_binaries(str(directory), sorted(directory.glob("*.so")))
     root.add_text("/etc/protocols", "ip 0 IP\nicmp 1 ICMP\ntcp 6 TCP\nudp 17 UDP\n")
     root.add_directory("/run")
-    return _add_python(root, "msgspec")
+    return add_python(root, "msgspec")
 
 
 # The builder, the server's user and the official name of each image.
@@ -314,6 +314,17 @@ IMAGES = {
 def build_image(name: str, archive: Path) -> None:
     """Write the image `name` to `archive`, in the format of `docker save`."""
     build, user, official_name = IMAGES[name]
+    tags = [f"local/{name}:latest", *([official_name] if official_name else [])]
+    write_image(build, user, tags, archive)
+
+
+def write_image(
+    build: Callable[[RootFileSystem], dict[str, Any]],
+    user: str | None,
+    tags: list[str],
+    archive: Path,
+) -> None:
+    """Write an image to `archive`. `build` adds its files, and returns its settings."""
     layer = io.BytesIO()
     root = RootFileSystem(layer, user)
     with root.tar:
@@ -330,7 +341,6 @@ def build_image(name: str, archive: Path) -> None:
             "diff_ids": [f"sha256:{hashlib.sha256(layer.getvalue()).hexdigest()}"],
         },
     }
-    tags = [f"local/{name}:latest", *([official_name] if official_name else [])]
     manifest = [{"Config": "config.json", "Layers": ["layer.tar"], "RepoTags": tags}]
     members = {
         "manifest.json": json.dumps(manifest).encode(),

@@ -1,0 +1,1 @@
+"""Sweeps of applications that other people wrote. See README.md."""
