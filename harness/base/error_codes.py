@@ -60,6 +60,7 @@ class ErrorCode(StrEnum):
     # Hosts
     DEPENDENCY_MISSING = "dependency-missing"
     CWD_UNAVAILABLE = "cwd-unavailable"
+    CHECKPOINT_UNAVAILABLE = "checkpoint-unavailable"
     INSTALL_FAILED = "install-failed"
     BUILD_FAILED = "build-failed"
     SPAWN_FAILED = "spawn-failed"

@@ -66,6 +66,18 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
         addresses of all nodes, and `directory` is the node's working directory.
         """
 
+    async def flush(self, node: NodeAddress) -> None:
+        """Do nothing, for a database that writes its data before it acknowledges it."""
+
+    def export_state(self) -> str:
+        """Return the password."""
+        return self._password
+
+    def import_state(self, password: str) -> None:
+        """Use the password with which the restored files were created."""
+        register_secret(password)
+        self._password = password
+
     def plan_settings(self, node: NodeId) -> Iterable[ServerSetting]:
         """Return the server settings for `node` that the plan's `settings` option specifies."""
         return make_settings(SettingReason.PLAN, self.options.settings, self.plan_section)

@@ -100,6 +100,11 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
         super().__init__(nodes, options)
         self._initialized: set[NodeId] = set()
 
+    def import_state(self, password: str) -> None:
+        """Use the restored password, and skip the installation."""
+        super().import_state(password)
+        self._initialized.update(self.nodes)
+
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """Return the command and configuration files that start a MariaDB server.
 

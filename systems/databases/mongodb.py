@@ -113,6 +113,13 @@ class MongoSystem(BuiltInDatabase[DatabaseOptions]):
         }
         yield from make_settings(SettingReason.REQUIRED, required)
 
+    async def flush(self, node: NodeAddress) -> None:
+        """Write all data, including that of clients which did not wait for the journal."""
+        from pymongo import AsyncMongoClient
+
+        async with AsyncMongoClient[dict[str, object]](self.url(node)) as client:
+            await client.admin.command("fsync")
+
     async def open_client(
         self,
         client_id: str,

@@ -199,6 +199,11 @@ class PostgresSystem(sql.SqlDatabase[PostgresOptions]):
                     return False
             return await self.has_tables(session)
 
+    async def flush(self, node: NodeAddress) -> None:
+        """Write all pages, so that a recovery replays no log and skips no sequence values."""
+        with closing(await self.connect(node)) as session:
+            await session.execute("checkpoint")
+
     async def role(self, node: NodeAddress) -> Role | None:
         """Report the first node as the leader, because there is no failover."""
         return Role("leader" if node.name == self.nodes[0] else "follower", 1)

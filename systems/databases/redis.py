@@ -231,6 +231,14 @@ class RedisSystem(BuiltInDatabase[RedisOptions]):
         role = await self._query_node(node, "ROLE")
         return bool(role[0] == "master" or role[3] == "connected")
 
+    async def flush(self, node: NodeAddress) -> None:
+        """Save a server's data, which it loads at its start even if persistence is off."""
+        if node.name in self.managers:
+            return
+        while "rdb_bgsave_in_progress:1" in await self._query_node(node, "INFO", "persistence"):  # noqa: ASYNC110
+            await asyncio.sleep(0.02)  # SAVE would be rejected.
+        await self._query_node(node, "SAVE")
+
     async def role(self, node: NodeAddress) -> Role | None:
         """Return whether a Redis server is the leader or a follower, or None for a sentinel.
 

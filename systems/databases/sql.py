@@ -145,6 +145,11 @@ class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
         self._setup = list(options.setup)
         self._bootstrap_tasks = BootstrapTasks()
 
+    def import_state(self, password: str) -> None:
+        """Use the restored password, and skip the `setup` statements."""
+        super().import_state(password)
+        self._setup.clear()
+
     def table_settings(self) -> list[ServerSetting]:
         """Return the tables that the built-in workloads need, as ServerSetting objects.
 

@@ -114,6 +114,7 @@ class ProgramSystem(ExternalSystem):
         self._healthcheck = options.healthcheck or HealthcheckOptions()
         self._uses_https = options.url.lower().startswith("https://")
         self._bootstrap_tasks = BootstrapTasks()
+        self._is_restored = False
         self._listen_addresses: dict[NodeId, NodeAddress] = {}
         self._client_addresses: NodeAddresses = {}
         self._members: set[NodeId] = set()
@@ -412,6 +413,16 @@ class ProgramSystem(ExternalSystem):
         }
         return render_argv(resolve_file_paths(command, (), node.upload_directory), placeholders)
 
+    async def flush(self, node: NodeAddress) -> None:
+        """Do nothing, because there is no general way to make a program save its data."""
+
+    def export_state(self) -> None:
+        """Return nothing, because the plan determines how the program starts."""
+
+    def import_state(self, state: None) -> None:
+        """Skip `join`, `post_start` and the SQL `setup`."""
+        self._is_restored = True
+
     async def ready(self, node: NodeAddress) -> bool:
         """Return whether the node passes its health check and has joined the cluster.
 
@@ -425,6 +436,10 @@ class ProgramSystem(ExternalSystem):
             await self._http_get(node, self._healthcheck.get)
         if not await self._poll_bootstrap_step("healthcheck", self._healthcheck.command, node):
             return False
+        if self._is_restored:
+            if self._sql and self._sql.node in ("", node.name):
+                await self._sql.check_login(node)
+            return True
         if node.name != self.node_settings.bootstrap_node and not await self._poll_bootstrap_step(
             "join", options.join, node
         ):

@@ -11,7 +11,6 @@ import math
 import re
 import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import count
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, quote, unquote
 
@@ -68,6 +67,12 @@ class _Reply(NamedTuple):
     content: Any
 
 
+class _StubState(NamedTuple):
+    calls: list[StubCall]
+    next_unique: int
+    replies: dict[tuple[str, str], _Reply]
+
+
 class StubSystem(ExternalSystem):
     """The adapter of a stub service. It has one node, which is not a process.
 
@@ -93,7 +98,7 @@ class StubSystem(ExternalSystem):
         self.calls: list[StubCall] = []
         by_precedence = sorted(self.routes, key=_route_precedence)
         self._patterns = {route: _compile_route(route) for route in by_precedence}
-        self._unique = count(FIRST_UNIQUE)
+        self._next_unique = FIRST_UNIQUE
         self._replies: dict[tuple[str, str], _Reply] = {}  # By route and idempotency key.
 
     def assign_ports(self, ports: Mapping[str, int]) -> None:
@@ -130,6 +135,19 @@ class StubSystem(ExternalSystem):
         """Raise AssertionError, because a stub supports no built-in workload."""
         raise AssertionError(f"the stub {self.name} has no client")
 
+    async def flush(self, node: NodeAddress) -> None:
+        """Do nothing, because a stub has no files."""
+
+    def export_state(self) -> _StubState:
+        """Return the calls, the counter of `{unique}`, and the replies to idempotency keys."""
+        return _StubState(list(self.calls), self._next_unique, dict(self._replies))
+
+    def import_state(self, state: _StubState) -> None:
+        """Continue from the result of `export_state`."""
+        self.calls[:] = state.calls
+        self._next_unique = state.next_unique
+        self._replies = dict(state.replies)
+
     def respond(self, request: StubRequest) -> tuple[StubCall, StubResponse]:
         """Handle a request, add it to `calls`, and return the call and its response."""
         call = self._match_route(_parse_request(self.name, request), request.target)
@@ -144,7 +162,8 @@ class StubSystem(ExternalSystem):
         elif key is not None and (call.route, key) in self._replies:
             reply, is_first = self._replies[call.route, key], False
         else:
-            reply, is_first = _render_reply(route, call, next(self._unique)), True
+            reply, is_first = _render_reply(route, call, self._next_unique), True
+            self._next_unique += 1
             if key is not None:
                 self._replies[call.route, key] = reply
         status = reply.response.status

@@ -1,7 +1,7 @@
 """Create the certificate authority of a run, and have the run's nodes trust it.
 
-The authority's key exists only in the controller's memory. Nodes find its certificate through
-their environment, so no trust store is changed.
+The authority's key exists only in the controller's memory, and in a sweep's checkpoints. Nodes find
+its certificate through their environment, so no trust store is changed.
 """
 
 from __future__ import annotations
@@ -26,17 +26,20 @@ CA_FILE_VARIABLES = (
 
 
 class RunAuthority:
-    """A new certificate authority.
+    """A new certificate authority, or the one with the given `key_pair`.
 
     Raises:
         UserError: If a simulated clock shows a time at which its certificate is not valid yet.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, key_pair: tuple[bytes, bytes] | None = None) -> None:
         import trustme  # Slow to import.
         from cryptography import x509
 
-        self._authority = trustme.CA(path_length=0, organization_name="Weaklink")
+        if key_pair:
+            self._authority = trustme.CA.from_pem(*key_pair)
+        else:
+            self._authority = trustme.CA(path_length=0, organization_name="Weaklink")
         self._certificate = x509.load_pem_x509_certificate(self._authority.cert_pem.bytes())
         if time.time() < (start := self._certificate.not_valid_before_utc).timestamp():
             raise UserError(f"with TLS, `start_time` must be in {start.year} or later")
@@ -45,6 +48,11 @@ class RunAuthority:
     def pem(self) -> bytes:
         """The authority's certificate."""
         return self._authority.cert_pem.bytes()
+
+    @property
+    def key_pair(self) -> tuple[bytes, bytes]:
+        """The authority's certificate and private key."""
+        return self.pem, self._authority.private_key_pem.bytes()
 
     def issue(self, hosts: Iterable[str]) -> bytes:
         """Return a private key and a certificate for host names and addresses, in PEM format."""

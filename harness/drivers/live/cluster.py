@@ -152,13 +152,7 @@ class LiveCluster(ABC):
             ):
                 continue
             self._supervisor.run_in_background(
-                poll_triggers(
-                    self.triggers,
-                    member.name,
-                    member.host,
-                    member.is_active,
-                    self.hosts.capabilities,
-                )
+                poll_triggers(self.triggers, member, self.hosts.capabilities)
             )
 
     def is_stub(self, node: NodeId) -> bool:

@@ -22,9 +22,8 @@ class ClusterMember:
         self.name = name
         self.host = host
         self.directory = host.node_directory(name)
-        self.log_path = f"{self.directory}/node.log"
-        self.wal_path = f"{self.directory}/wal"
-        self.data_dir = f"{self.directory}/data"  # The data directory of an external program.
+        self.log_directory = self.directory  # A run with checkpoints moves only `directory`.
+        self.log_path = f"{self.log_directory}/node.log"
         self.stop_signal = signal.SIGTERM  # Requests a graceful shutdown.
         self.process: ProcessHandle | None = None
         self.paused = False
@@ -40,6 +39,15 @@ class ClusterMember:
         self._inspected_log_size = 0
         self._log_start = 0  # Earlier incarnations wrote the bytes before this offset.
         self._response: asyncio.Future[Any] | None = None
+
+    @property
+    def wal_path(self) -> str:
+        return f"{self.directory}/wal"
+
+    @property
+    def data_dir(self) -> str:
+        """The data directory of an external program."""
+        return f"{self.directory}/data"
 
     def is_active(self) -> bool:
         """Return whether the node is up and not paused."""
@@ -63,7 +71,7 @@ class ClusterMember:
         self.killed = self.paused = self.out_of_space = self.write_rejected = False
         variables = {
             **environment,
-            **antithesis_assertions.assertion_output_env(self.directory, self.incarnation),
+            **antithesis_assertions.assertion_output_env(self.log_directory, self.incarnation),
         }
         task = ProcessSpec(
             name=self.name,

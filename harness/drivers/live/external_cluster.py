@@ -25,12 +25,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.harness.base.captured_secrets import register_captured_secret, subscribe_to_secrets
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError, describe_exception
 from weaklink.harness.base.file_names import TRUST_DIRECTORY
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.client.services import MultiServiceSystem
+from weaklink.harness.contracts.checkpoints import SupportsCheckpoints
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
@@ -77,7 +79,10 @@ from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
 from weaklink.harness.drivers.live.backend_selection import select_fabric, select_network_class
 from weaklink.harness.drivers.live.certificates import RunAuthority
+from weaklink.harness.drivers.live.checkpoint_state import ControllerState
+from weaklink.harness.drivers.live.checkpoint_workspace import CheckpointWorkspace
 from weaklink.harness.drivers.live.checkpoints import CheckpointError
+from weaklink.harness.drivers.live.child_runtime import await_shielded
 from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, LiveCluster
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.crash_loops import MAX_UNEXPLAINED_EXITS, CrashLoopDetector
@@ -93,6 +98,7 @@ from weaklink.harness.drivers.live.hosts.host import (
     distinct_hosts,
 )
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
+from weaklink.harness.drivers.live.hosts.scratch_directory import remove_tree
 from weaklink.harness.drivers.live.network.bypass_monitor import BypassMonitor
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.prerequisites import (
@@ -107,6 +113,7 @@ from weaklink.harness.drivers.live.supervisor import AutoRestarter
 from weaklink.harness.drivers.live.working_directories import WorkingDirectories
 from weaklink.harness.history.node_state import NodeId, NodeState
 
+FLUSH_TIMEOUT_S = 60.0
 FINAL_DUMP_TIMEOUT_S = 20.0
 FINAL_DUMP_RETRY_DELAY_S = 0.5
 CRASH_LOOP_TIMEOUT_S = 60.0  # How long to watch nodes that keep exiting at the end of a run.
@@ -157,7 +164,7 @@ class ExternalCluster(LiveCluster):
         self._crash_loops = CrashLoopDetector(config.recovery_time / SECOND)
         self._run_directory = directory
         self._trust_directory = directory.absolute() / TRUST_DIRECTORY
-        self._working_directories = WorkingDirectories(directory)
+        self._working_directories = WorkingDirectories(directory, config.checkpoint_store)
         self._request_fault_tags: set[str] = set()  # A subset of `link_fault_tags`.
         self._step_faults = {fault.trigger: fault for fault in self._config.step_faults}
         self._step_callbacks: dict[str, Callable[[NodeId], None]] = {}
@@ -171,6 +178,11 @@ class ExternalCluster(LiveCluster):
         self._bypass_monitor: BypassMonitor | None = None
         self._monitored_starts: list[ClusterMember] = []
         self._damaged_exits: dict[NodeId, RunNote] = {}  # The first of each node.
+        self._authority: RunAuthority | None = None
+        self._certificate_pem = b""
+        self._captured_secrets: dict[str, None] = {}  # An ordered set.
+        self._checkpoint_cleanup = contextlib.ExitStack()
+        self._workspace: CheckpointWorkspace | None = None
         self._restored_directory: Path | None = None
         if config.checkpoint_store and config.restored_checkpoint:
             self._restored_directory = config.checkpoint_store / config.restored_checkpoint
@@ -188,6 +200,8 @@ class ExternalCluster(LiveCluster):
         for fault in faults:
             self._check_step_effect(fault)
         check_client_libraries(dict.fromkeys((system, *services.values())))
+        if config.checkpoint_store:
+            self._open_checkpoint_store(config.checkpoint_store)
         tls_stubs = [
             node
             for node, it in services.items()
@@ -244,12 +258,16 @@ class ExternalCluster(LiveCluster):
             )
 
     async def _open_hosts(self) -> None:
-        self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
+        self._working_directories.protect(
+            self._list_working_directories(), self.hosts.kind, self._workspace
+        )
         await self.hosts.open()
 
-    @cached_property
+    @property
     def authority(self) -> RunAuthority:
-        return RunAuthority()
+        if self._authority is None:
+            self._authority = RunAuthority()
+        return self._authority
 
     def _install_authority(self, authority: RunAuthority) -> None:
         """Make all nodes and jobs trust a certificate authority."""
@@ -260,8 +278,11 @@ class ExternalCluster(LiveCluster):
 
     def _issue_certificate(self, stubs: Sequence[NodeId]) -> RunCertificate:
         hosts = (host for node in stubs for host in self.network.list_host_names(node))
-        pem = self.authority.issue(["localhost", *hosts])
-        return RunCertificate(pem, frozenset(stubs), self.stubs.record_failed_handshake)
+        if not self._certificate_pem:
+            self._certificate_pem = self.authority.issue(["localhost", *hosts])
+        return RunCertificate(
+            self._certificate_pem, frozenset(stubs), self.stubs.record_failed_handshake
+        )
 
     @property
     def _job_host(self) -> Host:
@@ -395,6 +416,7 @@ class ExternalCluster(LiveCluster):
     async def close(self) -> None:
         """Stop all processes, and release the hosts and the reserved ports."""
         async with contextlib.AsyncExitStack() as cleanup:  # In reverse order, even after an error.
+            cleanup.callback(self._checkpoint_cleanup.close)
             cleanup.callback(self._working_directories.close)
             cleanup.callback(self.network.release_ports)
             cleanup.push_async_callback(super().close)
@@ -673,17 +695,114 @@ class ExternalCluster(LiveCluster):
         """
         assert self._config.checkpoint_store
         directory = self._config.checkpoint_store / name
-        directory.mkdir()
-        await self._prepare_checkpoint()
-        async with self._pause_nodes():
-            await self._save_files(directory)
+        self._check_checkpoint_support()
+        try:
+            directory.mkdir()
+            await self._prepare_checkpoint()
+            async with self._pause_nodes():
+                try:
+                    self._export_state().save(directory)
+                    await self._save_files(directory)
+                except BaseException:
+                    remove_tree(directory)  # The nodes must not continue on a full disk.
+                    raise
+        except (OSError, InfrastructureError) as error:
+            reason = describe_exception(error).message
+            raise CheckpointError(f"the nodes could not be paused and copied: {reason}") from error
+
+    def get_node_directory(self, node: NodeId) -> str:
+        """Return the directory that has a node's files, on its host."""
+        return self._nodes[node].directory
+
+    def _check_checkpoint_support(self) -> None:
+        if self.system.node_settings.host_services:
+            raise CheckpointError("the data of `host_services` is outside the run")
+        if unsupported := self._nodes.keys() - self._checkpoint_adapters.keys():
+            raise CheckpointError(f"the adapter of {min(unsupported)} does not support checkpoints")
+
+    @cached_property
+    def _checkpoint_adapters(self) -> dict[NodeId, SupportsCheckpoints]:
+        adapters = {node: self.system.service_of(node) for node in self._nodes}
+        return {
+            node: adapter
+            for node, adapter in adapters.items()
+            if isinstance(adapter, SupportsCheckpoints)
+        }
 
     async def _prepare_checkpoint(self) -> None:
         """Have the running nodes write out their data, or raise CheckpointError."""
-        raise CheckpointError("the files of these hosts cannot be copied")
+        if self._workspace is None:
+            raise CheckpointError("only live programs on a local Linux machine can be copied")
+        if self._disks.backend:
+            raise CheckpointError("disks that are prepared for faults cannot be copied")
+        for node, adapter in self._checkpoint_adapters.items():
+            try:
+                async with asyncio.timeout(FLUSH_TIMEOUT_S):
+                    await adapter.flush(self.network.direct_addresses[node])
+            except Exception as error:  # Each client library has different exceptions.
+                reason = describe_exception(error).message
+                raise CheckpointError(f"{node} did not save its data: {reason}") from error
 
     async def _save_files(self, directory: Path) -> None:
-        """Copy the paused nodes' files to a checkpoint, from which `_open_hosts` restores them."""
+        """Copy the paused nodes' files to a checkpoint, or raise OSError or CheckpointError."""
+        assert self._workspace
+        await await_shielded(asyncio.to_thread(self._workspace.writer.save, directory))
+
+    def _export_state(self) -> ControllerState:
+        adapters = self._checkpoint_adapters
+        return ControllerState(
+            adapters={node: adapter.export_state() for node, adapter in adapters.items()},
+            stub_calls=self.stubs.calls,
+            setup_wrote_data=self._launcher.setup_wrote_data,
+            node_ports=self.network.node_ports,
+            relay_ports=self.network.relay_ports,
+            authority=self._authority.key_pair if self._authority else None,
+            certificate=self._certificate_pem,
+            secrets=list(self._captured_secrets),
+        )
+
+    def _import_state(self, state: ControllerState) -> None:
+        for node, adapter in self._checkpoint_adapters.items():
+            adapter.import_state(state.adapters[node])
+        self.stubs.restore_calls(state.stub_calls)
+        self._launcher.setup_wrote_data = state.setup_wrote_data
+        self.network.node_ports = state.node_ports
+        self.network.relay_ports = state.relay_ports
+        if state.authority:
+            self._authority = RunAuthority(state.authority)
+        self._certificate_pem = state.certificate
+        for secret in state.secrets:
+            register_captured_secret(secret)
+
+    def _open_checkpoint_store(self, store: Path) -> None:
+        """Prepare to save checkpoints, and restore the one that the run starts from."""
+        self._checkpoint_cleanup.enter_context(
+            subscribe_to_secrets(self._captured_secrets.setdefault)
+        )
+        try:
+            if self._restored_directory:
+                self._import_state(ControllerState.load(self._restored_directory))
+            if self.hosts.kind in ("local", "namespaces") and sys.platform == "linux":
+                self._open_workspace(CheckpointWorkspace(store))
+        except OSError as error:
+            name = self._config.restored_checkpoint
+            action = f"restore the checkpoint {name!r}" if name else "prepare for checkpoints"
+            raise InfrastructureError(
+                f"cannot {action}: {error.strerror}",
+                code=ErrorCode.CHECKPOINT_UNAVAILABLE,
+                errno=error.errno,
+            ) from error
+
+    def _open_workspace(self, workspace: CheckpointWorkspace) -> None:
+        assert self._reaper
+        self._checkpoint_cleanup.callback(workspace.close)
+        workspace.open(self._restored_directory)
+        self._workspace = workspace
+        self._reaper.move_home(workspace.home)
+        self._trust_directory = workspace.scratch / TRUST_DIRECTORY
+        self._launcher.job_parent = workspace.nodes
+        for node, member in self._nodes.items():
+            member.directory = str(workspace.nodes / node)
 
     @contextlib.asynccontextmanager
     async def _pause_nodes(self) -> AsyncIterator[None]:

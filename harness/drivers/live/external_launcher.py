@@ -53,6 +53,7 @@ class ExternalLauncher:
     Attributes:
         operator: Tracks the upgrades and reconfigurations that change how a node is started.
         trust_directory: Where programs find the certificate of the run's authority, or "".
+        job_parent: Where the directories of jobs are, if not in the run's directory.
     """
 
     def __init__(
@@ -72,15 +73,19 @@ class ExternalLauncher:
         self._clocks = clocks
         self._stubs = stubs
         self.trust_directory = ""
+        self.job_parent: Path | None = None
+        self._is_restored = bool(config.restored_checkpoint)
         self._active_faults = active_faults
         # By node whose setup commands have run: whether they wrote to its data directory.
-        self._setup_wrote_data: dict[NodeId, bool] = {}
+        self.setup_wrote_data: dict[NodeId, bool] = {}
         # By service. Replicas must not run a migration concurrently.
         self._setup_locks: defaultdict[ExternalSystem, asyncio.Lock] = defaultdict(asyncio.Lock)
         self.operator = ClusterOperator(config, system, self._get_layout, adapter_failures)
 
     async def reset(self, member: ClusterMember) -> None:
         """Delete a node's data and clear its clock and disk faults, before its first start."""
+        if self._is_restored:
+            return
         for name in DISK_DIRECTORIES:
             await member.host.call(host_files.remove_directory, f"{member.directory}/{name}")
         await clock_disk_faults.reset_faults(member.host.call, Path(member.wal_path))
@@ -115,6 +120,8 @@ class ExternalLauncher:
 
         The command reaches the nodes at the same addresses as clients do.
         """
+        if self.job_parent:
+            job.directory = str(self.job_parent / job.name)
         port_names, address = (
             self._system.service_of(job.name).node_settings.ports,
             job.host.address,
@@ -155,7 +162,7 @@ class ExternalLauncher:
         for name, text in spec.files.items():
             await call(host_files.write_inside, directory, name, text.encode())
         command_line = shlex.join(map(redact, spec.argv))
-        await call(host_files.write_inside, member.directory, "command", command_line.encode())
+        await call(host_files.write_inside, member.log_directory, "command", command_line.encode())
         as_nobody = service.node_settings.run_as_non_root
         if spec.setup_commands and await self._needs_setup(member):
             await self._run_setup(member, spec, prefix, directory)
@@ -174,9 +181,9 @@ class ExternalLauncher:
 
     async def _needs_setup(self, member: ClusterMember) -> bool:
         """Return whether a node's setup commands have not run yet, or their files were wiped."""
-        if member.name not in self._setup_wrote_data:
+        if member.name not in self.setup_wrote_data:
             return True
-        return self._setup_wrote_data[member.name] and await member.host.call(
+        return self.setup_wrote_data[member.name] and await member.host.call(
             host_files.is_empty, member.data_dir
         )
 
@@ -203,7 +210,7 @@ class ExternalLauncher:
                 name = f"the `init` command of {member.name}"
                 await member.wait_for_job(process, name, settings.startup_timeout_s)
         wrote_data = not await member.host.call(host_files.is_empty, member.data_dir)
-        self._setup_wrote_data[member.name] = wrote_data
+        self.setup_wrote_data[member.name] = wrote_data
         if wrote_data:  # In production, the installation is long past when the power fails.
             await self._disks.sync_data(member, prefix)
 

@@ -23,6 +23,7 @@ from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabri
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.port_reservation import (
     PORT_RANGE,
+    check_ports_unused,
     describe_port_conflict,
     describe_wrong_port,
     has_tcp_connection,
@@ -40,6 +41,8 @@ class ExternalNetwork:
         addresses: Where each node listens, as the controller sees it.
         routes: For each node, and for CLIENTS, the addresses through which it reaches the nodes.
         direct_addresses: Addresses that bypass all injected faults.
+        node_ports: The ports that were chosen for the nodes. Set them before `open` to reuse them.
+        relay_ports: The same for the TCP relays.
         shares_localhost: Whether nodes on separate hosts reach one another at 127.0.0.1.
         can_be_bypassed: Whether nodes can communicate without `interception` seeing it.
     """
@@ -57,6 +60,8 @@ class ExternalNetwork:
         self._nodes = nodes
         self._base_port = config.driver_options(LiveOptions).base_port
         self._relays: TcpRelayFabric | None = None
+        self.node_ports: list[int] = []
+        self.relay_ports: list[int] = []
         self.addresses: dict[NodeId, NodeAddress] = {}
         self.routes: Mapping[NodeId, NodeAddresses] = {}
         self.direct_addresses: NodeAddresses = {}
@@ -84,10 +89,12 @@ class ExternalNetwork:
         self.direct_addresses = self.addresses
         if isinstance(fabric, TcpRelayFabric):
             self._relays = fabric
+            check_ports_unused(self._hosts.controller_host.address, self.relay_ports)
             by_name = self._system.capabilities.supports_peer_aliases
             self.routes = fabric.create_relays(
-                self.addresses, self._identify_caller, by_name=by_name
+                self.addresses, self._identify_caller, by_name=by_name, relay_ports=self.relay_ports
             )
+            self.relay_ports = fabric.ports
         else:
             self.routes = dict.fromkeys((*self.addresses, CLIENTS), self.addresses)
 
@@ -208,11 +215,9 @@ class ExternalNetwork:
     def _assign_addresses(self) -> dict[NodeId, NodeAddress]:
         ports = {node: self._system.service_of(node).node_settings.ports for node in self._nodes}
         if self._base_port or not self._allows_default_ports():
-            numbers = (
-                itertools.count(self._base_port)
-                if self._base_port
-                else iter(self._choose_ports(sum(map(len, ports.values()))))
-            )
+            if not (self._base_port or self.node_ports):
+                self.node_ports = list(self._choose_ports(sum(map(len, ports.values()))))
+            numbers = itertools.count(self._base_port) if self._base_port else iter(self.node_ports)
             ports = {node: {name: next(numbers) for name in ports[node]} for node in ports}
         return {
             node: NodeAddress(

@@ -135,6 +135,15 @@ def _shuffle_lazily(values: Sequence[int]) -> Iterator[int]:
         yield remaining.pop(rng.randrange(len(remaining)))
 
 
+def check_ports_unused(address: str, ports: Sequence[int]) -> None:
+    """Raise InfrastructureError if a port is taken, even by a listener that would share it."""
+    for port in ports:
+        with socket.socket() as sock:
+            if reason := _try_bind(sock, address, port):
+                message = f"port {port} is {reason}"
+                raise InfrastructureError(message, code=ErrorCode.PORT_IN_USE, port=port)
+
+
 def describe_port_conflict(address: str, ports: Sequence[int]) -> str:
     """Return a message if another program has taken one of a stopped node's ports, or else ""."""
     for port in ports:

@@ -12,7 +12,7 @@ import contextlib
 import signal
 import socket
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from http import HTTPStatus
 from ssl import SSLContext
@@ -88,10 +88,16 @@ class StubServers:
             on_observation(event)
         self._early_events.clear()
 
+    def restore_calls(self, calls: Iterable[StubCall]) -> None:
+        """Record the calls that preceded a checkpoint, as if they were made during start-up."""
+        for call in calls:
+            self.calls.append(replace(call, time=0))
+            self._record(encode_stub_call(self.calls[-1]))
+
     async def start(self, member: ClusterMember, stub: SupportsStubCalls) -> StubServer:
         """Start or restart the node of a stub, or raise InfrastructureError."""
         self._stubs[member.name] = stub
-        await member.host.call(host_files.make_directory, member.directory)
+        await member.host.call(host_files.make_directory, member.log_directory)
         self._log(member, "started")
         self._members[member.name] = member
         certificate = self.certificate if any(stub.port_tls.values()) else None

@@ -8,17 +8,15 @@ harness/drivers/process_sim/driver.py).
 from __future__ import annotations
 
 import asyncio
-import os
 import time
-from collections.abc import Callable
 from contextlib import suppress
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log_patterns import PatternTimeoutError
 from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
 from weaklink.harness.drivers.live.hosts.simulated import call_simulator
-from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.triggers import CREATES, LOGS, WRITES, TriggerSet
 
 MIN_POLL_INTERVAL_S = 0.002
@@ -27,18 +25,15 @@ MAX_DUTY_CYCLE = 0.05  # The fraction of the controller's time that polling one 
 
 async def poll_triggers(
     triggers: TriggerSet,
-    node: NodeId,
-    host: Host,
-    is_active: Callable[[], bool],
+    member: ClusterMember,
     capabilities: HostCapabilities,
 ) -> None:
     """Watch a node's log and data files forever, and report changes that may trigger faults.
 
-    Changes are reported to `triggers`. The data files are polled only while `is_active()` is true.
+    Changes are reported to `triggers`. The data files are polled only while the node is active.
     """
-    log_path, data_dir = (
-        os.path.join(host.node_directory(node), name) for name in ("node.log", "data")
-    )
+    node = member.name
+    host = member.host
     log_offset: int | None = None  # In bytes.
     previous: dict[str, list[int]] | None = None
     while True:
@@ -46,7 +41,7 @@ async def poll_triggers(
         with suppress(InfrastructureError):  # A lost host is reported elsewhere.
             if triggers.has_verb(LOGS):
                 log_offset, appended = await host.call(
-                    host_files.read_appended, log_path, log_offset
+                    host_files.read_appended, member.log_path, log_offset
                 )
                 try:
                     triggers.on_log_output(node, appended)
@@ -54,8 +49,8 @@ async def poll_triggers(
                     context = {"message": str(error), "exception": error}
                     asyncio.get_running_loop().call_exception_handler(context)
                     return
-            if triggers.has_verb(CREATES, WRITES) and is_active():
-                current = await _stat_files(host, data_dir, capabilities, previous)
+            if triggers.has_verb(CREATES, WRITES) and member.is_active():
+                current = await _stat_files(host, member.data_dir, capabilities, previous)
                 for path, stat in current.items() if previous not in (None, current) else ():
                     if (old_stat := (previous or {}).get(path)) != stat:
                         triggers.on_file_change(

@@ -7,16 +7,19 @@ mount namespace. Without one, the programs run in a copy.
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shutil
 import tempfile
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.drivers.live.checkpoint_workspace import CheckpointWorkspace
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.child_env import child_environment, set_directory_copies
 from weaklink.harness.drivers.live.hosts.libc import LIBC, call_libc
@@ -27,6 +30,12 @@ _KERNEL_DIRECTORIES = ("/dev", "/proc", "/sys")
 _MS_REC_BIND, _MNT_DETACH = 0x1000 | 0x4000, 2
 
 
+class _Storage(NamedTuple):
+    changes: Path  # Has the copies, and the upper directories of the overlays.
+    scratch: Path  # Is on the same mount, and has the overlays' work directories.
+    kept: Collection[Path]  # Directories that stay real. One of them contains the two above.
+
+
 class WorkingDirectories:
     """The private versions of the user's directories in one run. The creator must call `close`.
 
@@ -34,16 +43,23 @@ class WorkingDirectories:
         notes: What the user must know about directories that had to be copied.
     """
 
-    def __init__(self, run_dir: Path) -> None:
-        """Prepare to protect directories. `run_dir` stays real, even if it is inside one."""
+    def __init__(self, run_dir: Path, checkpoint_store: Path | None = None) -> None:
+        """Prepare to protect directories. The two given ones stay real, even inside those."""
+        self._kept = [path.resolve() for path in (run_dir, checkpoint_store) if path]
         self._run_dir = run_dir.resolve()
         self._mounts = ExitStack()
         self.notes: list[RunNote] = []
 
-    def protect(self, directories: Collection[str], hosts_kind: str) -> None:
+    def protect(
+        self,
+        directories: Collection[str],
+        hosts_kind: str,
+        workspace: CheckpointWorkspace | None = None,
+    ) -> None:
         """Keep the run's processes from changing `directories`, which are resolved paths.
 
-        Call this in the run's thread, before any process starts.
+        Call this in the run's thread, before any process starts. A `workspace` stores the changes,
+        and may already have those of a checkpoint.
 
         Raises:
             InfrastructureError: If a directory is missing or cannot be protected.
@@ -56,10 +72,17 @@ class WorkingDirectories:
             paths = [path for path in paths if not call_simulator("protect", str(path))]
         if not paths:
             return
-        # The run's temporary directory is removed even if the controller is killed.
-        temporary = Path(child_environment()["TMPDIR"]).resolve()
-        store = Path(tempfile.mkdtemp(prefix=".cwd-", dir=temporary))
+        if workspace:
+            store = _Storage(workspace.cwd_changes, workspace.scratch, self._kept)
+        else:
+            # The run's temporary directory is removed even if the controller is killed.
+            temporary = Path(child_environment()["TMPDIR"]).resolve()
+            hidden = Path(tempfile.mkdtemp(prefix=".cwd-", dir=temporary))
+            store = _Storage(hidden, hidden, [*self._kept, temporary])
         if hosts_kind == SimulatedHosts.kind or not self._mount_overlays(paths, store):
+            _check_changes_used(
+                store, {store.changes / path.parts[1] for path in paths if path.name}
+            )
             set_directory_copies({str(path): str(self._copy(path, store)) for path in paths})
 
     def close(self) -> None:
@@ -67,7 +90,7 @@ class WorkingDirectories:
         set_directory_copies({})
         self._mounts.close()
 
-    def _mount_overlays(self, paths: Collection[Path], store: Path) -> bool:
+    def _mount_overlays(self, paths: Collection[Path], store: _Storage) -> bool:
         """Mount overlays with their data in `store`, and return whether that was possible."""
         if not unshare.has_private_mounts():
             return False
@@ -78,7 +101,10 @@ class WorkingDirectories:
         for directories in (with_project, covered):
             with suppress(OSError), ExitStack() as mounts:
                 mounts.callback(os.chdir, project)
-                _overlay_directories(directories, (self._run_dir, store.parent), store, mounts)
+                _overlay_directories(directories, store, mounts)
+                _check_changes_used(
+                    store, {store.changes / _name_upper(path) for path in directories}
+                )
                 os.chdir(project)  # The thread is still in the directory under the overlay.
                 self._mounts = mounts.pop_all()
                 return True
@@ -103,12 +129,13 @@ class WorkingDirectories:
         """Return whether a directory holds Git's or Weaklink's data, which programs do not need."""
         return directory.name == ".git" or holds_results(directory, self._run_dir)
 
-    def _copy(self, source: Path, store: Path) -> Path:
+    def _copy(self, source: Path, store: _Storage) -> Path:
         """Copy a directory into `store`, add a note about it, and return the copy."""
-        copy = store / source.relative_to(source.anchor)
-        copier = _DirectoryCopier(lambda path: path == store.parent or self._is_excluded(path))
+        copy = store.changes / source.relative_to(source.anchor)
+        copier = _DirectoryCopier(lambda path: path in store.kept or self._is_excluded(path))
         try:
-            copier.copy(source, copy)
+            if not copy.exists():  # Otherwise it was restored.
+                copier.copy(source, copy)
         except OSError as error:
             raise _make_error(str(source), f"it cannot be copied: {error}") from None
         message = (
@@ -170,21 +197,18 @@ class _DirectoryCopier:
             self.copy(target, copy)
 
 
-def _overlay_directories(
-    directories: Collection[Path], kept: Collection[Path], store: Path, mounts: ExitStack
-) -> None:
+def _overlay_directories(directories: Collection[Path], store: _Storage, mounts: ExitStack) -> None:
     """Mount an overlay on each directory, and register its removal in `mounts`.
 
     Args:
         directories: The directories, of which none contains another.
-        kept: Directories that stay real.
         store: Where the overlays keep their changes.
         mounts: Receives the callbacks that unmount.
 
     Raises:
         OSError: If an overlay cannot be mounted, or would hide another mount.
     """
-    mount_points = unshare.list_mount_points()
+    mount_points = [point for point in unshare.list_mount_points() if point != store.scratch]
     with ExitStack() as descriptors:
 
         def pin(path: str | Path) -> str:
@@ -193,11 +217,15 @@ def _overlay_directories(
             descriptors.callback(os.close, descriptor)
             return f"/proc/self/fd/{descriptor}"
 
-        pinned, pinned_store = {path: pin(path) for path in kept}, pin(store)
+        pinned = {path: pin(path) for path in store.kept}
+        changes = pin(store.changes)
+        scratch = pin(store.scratch)
         for directory in directories:
             if any(directory in point.parents for point in mount_points):
                 raise OSError(f"a file system is mounted below {directory}")
-            upper, work = (f"{pinned_store}/{Path(tempfile.mkdtemp(dir=store)).name}" for _ in "uw")
+            upper = f"{changes}/{_name_upper(directory)}"
+            work = tempfile.mkdtemp(dir=scratch)
+            os.makedirs(upper, exist_ok=True)
             shutil.copymode(directory, upper)
             options = f"lowerdir={pin(directory)},upperdir={upper},workdir={work},userxattr"
             target = os.fsencode(directory)
@@ -208,6 +236,22 @@ def _overlay_directories(
                     call_libc(
                         "mount", original.encode(), os.fsencode(path), None, _MS_REC_BIND, None
                     )
+
+
+def _name_upper(directory: Path) -> str:
+    """Return the name under which every run stores the changes to a directory."""
+    return hashlib.sha256(os.fsencode(directory)).hexdigest()[:16]
+
+
+def _check_changes_used(store: _Storage, used: Collection[Path]) -> None:
+    """Raise InfrastructureError if the programs would not see some restored changes."""
+    if store.changes == store.scratch:  # The run has no checkpoints.
+        return
+    if any(os.listdir(path) for path in store.changes.iterdir() if path not in used):
+        raise InfrastructureError(
+            "the links or mounts in `cwd` have changed since the checkpoint was saved",
+            code=ErrorCode.CHECKPOINT_UNAVAILABLE,
+        )
 
 
 def _find_links(directory: Path, is_excluded: Callable[[Path], bool]) -> Iterator[Path]:

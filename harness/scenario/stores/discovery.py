@@ -204,7 +204,7 @@ def _list_local_sources(
     hosts, owners = cluster.hosts, dict[str, str]()
     for name, nodes in programs.items():
         for node in nodes:
-            directory = Path(hosts.by_node[node].node_directory(node)).resolve()
+            directory = Path(cluster.get_node_directory(node)).resolve()
             owners[str(directory)] = name
             if cwd := cluster.system.service_of(node).node_settings.cwd:
                 owners.setdefault(locate_working_directory(cwd), name)

@@ -575,6 +575,13 @@ class RunReaper(ReaperProcess):
         set_run_variables({**variables, process_tree.MARK_VARIABLE: self.mark})
         self.environment = child_environment(variables=_python_variables())
 
+    def move_home(self, directory: Path) -> None:
+        """Give the processes that start from now on another home and temporary directory."""
+        home = private_home_variables(str(directory))
+        marks = (RUN_TOKEN_VARIABLE, process_tree.MARK_VARIABLE)
+        set_run_variables(home | {name: self.environment[name] for name in marks})
+        self.environment |= home
+
     @property
     def token(self) -> str:
         """A run ID of up to four letters or digits, for naming resources on hosts."""

@@ -70,11 +70,12 @@ class TcpRelay:
         address: str,
         on_accept: Callable[[TcpRelay, socket.socket], None],
         bind: Callable[[Address], socket.socket] = peer_identity.bind_shared_socket,
+        port: int = 0,
     ) -> None:
-        """Bind a free port of `address` for relaying to `node`, without accepting connections yet.
+        """Bind a port of `address` for relaying to `node`, without accepting connections yet.
 
         `sources` are the nodes that will connect through it. `on_accept` receives this relay and
-        each accepted socket. `bind` creates a socket that can share its address.
+        each accepted socket. `bind` creates a socket that can share its address. Port 0 means any.
         """
         self.node, self.sources = node, sources
         self._on_accept, self._bind = on_accept, bind
@@ -82,8 +83,8 @@ class TcpRelay:
         self._blocked_patterns: Collection[peer_identity.SynPattern] | None = ()
         # Without Linux, a bound socket does not refuse connections, so `listen` binds it.
         binds_late = sys.platform != "linux" and bind is peer_identity.bind_shared_socket
-        self._placeholder = PortPlaceholder((address, 0)) if binds_late else None
-        self._listener = socket.socket() if binds_late else bind((address, 0))
+        self._placeholder = PortPlaceholder((address, port)) if binds_late else None
+        self._listener = socket.socket() if binds_late else bind((address, port))
         self._address: Address = (
             self._placeholder.address if self._placeholder else self._listener.getsockname()
         )

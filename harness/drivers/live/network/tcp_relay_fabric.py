@@ -22,7 +22,7 @@ import asyncio
 import socket
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
@@ -74,12 +74,18 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
         self._cut_at: dict[DirectedLink, float] = {}  # The start of each link's latest partition.
         self._healed = asyncio.Condition()
 
+    @property
+    def ports(self) -> list[int]:
+        """The relays' ports, in the order of their creation."""
+        return [relay.port for relay in self._relays]
+
     def create_relays(
         self,
         addresses: NodeAddresses,
         identify_caller: Callable[[socket.socket], NodeId],
         *,
         by_name: bool,
+        relay_ports: Iterable[int] = (),
     ) -> dict[NodeId, NodeAddresses]:
         """Create a TCP relay in front of each port of each node.
 
@@ -89,12 +95,14 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
                 is used if the SYN packet does not identify the node.
             by_name: Whether nodes identify their peers by name, so that each can be given different
                 addresses for them.
+            relay_ports: The `ports` of an earlier run, to use them again.
 
         Returns:
             For each node and for CLIENTS, the relay addresses through which it must reach the
                 nodes.
         """
         self._syn_patterns = peer_identity.assign_syn_patterns(addresses)
+        unused_ports = iter(relay_ports)
 
         def create_relays_to(target: NodeAddress, *sources: NodeId) -> NodeAddress:
             """Create a relay for each port of `target`, and return the relays' address."""
@@ -109,7 +117,9 @@ class TcpRelayFabric(RelayGroup, NetworkFabric):
                     )
                     self._start_forwarding((source, target.name), (target.address, port), sock)
 
-                relay = TcpRelay(target.name, sources, self._address, on_accept)
+                relay = TcpRelay(
+                    target.name, sources, self._address, on_accept, port=next(unused_ports, 0)
+                )
                 self._relays.append(relay)
                 ports[name] = relay.port
             return replace(target, address=self._address, ports=ports)
