@@ -7,7 +7,7 @@ import os
 import re
 import signal
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -28,22 +28,25 @@ from weaklink.harness.drivers.live.hosts.child_env import (
 )
 from weaklink.harness.drivers.live.hosts.host import ProcessHandle, ProcessSpec
 from weaklink.harness.drivers.live.hosts.local import LocalHost
+from weaklink.harness.drivers.live.hosts.scratch_directory import create_socket_directory
 from weaklink.harness.plan.schema import COMMAND
 from weaklink.harness.scenario.command_engine import EXPLANATION, EngineBlocker
+from weaklink.harness.scenario.command_home import prepare_home
 from weaklink.harness.scenario.command_network import CommandNetwork
 from weaklink.harness.scenario.gate import RequestGate
 from weaklink.harness.scenario.gate_queue import RequestGroup, RequestQueue
 from weaklink.harness.scenario.reply_errors import ReplyConditions
+from weaklink.harness.scenario.withheld_variables import describe_withheld
 from weaklink.systems.services.placeholders import CA_FILE_PLACEHOLDER
 
 LOG_FILE = "command.log"
 MAX_LOG_BYTES = 1 << 20
 MAX_FAILURE_LINES, MAX_FAILURE_LENGTH = 30, 4_000
-GATHER_WINDOW_S = 0.005  # Requests that follow each other this closely overlap.
 PAUSE_DELAY_S = 0.25  # A longer hold pauses the command.
 RESUME_DELAY_S = 2.0  # A slower reply may depend on the paused command's next request.
 FLUSH_TIME_S = 0.01  # For the gate to write a response.
-SHORTEST_CLIENT_TIMEOUT_S = 1.0
+MAX_SOURCE_LENGTH = 100_000
+_TIMEOUT_MESSAGE = re.compile(r"time[d ]*out", re.IGNORECASE)
 
 
 class CommandScenario:
@@ -59,6 +62,7 @@ class CommandScenario:
         self._gate = RequestGate(cluster, options.repeated)
         self._network = CommandNetwork(cluster, self._gate)
         self._engine_blocker = EngineBlocker()
+        self._cleanup = ExitStack()
         self._execution: CommandExecution | None = None
 
     async def open(self) -> None:
@@ -66,6 +70,9 @@ class CommandScenario:
         try:
             spec = self._describe_process(await self._network.open())
             variables = await self._engine_blocker.open(self._network.thread, spec.environment)
+            # The nodes' home is part of every checkpoint, which a browser's profile must not be.
+            home = self._cleanup.enter_context(create_socket_directory())
+            variables = prepare_home(home, self._network.thread) | variables
             self._spec = replace(spec, environment=variables)
         except BaseException:
             await self.close()
@@ -95,7 +102,9 @@ class CommandScenario:
             await self._execution.close()
         output = CommandOutput(Path(self._spec.log_path))
         self._engine_blocker.was_contacted = False
-        execution = CommandExecution(self._gate, output, self._explain_isolation)
+        execution = CommandExecution(
+            self._gate, output, self._explain_isolation, self._describe_withheld
+        )
         execution.declared = ReplyConditions(tuple(self._options.fail_if))
         self._gate.queue = self._execution = execution
         spec = replace(self._spec, log_path=output.pipe_path)
@@ -114,12 +123,23 @@ class CommandScenario:
             reasons.append(self._network.limitation)
         return ". ".join(reasons)
 
+    def _describe_withheld(self, output: str) -> str:
+        evidence = [output, *self._spec.argv]
+        for argument in self._spec.argv[1:]:
+            path = Path(self._directory, argument.partition("::")[0])
+            if os.path.isfile(path):
+                with suppress(OSError), path.open(errors="replace") as source:
+                    evidence.append(source.read(MAX_SOURCE_LENGTH))
+        passed = child_environment(variables=self._spec.environment)
+        return describe_withheld(os.environ.keys() - passed.keys(), "\n".join(evidence))
+
     async def close(self) -> None:
         if self._execution:
             await self._execution.close()
         await self._gate.close()
         self._network.close()
         self._engine_blocker.close()
+        self._cleanup.close()
 
 
 def _make_url_variables(
@@ -179,40 +199,47 @@ class CommandExecution(RequestQueue):
     """A `ScriptExecution` that holds each response until `next_request`, to delay any teardown.
 
     The command is paused during a long hold, and resumed once the response is in its socket. A
-    client with a timeout for each read then finds the data before it notices the time.
+    client with a timeout for each read then finds the data before it notices the time. Holds are
+    long if a checkpoint is large, or if a case has to run the command again. A command that timed
+    out there could erase the effects by cleaning the database.
     """
 
     def __init__(
-        self, gate: RequestGate, output: CommandOutput, explain_isolation: Callable[[], str]
+        self,
+        gate: RequestGate,
+        output: CommandOutput,
+        explain_isolation: Callable[[], str],
+        describe_withheld: Callable[[str], str],
     ) -> None:
         super().__init__()
         self._gate, self._output, self._loop = gate, output, asyncio.get_running_loop()
         self._explain_isolation = explain_isolation
+        self._describe_withheld = describe_withheld
         self.failure = ""
         self._process: ProcessHandle | None = None
         self._watcher: asyncio.Task[None] | None = None
         self._group: RequestGroup | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._is_running = self._is_paused = self._has_sent = False
-        self._held_since = self._longest_hold_s = 0.0
+        self.has_ended = True  # Until `watch` gets a process.
+        self._is_paused = False
+        self._has_sent = False
+        self._held_since = 0.0
+        self._longest_hold_s = 0.0
 
     def watch(self, process: ProcessHandle) -> None:
         async def await_exit() -> None:
             await process.exited.wait()
-            self._is_running = False
+            self.has_ended = True
             self.notify()
 
-        self._process, self._is_running = process, True
+        self._process = process
+        self.has_ended = False
         self._watcher = asyncio.create_task(await_exit())
 
     async def next_request(self) -> RequestGroup | None:
         await self._end_hold()
-        await self.wait_until(lambda: self.waiting or not self._is_running)
-        count, deadline = 0, self._loop.time() + PAUSE_DELAY_S
-        while count < len(self.waiting) and self._loop.time() < deadline:
-            count = len(self.waiting)
-            await asyncio.sleep(GATHER_WINDOW_S)
-        self._group, self._held_since = self.take_group(), self._loop.time()
+        self._group = await self.gather_group()
+        self._held_since = self._loop.time()
         if self._group:
             self._has_sent = True
             self._set_paused(True, PAUSE_DELAY_S)
@@ -249,7 +276,8 @@ class CommandExecution(RequestQueue):
 
     async def _reap(self) -> int:
         status = await self._process.reap() if self._process else 0
-        self._process, self._is_running = None, False
+        self._process = None
+        self.has_ended = True
         return status
 
     def _describe_failure(self, status: int) -> str:
@@ -260,11 +288,13 @@ class CommandExecution(RequestQueue):
             event += f". {explanation}"
         if tail := self._output.read_tail():
             event += f". Its output ends with:\n{tail}"
-        if self._longest_hold_s > SHORTEST_CLIENT_TIMEOUT_S:
+        if self._longest_hold_s > PAUSE_DELAY_S and _TIMEOUT_MESSAGE.search(tail):
             event += (
-                "\nIf a request timed out, raise its timeout: Weaklink held a request for "
-                f"{self._longest_hold_s:.0f} s to observe its effects."
+                f"\nThe slowest request took {self._longest_hold_s:.1f} s, including the time to "
+                "save a checkpoint. If that caused the timeout, raise the test's limit."
             )
+        if withheld := self._describe_withheld(tail):
+            event += f"\n{withheld}"
         return f"the command {event}"
 
     async def close(self) -> None:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import tempfile
 from collections.abc import Mapping
 from concurrent.futures import Executor
 from contextlib import ExitStack, closing, suppress
@@ -24,7 +23,7 @@ from weaklink.harness.drivers.live.containers.engine_address import (
 )
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.libc import call_libc
-from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.drivers.live.hosts.scratch_directory import create_socket_directory
 
 REFUSAL = "Weaklink does not let a scenario's command use Docker or Podman"
 EXPLANATION = (
@@ -40,7 +39,6 @@ _REMOVED_VARIABLES = (
     "DOCKER_TLS",
     "DOCKER_TLS_VERIFY",
 )
-_MAX_PARENT_LENGTH = 70  # The whole path of a socket is limited to 103 bytes on macOS.
 _MS_RDONLY = 1
 _MS_BIND = 0x1000
 
@@ -72,10 +70,7 @@ class EngineBlocker:
         Raises:
             InfrastructureError: If the machine has namespaces, but an engine cannot be hidden.
         """
-        parent = tempfile.gettempdir()
-        if len(os.fsencode(parent)) > _MAX_PARENT_LENGTH:
-            parent = "/tmp"
-        path = self._cleanup.enter_context(ScratchDirectory(parent=parent)) / "blocked.sock"
+        path = self._cleanup.enter_context(create_socket_directory()) / "blocked.sock"
         server = await asyncio.start_unix_server(self._refuse, path)
         self._cleanup.callback(server.close)
         thread.submit(_hide_engines, path, variables).result()

@@ -17,6 +17,8 @@ from weaklink.harness.scenario.gate_exchange import (
 )
 from weaklink.harness.scenario.reply_errors import ReplyConditions
 
+GATHER_WINDOW_S = 0.005  # Requests that follow each other this closely overlap.
+MAX_GATHER_TIME_S = 0.25
 LONG_POLL_TIMEOUT_S = 1.0  # How long a pending read may delay the client's other requests.
 _LONG_POLL_REPLY = ClientReply(HTTPStatus.ACCEPTED.value)
 
@@ -68,13 +70,20 @@ class RequestQueue:
         waiting: The requests that are in no group yet.
         long_polls: The labels of the reads that were left pending.
         declared: The plan's conditions on the responses to the requests that arrive now.
+        has_ended: Whether the command has exited, or the person has finished.
     """
 
     def __init__(self) -> None:
         self.waiting: list[HeldExchange] = []
         self.long_polls: set[str] = set()
         self.declared = ReplyConditions()
+        self.has_ended = False
         self._changed = asyncio.Event()
+
+    def add(self, exchange: HeldExchange) -> None:
+        """Accept a request that has arrived at the gate."""
+        self.waiting.append(exchange)
+        self.notify()
 
     def notify(self) -> None:
         """Make `wait_until` evaluate its condition again."""
@@ -88,6 +97,17 @@ class RequestQueue:
             async with asyncio.timeout(timeout_s):
                 while not condition():
                     await self._changed.wait()
+
+    async def gather_group(self) -> RequestGroup | None:
+        """Wait for a request and those that follow it closely. Return None at the script's end."""
+        await self.wait_until(lambda: self.waiting or self.has_ended)
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + MAX_GATHER_TIME_S
+        count = 0
+        while count < len(self.waiting) and loop.time() < deadline:
+            count = len(self.waiting)
+            await asyncio.sleep(GATHER_WINDOW_S)
+        return self.take_group()
 
     def take_group(self) -> RequestGroup | None:
         """Remove the oldest request, together with those that overlap it."""
@@ -154,6 +174,8 @@ class RequestGroup:
         pending = [it.request for it in self._list_pending()]
         if not all(it.is_safe for it in pending):
             return False
+        if queue.has_ended:
+            return True
         delays_others = len(pending) < len(self.members) or (is_awaited and bool(queue.waiting))
         return delays_others or all(it.label in queue.long_polls for it in pending)
 

@@ -104,7 +104,7 @@ http.post("/teardown")
 
     workload = make_workload(tmp_path, code, repeated=["POST /pair", "POST /pair/flaky"])
     lines, history = run_session(tmp_path, retry_pair, workload=workload)
-    assert "status 1" in lines[-1] and lines[-1].endswith("\n/pair /pair/flaky /pair/flaky")
+    assert "status 1" in lines[-1] and "\n/pair /pair/flaky /pair/flaky\n" in lines[-1]
     assert any(op.f == "step" and op.value.get("is_repeatable") for op in history)
 
 
@@ -124,6 +124,8 @@ print(socket.socket().connect_ex(("127.0.0.1", int(os.environ["PORT"]))))
         lines, _ = run_session(tmp_path, execute, workload=workload, system={"services": services})
     (failure,) = lines  # This message implies the exit status 0. A stub is not the application.
     assert "sent no HTTP request" in failure and not (tmp_path / "project/written").exists()
+    assert "withheld from the command: SHOP_TOKEN, " in failure
+    assert "--set 'workload.environment.SHOP_TOKEN=${SHOP_TOKEN}'" in failure
     log = (tmp_path / "results/latest" / command.LOG_FILE).read_text()
     assert len(log) < 2 * command.MAX_LOG_BYTES and "a-secret-value" not in log[-100:]
     assert int(log.split()[-1]) or not unshare.has_admin_capability()
@@ -147,3 +149,40 @@ def test_fail_if_decides_which_replies_are_errors(tmp_path: Path) -> None:
     workload = make_workload(tmp_path, code, fail_if={"path": "accepted", "equals": False})
     errors, _ = run_session(tmp_path, list_errors, workload=workload)
     assert errors == [[False, False], [True, True]]
+
+
+def test_command_finds_installed_browsers_and_cannot_change_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home = tmp_path / "home"
+    files = [
+        home / ".pgpass",
+        home / ".cache/other/token",
+        home / ".cache/selenium/se-metadata.json",
+        home / "moved/chromium-1/linux/chrome",
+    ]
+    for file in files:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text("original")
+    monkeypatch.setenv("HOME", str(home))
+    monkeypatch.setenv("PLAYWRIGHT_BROWSERS_PATH", str(home / "moved"))
+    monkeypatch.delenv("SE_CACHE_PATH", raising=False)
+    code = f"""
+import pathlib, shutil
+home = pathlib.Path.home()
+assert not (home / ".pgpass").exists() and not (home / ".cache/other").exists()
+metadata = home / ".cache/selenium/se-metadata.json"
+assert metadata.read_text() == "original"
+metadata.write_text("changed")
+browser = pathlib.Path(os.environ["PLAYWRIGHT_BROWSERS_PATH"], "chromium-1")
+assert (browser / "linux/chrome").read_text() == "original"
+if {unshare.has_admin_capability()}:
+    assert not os.access(browser / "linux/chrome", os.W_OK)
+(browser / "DEPENDENCIES_VALIDATED").touch()
+shutil.rmtree(browser)
+http.post("/orders")
+"""
+    lines, _ = run_session(tmp_path, execute, workload=make_workload(tmp_path, code))
+    assert lines == ["POST /orders 201", ""]
+    assert {file.read_text() for file in files} == {"original"}
+    assert not (home / "moved/chromium-1/DEPENDENCIES_VALIDATED").exists()
