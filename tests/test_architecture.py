@@ -64,6 +64,7 @@ IO_BOUNDARY = (
     "weaklink.harness.scenario.gate",
     "weaklink.harness.scenario.gate_exchange",
     "weaklink.harness.scenario.gate_queue",
+    "weaklink.harness.scenario.interactive",
     "weaklink.harness.scenario.operations",
     "weaklink.harness.scenario.stores.observer",
     "weaklink.harness.scenario.stores.uncompared",

@@ -18,6 +18,9 @@ from weaklink.harness.base.options import (
 from weaklink.harness.client.requests import CommandArgv, ResponseCondition
 from weaklink.harness.contracts.workload import WorkloadOptions
 
+# In place of a program: a person sends the requests. The argument is the terminal's socket.
+INTERACTIVE_COMMAND = "--interactive"
+
 
 class CommandOptions(WorkloadOptions):
     """A command, such as an end-to-end test, whose HTTP requests `weaklink sweep` examines.

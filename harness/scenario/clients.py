@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from weaklink.harness.client.command_options import CommandOptions
+from weaklink.harness.client.command_options import INTERACTIVE_COMMAND, CommandOptions
 from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.client.sql import SqlStatement
@@ -17,6 +17,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.python_declarations import PythonDeclarations
 from weaklink.harness.scenario.command import CommandScenario
 from weaklink.harness.scenario.gate import RequestGate
+from weaklink.harness.scenario.interactive import InteractiveScenario
 from weaklink.harness.scenario.operations import InvocationRecorder, WorkloadScenario
 from weaklink.harness.scenario.ports import ScenarioClient
 from weaklink.workloads.application.assembly import ApplicationWorkload
@@ -35,6 +36,8 @@ async def open_scenario(
     assert isinstance(cluster, ExternalCluster) and isinstance(application, ApplicationWorkload)
     if built_plan.has_command:
         options = select_options(CommandOptions, built_plan.workload.options)
+        if options.command[0] == INTERACTIVE_COMMAND:
+            return InteractiveScenario(options, cluster)
         scenario = CommandScenario(options, config.command_directory, cluster)
         await scenario.open()
         return scenario

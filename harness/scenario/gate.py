@@ -54,7 +54,7 @@ class RequestGate:
         self._servers: list[asyncio.Server] = []
         self._connections: dict[asyncio.Task[None], GateStream] = {}
         self._http_upstreams: set[GateUpstream] = set()
-        self._redirected_ports: dict[tuple[str, int], int] = {}
+        self._redirects: dict[tuple[str, int], str] = {}
 
     def list_gated_nodes(self) -> list[NodeId]:
         system = self._cluster.system
@@ -76,11 +76,25 @@ class RequestGate:
             for name in route.ports:
                 sock = self._bind_unrouted_port()
                 ports[name] = await self.listen(sock, self.find_upstream(node, name))
-                for table in (network.addresses, *network.routes.values()):
-                    for host in (table[node].address, LOOPBACK, "localhost"):
-                        self._redirected_ports[host, table[node].ports[name]] = ports[name]
+                self.redirect(node, name, f"{LOOPBACK}:{ports[name]}")
             addresses[node] = replace(route, address=LOOPBACK, ports=ports)
         return addresses
+
+    def redirect(self, node: NodeId, port: str, authority: str, alias: int | None = None) -> None:
+        """Rewrite the redirects that name a node's port, so that they lead back to the gate.
+
+        Args:
+            node: The node.
+            port: The name of its port.
+            authority: The host and port at which clients reach the gate.
+            alias: Another number by which the application knows the port, such as a published one.
+        """
+        network = self._cluster.network
+        for table in (network.addresses, *network.routes.values()):
+            for host in (table[node].address, LOOPBACK, "localhost"):
+                self._redirects.setdefault((host, table[node].ports[port]), authority)
+                if alias:
+                    self._redirects[host, alias] = authority
 
     def _bind_unrouted_port(self) -> socket.socket:
         """Bind a loopback port that NAT does not send to a relay with the same port number."""
@@ -162,8 +176,8 @@ class RequestGate:
             if isinstance(request, bytes):
                 return request
             request.declared = queue.declared
-            queue.waiting.append(exchange := HeldExchange(request, client, upstream))
-            queue.notify()
+            exchange = HeldExchange(request, client, upstream)
+            queue.add(exchange)
             await exchange.may_send.wait()
             with closing(UpstreamCall(request, upstream)) as call:
                 exchange.reply = await call.fetch_reply()
@@ -180,10 +194,10 @@ class RequestGate:
     def _rewrite_url(self, url: bytes) -> bytes:
         """Point a URL at the gate if it names a program's real port."""
         match = _URL_AUTHORITY.match(url)
-        port = match and self._redirected_ports.get((match[2].decode("latin-1"), int(match[3])))
-        if not (match and port):
+        authority = match and self._redirects.get((match[2].decode("latin-1"), int(match[3])))
+        if not (match and authority):
             return url
-        return match[1] + f"{LOOPBACK}:{port}".encode() + url[match.end() :]
+        return match[1] + authority.encode() + url[match.end() :]
 
 
 async def _sends_greeting(upstream: GateUpstream) -> bool:

@@ -1,0 +1,91 @@
+"""The terminal's side of `weaklink sweep --interactive`. See harness/scenario/interactive.py."""
+
+from __future__ import annotations
+
+import os
+import select
+import socket
+import termios
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+
+import msgspec
+
+from weaklink.harness.cli.terminal import echo, echo_progress
+from weaklink.harness.client.command_options import INTERACTIVE_COMMAND
+from weaklink.harness.drivers.live.hosts.scratch_directory import create_socket_directory
+from weaklink.harness.drivers.live.network.connections import LOOPBACK
+from weaklink.harness.scenario.interactive import BrowserPort
+
+
+@contextmanager
+def prompt_for_browser(input_fd: int = 0) -> Iterator[tuple[str, str]]:
+    """Show the application's URL once a run has started it, and tell the run about Enter.
+
+    Args:
+        input_fd: Where the person presses Enter. The end of the input has the same effect.
+
+    Yields:
+        The command that the plan must have. Only one run can use it.
+    """
+    stop, stopped = socket.socketpair()
+    with stop, stopped, create_socket_directory() as directory:
+        path = str(directory / "ui")
+        server = socket.create_server(path, family=socket.AF_UNIX)
+        thread = threading.Thread(target=_serve, args=(server, stopped, input_fd), daemon=True)
+        thread.start()
+        try:
+            yield INTERACTIVE_COMMAND, path
+        finally:
+            stop.shutdown(socket.SHUT_WR)
+            thread.join()
+
+
+def _serve(server: socket.socket, stopped: socket.socket, input_fd: int) -> None:
+    with server:
+        if stopped in select.select([server, stopped], [], [])[0]:
+            return
+        run, _ = server.accept()
+    # If the run dies, the sweep reports why.
+    with run, run.makefile("rb") as lines, suppress(ConnectionError, msgspec.DecodeError):
+        ports = msgspec.json.decode(lines.readline(), type=list[BrowserPort])
+        with ExitStack() as stack:
+            listeners = [stack.enter_context(_listen(port.number)) for port in ports]
+            numbers = [listener.getsockname()[1] for listener in listeners]
+            socket.send_fds(run, [b"\n"], [listener.fileno() for listener in listeners])
+        if os.isatty(input_fd):  # Discard an impatient Enter from the start-up.
+            termios.tcflush(input_fd, termios.TCIFLUSH)
+        echo(_format_prompt(ports, numbers), err=True)
+        if input_fd in select.select([input_fd, run.fileno(), stopped.fileno()], [], [])[0]:
+            os.read(input_fd, 4096)
+            run.shutdown(socket.SHUT_WR)
+            echo_progress("The recording has ended. You can close the page.", err=True)
+
+
+def _listen(preferred: int) -> socket.socket:
+    """Listen on the loopback, at the preferred port unless a program answers there."""
+    try:  # Binding would not notice a server on ::1 or, on macOS, on all addresses.
+        socket.create_connection(("localhost", preferred), timeout=1).close()
+    except OSError:
+        with suppress(OSError):
+            return socket.create_server((LOOPBACK, preferred))
+    return socket.create_server((LOOPBACK, 0))
+
+
+def _format_prompt(ports: list[BrowserPort], numbers: list[int]) -> str:
+    lines = ["", "A private copy of the application is running:", ""]
+    warnings = []
+    for port, number in zip(ports, numbers, strict=True):
+        scheme = "https" if port.uses_tls else "http"
+        lines.append(f"    {scheme}://localhost:{number}/  ({port.node})")
+        if number != port.number:
+            warnings.append(
+                f"warning: port {port.number} of {port.node} is not available. A link or script "
+                f"that names localhost:{port.number} is not recorded, and reaches whatever runs "
+                "there, which may be your own copy."
+            )
+    instruction = (
+        "Open it in a browser, do what you want to have tested, and then press Enter here."
+    )
+    return "\n".join([*lines, "", *warnings, instruction])

@@ -1,0 +1,82 @@
+"""A person's browser as the scenario."""
+
+from __future__ import annotations
+
+import os
+import queue
+import re
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import httpx
+import pytest
+
+from tests.support.scenario_runs import run_session, send_all
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.cli import browser_prompt
+from weaklink.harness.scenario.interactive import BrowserPort, _request_listeners
+from weaklink.harness.scenario.ports import ScenarioClient
+
+pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]
+
+
+async def execute(scenario: ScenarioClient) -> list[str]:
+    return await send_all(await scenario.start("command", 0))
+
+
+def test_enter_ends_the_recording_despite_open_connections(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    printed = queue.Queue[str]()
+    monkeypatch.setattr(browser_prompt, "echo", lambda text, err: printed.put(text))
+    keyboard, stdin = socket.socketpair()
+
+    def browse() -> None:
+        with keyboard, socket.socket() as idle, socket.socket() as poll:
+            port = int(re.findall(r"http://localhost:(\d+)/", printed.get(timeout=120))[0])
+            url = f"http://localhost:{port}"
+            with httpx.Client(base_url=url, timeout=None, trust_env=False) as http:
+                assert http.get("/moved").headers["location"] == f"{url}/posted"
+                idle.connect(("127.0.0.1", port))
+                poll.connect(("127.0.0.1", port))
+                assert http.post("/orders").status_code == 201
+            poll.sendall(b"GET /poll HTTP/1.1\r\nHost: h\r\n\r\n")
+            keyboard.sendall(b"\n")
+            with pytest.raises(ConnectionResetError):
+                idle.recv(1)
+
+    (project := tmp_path / "project").mkdir()
+    with stdin, browser_prompt.prompt_for_browser(stdin.fileno()) as command:
+        with ThreadPoolExecutor(1) as pool:
+            person = pool.submit(browse)
+            workload = {"command": command, "cwd": str(project)}
+            lines, _ = run_session(tmp_path, execute, workload=workload)
+            person.result()
+    assert [line for line in lines if "/poll" not in line] == [
+        "GET /moved 302",
+        "POST /orders 201",
+        "",
+    ]
+    assert not os.path.exists(command[1])
+
+
+def test_busy_port_is_replaced_and_the_end_of_input_ends_the_only_recording(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    with (
+        socket.create_server(("127.0.0.1", 0)) as own_copy,
+        open(os.devnull) as stdin,
+        browser_prompt.prompt_for_browser(stdin.fileno()) as (_, path),
+    ):
+        busy = own_copy.getsockname()[1]
+        ports = [BrowserPort("api", "client", busy, uses_tls=False)]
+        terminal, (listener,) = _request_listeners(path, ports)
+        with terminal, listener:
+            host, port = listener.getsockname()
+            assert terminal.recv(1) == b""
+        with pytest.raises(InfrastructureError, match="by hand"):
+            _request_listeners(path, ports)
+    output = capsys.readouterr().err
+    assert host == "127.0.0.1" and f"http://localhost:{port}/" in output
+    assert f"warning: port {busy} of api" in output
