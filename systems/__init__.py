@@ -30,6 +30,7 @@ EXTERNAL_SYSTEMS: dict[str, str] = {
     "rabbitmq": "weaklink.systems.databases.rabbitmq:RabbitMQSystem",
     "postgres": "weaklink.systems.databases.postgres:PostgresSystem",
     "patroni": "weaklink.systems.databases.patroni:PatroniSystem",
+    "mariadb": "weaklink.systems.databases.mariadb:MariaDbSystem",
     "galera": "weaklink.systems.databases.galera:GaleraSystem",
     "mongodb": "weaklink.systems.databases.mongodb:MongoSystem",
     "program": "weaklink.systems.services.program:ProgramSystem",

@@ -94,7 +94,7 @@ install_wordpress() {
     dpkg --extract wordpress_*.deb .
     ln -sfn usr/share/wordpress site
     cp "$SOURCE/wordpress/wp-config.php" site/
-    with_database galera seed_wordpress
+    with_database mariadb seed_wordpress
 }
 
 seed_wordpress() {

@@ -2,9 +2,9 @@ driver: live
 system:
   timeout: 30s
   services:
-    db: galera
+    db: mariadb
     restore:
-      command: [mariadb, "-h{db_host}", "-P{db_port}", "-u{db_user}", "-p{db_password}", weaklink,
+      command: [mariadb, "-h{db_host}", "-P{db_port}", "-u{db_user}", "-p{db_password}", "{db_name}",
         -e, "source ${PUBLISHED}/wordpress/dump.sql"]
       oneshot: true
     mail: {stub: smtp}

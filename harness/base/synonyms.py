@@ -150,7 +150,7 @@ SYNONYMS = (
     SynonymEntry("craq", "chain chain-replication"),
     SynonymEntry("raft", "raft-kv"),
     SynonymEntry("postgres", "pg psql"),
-    SynonymEntry("galera", "mysql mariadb"),
+    SynonymEntry("mariadb", "mysql"),
     SynonymEntry("nats", "jetstream"),
     SynonymEntry("rabbitmq", "amqp"),
     SynonymEntry("compose", "docker docker-compose"),

@@ -209,8 +209,8 @@ class PatroniOptions(PostgresOptions):
     dynamic: Mapping[str, Any] = {}
 
 
-class GaleraOptions(SqlOptions):
-    """Options of `galera`.
+class MariaDbOptions(SqlOptions):
+    """Options of `mariadb` and `galera`.
 
     Attributes:
         isolation: The isolation level of every transaction.

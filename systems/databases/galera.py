@@ -15,36 +15,21 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 
-from weaklink.harness.client.mysql import (
-    ASYNCMY,
-    MySqlSession,
-)
-from weaklink.harness.client.sql_session import (
-    SqlClient,
-)
 from weaklink.harness.contracts.external_system import (
-    ClientSettings,
     ExternalCapabilities,
-    ExternalClient,
     HostRequirement,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
     NodeSettings,
-    ObservationCallback,
 )
 from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.drivers.live.hosts.capability_probe import GALERA_LIBRARY
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.databases import sql
 from weaklink.systems.databases.database import format_section, make_settings
-from weaklink.systems.databases.database_options import GaleraOptions
+from weaklink.systems.databases.database_options import MariaDbOptions
+from weaklink.systems.databases.mariadb import MariaDbDatabase, format_option_file
 
-MARIADB_DIALECT = sql.SqlDialect(
-    text_type="mediumtext",
-    overwrite_clause="on duplicate key update v = values(v)",
-    append_clause="on duplicate key update v = concat(v, values(v))",
-)
 CLUSTER_UUID = "6f1d5c1e-0000-11f0-8000-0000776c6b21"  # Arbitrary, but the same on all nodes.
 # Short timeouts, so that an unreachable node is evicted quickly.
 FAST_FAILURE_DETECTION = {
@@ -54,8 +39,7 @@ FAST_FAILURE_DETECTION = {
     "evs.inactive_timeout": "PT3S",
     "evs.install_timeout": "PT3S",
 }
-# The sections of Galera's own options, and of the clauses of CREATE DATABASE.
-PROVIDER, DATABASE = "wsrep_provider_options", "create database"
+PROVIDER = "wsrep_provider_options"  # The section of Galera's own options.
 START_SCRIPT = """
 mkdir -p tmp
 if test -e first; then
@@ -71,11 +55,10 @@ exec mariadbd --defaults-file=my.cnf ${at:+--wsrep-start-position=$at}
 """
 
 
-class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
+class GaleraSystem(MariaDbDatabase):
     """A MariaDB Galera cluster."""
 
     name = "galera"
-    dialect = MARIADB_DIALECT
     capabilities = ExternalCapabilities(reads_anywhere=True)
     node_settings = NodeSettings(
         requirements=(
@@ -92,10 +75,9 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
             "Could not execute .* HA_ERR_(KEY_NOT_FOUND|FOUND_DUPP_KEY)",
         ),
     )
-    client_settings = ClientSettings(library=ASYNCMY)
 
     def __init__(
-        self, nodes: int | Sequence[NodeId] = 3, options: GaleraOptions = GaleraOptions()
+        self, nodes: int | Sequence[NodeId] = 3, options: MariaDbOptions = MariaDbOptions()
     ) -> None:
         super().__init__(nodes, options)
         self._initialized: set[NodeId] = set()
@@ -114,12 +96,11 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
         settings = self.resolve_settings(node, addresses, directory)
         server = format_section(settings, true="on", false="off")
         provider = "; ".join(f"{k}={v}" for k, v in format_section(settings, PROVIDER).items())
-        lines = [f"{name}={value}" for name, value in {**server, PROVIDER: f'"{provider}"'}.items()]
-        files = {"my.cnf": "\n".join(["[mysqld]", *lines, ""])}
+        files = {"my.cnf": format_option_file({**server, PROVIDER: f'"{provider}"'})}
         if node.name not in self._initialized:
             self._initialized.add(node.name)
-            clauses = " ".join(f"{k} {v}" for k, v in format_section(settings, DATABASE).items())
-            files |= self._first_start_files(node.name, clauses)
+            files["first"] = self._format_bootstrap_sql(settings)
+            files |= self._first_start_files(node.name)
         return LaunchSpec(("sh", "-c", START_SCRIPT), files)
 
     def adapter_settings(
@@ -133,16 +114,8 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
         members = ",".join(member.endpoint("group") for member in addresses.values())
         if len(addresses) == 1:
             members = ""  # A single node has no peer to wait for, so it founds the cluster.
-        paths = {
-            "datadir": f"{directory}/data",
-            "tmpdir": f"{directory}/tmp",
-            "socket": "../my.sock",  # Relative to datadir, because a full path may be too long.
-            "pid_file": f"{directory}/my.pid",
-        }
-        yield from make_settings(SettingReason.DIRECTORY, paths)
+        yield from super().adapter_settings(node, addresses, directory)
         identity = {
-            "bind_address": node.address,
-            "port": node.ports["client"],
             "wsrep_cluster_name": "weaklink",
             "wsrep_cluster_address": f"gcomm://{members}",
             "wsrep_node_name": node.name,
@@ -156,27 +129,15 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
         }
         yield from make_settings(SettingReason.ADDRESS, endpoints, PROVIDER)
         required = {
-            "skip_name_resolve": "on",  # The nodes' addresses have no names.
             "innodb_autoinc_lock_mode": 2,  # Galera needs this and the following ones.
             "binlog_format": "row",
             "wsrep_on": "on",
             "wsrep_provider": str(GALERA_LIBRARY),
         }
         yield from make_settings(SettingReason.REQUIRED, required)
-        level = self.options.isolation.replace(" ", "-")
-        yield from self.option_setting(
-            "isolation", "transaction_isolation", level, stock="repeatable-read"
-        )
-        yield from make_settings(
-            SettingReason.TEST, {"innodb_log_file_size": "16M", "innodb_buffer_pool_size": "64M"}
-        )
         yield from make_settings(
             SettingReason.TEST, {"gcache.size": "32M", **FAST_FAILURE_DETECTION}, PROVIDER
         )
-        # The vendor's packages select this in a file that the nodes do not read.
-        yield ServerSetting("character set", "utf8mb4", SettingReason.REQUIRED, DATABASE)
-        yield ServerSetting("collate", "utf8mb4_bin", SettingReason.WORKLOAD, DATABASE)
-        yield from self.table_settings()
 
     def plan_settings(self, node: NodeId) -> Iterator[ServerSetting]:
         """Yield the server settings that the plan's `settings` option specifies.
@@ -193,27 +154,15 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
                 if name:
                     yield ServerSetting(name, value, SettingReason.PLAN, PROVIDER)
 
-    def url(self, node: NodeAddress) -> str:
-        """Return the database URL by which clients connect to `node`, with credentials."""
-        return f"mysql://weaklink:{self._password}@{node.endpoint('client')}/weaklink"
-
-    def _first_start_files(self, name: NodeId, clauses: str) -> dict[str, str]:
+    def _first_start_files(self, name: NodeId) -> dict[str, str]:
         """Return the files that the node `name` needs on its first start, as text by path.
 
-        One file is a SQL script that creates the database and its user. `clauses` is appended to
-        the script's CREATE DATABASE statement.
-
-        The other files imitate Galera's state after a cluster-wide power loss, so that the cluster
-        forms without a bootstrap node.
+        They imitate Galera's state after a cluster-wide power loss, so that the cluster forms
+        without a bootstrap node.
         """
         ids = {node: f"{i:08x}-0000-11f0-8000-{i:012x}" for i, node in enumerate(self.nodes, 1)}
         members = "".join(f"member: {member} 0\n" for member in ids.values())
         return {
-            "first": "use mysql;\nflush privileges;\n"
-            f"create database weaklink {clauses};\n"
-            f"create user weaklink@'%' identified by '{self._password}';\n"
-            "grant select on *.* to weaklink@'%';\n"  # A sweep must know that no table is hidden.
-            "grant all on weaklink.* to weaklink@'%';\n",
             "data/grastate.dat": "# GALERA saved state\nversion: 2.1\n"
             f"uuid:    {CLUSTER_UUID}\nseqno:   0\n"
             f"safe_to_bootstrap: {int(len(self.nodes) == 1)}\n",
@@ -233,19 +182,3 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
             if node.name == self.nodes[0] and not await self.poll_setup(node, session):
                 return False
             return await self.has_tables(session)
-
-    async def open_client(
-        self,
-        client_id: str,
-        node: NodeId,
-        addresses: NodeAddresses,
-        on_observation: ObservationCallback,
-        *,
-        pinned: bool,
-    ) -> ExternalClient:
-        """Create a SQL client that connects only to `node`, regardless of `pinned`."""
-        return SqlClient(node, MARIADB_DIALECT, lambda: self.connect(addresses[node]))
-
-    async def connect(self, node: NodeAddress) -> MySqlSession:
-        """Open a session with `node`."""
-        return await MySqlSession.connect(self.url(node), node)

@@ -35,7 +35,9 @@ def _referenced_services(service: ServiceOptions, names: Collection[str]) -> lis
     if isinstance(service, StubService):
         return []
     spec = {**dump_options(service), "depends_on": None, "logs": None}
-    referenced = set(re.findall(r"\{([a-z]\w*?)\d*(?:_host|_port|_user|_password)?\}", str(spec)))
+    referenced = set(
+        re.findall(r"\{([a-z]\w*?)\d*(?:_host|_port|_user|_password|_name)?\}", str(spec))
+    )
     return sorted(name for name in names if name.replace("-", "_") in referenced)
 
 

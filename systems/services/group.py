@@ -57,7 +57,7 @@ from weaklink.systems.services.setup_request import send_setup_request
 from weaklink.systems.services.stub import StubSystem
 
 _DATABASE_PROTOCOLS = {
-    **dict.fromkeys(("postgres", "patroni", "galera"), RequestKind.SQL),
+    **dict.fromkeys(("postgres", "patroni", "mariadb", "galera"), RequestKind.SQL),
     **dict.fromkeys(("redis", "valkey"), RequestKind.REDIS),
 }
 _SCHEME_PROTOCOLS = {

@@ -164,4 +164,7 @@ def make_service_placeholders(
     host, port = (parts.hostname, parts.port) if url else ("", "")
     url_parts = {"": url, "_host": host, "_port": port, "_user": parts.username}
     url_parts["_password"] = parts.password
+    url_parts["_name"] = parts.path.removeprefix("/") if parts.netloc else ""
+    if parts.scheme == "amqp" and not url_parts["_name"]:
+        url_parts["_name"] = "/"  # The default virtual host.
     return node_urls | {f"{prefix}{suffix}": str(text or "") for suffix, text in url_parts.items()}

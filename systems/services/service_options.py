@@ -22,7 +22,7 @@ from weaklink.harness.plan.schema import LogRules
 from weaklink.systems.databases.database_options import (
     DatabaseOptions,
     EtcdServiceOptions,
-    GaleraOptions,
+    MariaDbOptions,
     NatsOptions,
     PatroniOptions,
     PostgresOptions,
@@ -158,7 +158,17 @@ class GaleraService(DatabaseService):
         galera: The options of the database.
     """
 
-    galera: GaleraOptions | None
+    galera: MariaDbOptions | None
+
+
+class MariaDbService(DatabaseService):
+    """One MariaDB server as a service.
+
+    Attributes:
+        mariadb: The options of the database.
+    """
+
+    mariadb: MariaDbOptions | None
 
 
 class MongoService(DatabaseService):
@@ -244,6 +254,7 @@ class ZooKeeperService(DatabaseService):
 DatabaseName = Literal[
     "etcd",
     "galera",
+    "mariadb",
     "mongodb",
     "nats",
     "patroni",
@@ -256,6 +267,7 @@ DatabaseName = Literal[
 AnyDatabaseService = (
     EtcdService
     | GaleraService
+    | MariaDbService
     | MongoService
     | NatsService
     | PatroniService

@@ -3,7 +3,7 @@
 Each service is a program (program.py), a built-in database or a stub. Its nodes are named after
 it: api1, api2. In every command, file and environment variable, `{db}` is the URL of the first node
 of the service `db`, and `{db1}`, `{db2}` are the URLs of individual nodes. `{db_host}`,
-`{db_port}`, `{db_user}` and `{db_password}` are the parts of `{db}`.
+`{db_port}`, `{db_user}`, `{db_password}` and `{db_name}` are the parts of `{db}`.
 
 Clients are assigned to one service, whose nodes are the system's `nodes`. The nodes of all other
 services are its `managers`.

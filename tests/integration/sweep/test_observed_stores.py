@@ -151,13 +151,20 @@ def test_mysql_login_is_reported_unless_it_can_read_every_database(tmp_path: Pat
 
 
 @pytest.mark.real
-@pytest.mark.needs("system: galera")
-def test_builtin_mariadb_hides_no_table() -> None:
+@pytest.mark.parametrize(
+    "database",
+    [
+        pytest.param(name, marks=pytest.mark.needs(f"system: {name}"))
+        for name in ("mariadb", "galera")
+    ],
+)
+def test_builtin_mariadb_hides_no_table_and_needs_a_password(database: str) -> None:
     with (
-        weaklink.start({"system": {"services": {"db": "galera"}}}) as cluster,
+        weaklink.start({"system": {"services": {"db": database}}}) as cluster,
         watch(cluster.url("db")) as watcher,
     ):
         assert not watcher.observer.coverage.failed
+        assert_login_is_refused("mysql://root@" + cluster.url("db").partition("@")[2])
 
 
 @pytest.mark.needs("system: redis")

@@ -12,7 +12,7 @@ from weaklink.harness.client import mysql, postgres
 from weaklink.harness.client.sql_session import SqlClient, SqlStatementError
 from weaklink.harness.history.op import FAIL, INFO, Op, invoke
 from weaklink.systems.databases import galera
-from weaklink.systems.databases.database_options import GaleraOptions
+from weaklink.systems.databases.database_options import MariaDbOptions
 from weaklink.systems.databases.postgres import POSTGRES_DIALECT
 
 
@@ -95,7 +95,7 @@ def test_classifies_definite_galera_errors() -> None:
 
 def test_percent_sign_in_setup_statement_is_escaped() -> None:
     database, connection = (
-        galera.GaleraSystem(options=GaleraOptions(setup=("select(5%2)",))),
+        galera.GaleraSystem(options=MariaDbOptions(setup=("select(5%2)",))),
         FailingSqlConnection(),
     )
     asyncio.run(database.run_setup(connection))

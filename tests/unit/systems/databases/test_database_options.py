@@ -21,7 +21,9 @@ BUILT_IN_DATABASES = sorted(EXTERNAL_SYSTEMS.keys() - {"program", "services", "c
 
 
 def build_database(name: str, **options: Any) -> ExternalSystem:
-    system = components.build_system(SystemSpec(name, 1 if name == "mongodb" else 3, options))
+    system = components.build_system(
+        SystemSpec(name, 1 if name in ("mariadb", "mongodb") else 3, options)
+    )
     assert isinstance(system, ExternalSystem)
     return system
 

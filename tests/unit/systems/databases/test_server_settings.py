@@ -44,7 +44,8 @@ def render_launch(system: ExternalSystem, node: str) -> str:
 
 @pytest.mark.parametrize(
     ("database", "replicas"),
-    [(it, n) for it in DATABASES for n in (1, 3) if (it, n) != ("mongodb", 3)],
+    [(name, 1) for name in DATABASES]
+    + [(name, 3) for name in DATABASES if name not in ("mariadb", "mongodb")],
 )
 def test_service_has_only_the_settings_that_it_needs(database: str, replicas: int) -> None:
     system = build_service(database, replicas)
@@ -80,6 +81,23 @@ def test_tuning_is_listed_under_test_and_absent_from_a_service(database: str, na
     assert name in list_settings(under_test, SettingReason.TEST, SettingReason.WORKLOAD)
     assert name in render_launch(under_test, "n1")
     assert name not in render_launch(build_service(database, 3), "db1")
+
+
+@pytest.mark.parametrize(
+    ("database", "name"),
+    [
+        ("postgres", "postgres"),
+        ("mariadb", "weaklink"),
+        ("mongodb", "weaklink"),
+        ("redis", "0"),
+        ("rabbitmq", "/"),
+    ],
+)
+def test_placeholder_has_the_name_of_the_database(database: str, name: str) -> None:
+    services = {"db": database, "api": {"command": ["api", "{client}", "name={db_name}"]}}
+    system = build_system(SystemSpec("services", 1, {"services": services}))
+    assert isinstance(system, ExternalSystem)
+    assert f"name={name}" in render_launch(system, "api1").splitlines()
 
 
 def test_fsync_option_enables_the_append_only_file() -> None:
