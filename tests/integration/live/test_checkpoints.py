@@ -81,7 +81,11 @@ class Project:
     def write_plan(self, services: dict[str, Any], **options: Any) -> None:
         app = {"command": [sys.executable, "app.py", "{client}"], "cwd": ".", **options}
         workload = {"operations": {"read": {"get": "/"}}}
-        plan = {"system": {"services": {"app": app, **services}}, "workload": workload}
+        plan = {
+            "driver": "live",
+            "system": {"services": {"app": app, **services}},
+            "workload": workload,
+        }
         (self.path / "plan.yaml").write_text(json.dumps(plan))
 
     @contextmanager
