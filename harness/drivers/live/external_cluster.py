@@ -810,8 +810,12 @@ class ExternalCluster(LiveCluster):
             for node, member in self._nodes.items():
                 if member.is_active():
                     await self.pause(node)
-                    paused.push_async_callback(self.resume, node)
+                    paused.push_async_callback(self._resume_if_up, member)
             yield
+
+    async def _resume_if_up(self, member: ClusterMember) -> None:
+        if member.process is not None:
+            await self.resume(member.name)
 
     # Faults
 
