@@ -171,6 +171,7 @@ def test_concurrent_runs_do_not_share_files(project: Project) -> None:
             assert second.shell(script.format("d")) == "a d a d"
 
 
+@pytest.mark.nightly
 def test_concurrent_run_without_namespaces_is_refused(project: Project) -> None:
     project.isolation = "shared"
     with project.start() as recording:
@@ -191,6 +192,7 @@ def test_nodes_continue_if_the_checkpoint_does_not_fit_on_the_disk(project: Proj
         assert run.call("save", "start") == "saved"
 
 
+@pytest.mark.nightly
 def test_system_with_host_services_has_no_checkpoints(project: Project) -> None:
     project.write_plan({}, host_services=["127.0.0.1:19"])
     with project.start() as run:
