@@ -241,6 +241,7 @@ TABLE = {"setup": ["create table t (id serial primary key)"]}
 DATABASES = {
     "postgres": (TABLE, POSTGRES_COUNTER),
     "galera": (TABLE, MARIADB_COUNTER),
+    "mariadb": (TABLE, MARIADB_COUNTER),
     "mongodb": ({}, MONGODB_COUNTER),
     "redis": ({"settings": {"save": ""}}, REDIS_COUNTER),
 }
