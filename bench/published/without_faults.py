@@ -12,8 +12,8 @@ import msgspec
 import weaklink
 from weaklink.harness.contracts.scenarios import CaseSpec, LateEffectsRecord, SessionSpec
 from weaklink.harness.scenario.timing import SHARED_WINDOWS
-from weaklink.harness.search.scenario_model import ScenarioModel
 from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.sweep.model import ScenarioModel
 
 CASE_COUNT = 10
 

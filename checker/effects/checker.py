@@ -8,18 +8,15 @@ from weaklink.checker.effects.outcomes import classify_case
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.effects import Difference, EffectOutcome
-from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.scenarios import (
     EFFECTS_CHECK,
-    CaseRecord,
-    ProfileRecord,
-    SessionEndRecord,
     SessionSpec,
     StoreCoverage,
+    find_case_record,
     find_scenario_records,
 )
-from weaklink.harness.history.formatting import join_truncated, pluralize
 from weaklink.harness.history.history import History
 
 _MAX_LISTED_DEVIATIONS = 2
@@ -61,20 +58,28 @@ class EffectChecker:
         self._session, self._recovery_time = session, recovery_time
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Classify each recorded case. The verdict is unknown if one could not be executed."""
-        records = find_scenario_records(history.ops)
-        recorded = (it for it in records if isinstance(it, ProfileRecord))
-        profiles = {it.request: it for record in recorded for it in record.profiles}
-        cases = [it for it in records if isinstance(it, CaseRecord)]
-        differences = [it for case in cases for it in classify_case(profiles, case)]
-        if differences:
+        """Classify the recorded case. The verdict is unknown if it could not be executed."""
+        profile = self._session.profile
+        if not (self._session.case and profile):
+            return CheckResult(Verdict.VALID, data={"evidence": "no fault was planned"})
+        case = find_case_record(find_scenario_records(history.ops))
+        if case is None or case.problem:
+            problem = case.problem if case else "the run ended before its case"
+            remedy = "Look for the cause in the logs of the nodes, or omit the case's effect."
+            finding = FindingCode.CASE_NOT_COMPLETED.finding(problem, remedy=remedy)
+            return CheckResult.unknown(finding)
+        if not case.is_reached:
+            finding = FindingCode.CASE_NOT_COMPLETED.finding(
+                f"a step was not reached: {case.description}",
+                remedy="If the code has changed, sweep this request again with `--request`.",
+            )
+            return CheckResult.unknown(finding)
+        if differences := classify_case(profile, case):
             return self._report(differences)
-        if question := self._find_question(cases):
-            return CheckResult.unknown(question)
-        ends = (it for it in records if isinstance(it, SessionEndRecord))
-        gaps = tuple(gap for end in ends for gap in find_store_gaps(end.stores))
-        evidence = f"{pluralize(len(cases), 'faulted request')} compared"
-        return CheckResult(Verdict.VALID, data={"evidence": evidence}, gaps=gaps)
+        gaps = tuple(find_store_gaps(case.stores))
+        return CheckResult(
+            Verdict.VALID, data={"evidence": "1 faulted request compared"}, gaps=gaps
+        )
 
     def _report(self, differences: Sequence[Difference]) -> CheckResult:
         findings = []
@@ -88,15 +93,3 @@ class EffectChecker:
             findings.append(finding)
         message, summary = "\n".join(map(str, findings)), findings[0].message
         return CheckResult(Verdict.INVALID, message, summary=summary, findings=(*findings,))
-
-    def _find_question(self, cases: Sequence[CaseRecord]) -> Finding | None:
-        if problem := next((it.problem for it in cases if it.problem), ""):
-            remedy = "Look for the cause in the logs of the nodes, or omit the case's effect."
-            return FindingCode.CASE_NOT_COMPLETED.finding(problem, remedy=remedy)
-        reached = {it.key for it in cases if it.is_reached}
-        if missed := [it.description for it in self._session.cases if it.key not in reached]:
-            return FindingCode.CASE_NOT_COMPLETED.finding(
-                f"a step was not reached: {join_truncated(missed, 1)}",
-                remedy="If the code has changed, sweep this request again with `--request`.",
-            )
-        return None

@@ -15,19 +15,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import TypeAlias
 
-from msgspec.structs import replace
-
-from weaklink.checker.effects.forms import (
-    compare_form,
-    describe_forms,
-    intersect_forms,
-    is_behind_placeholder,
-    list_new_keys,
-)
 from weaklink.harness.contracts.effects import (
-    ROW_KEY,
     ChangeKind,
-    ColumnForm,
     ColumnValue,
     Deviation,
     DeviationKind,
@@ -35,15 +24,19 @@ from weaklink.harness.contracts.effects import (
     EffectReference,
     Effects,
     Measure,
+    RowChange,
     TableChange,
     TableKey,
     describe_count,
+    split_words,
 )
+from weaklink.harness.history.formatting import join_truncated
 
 FeatureCounts: TypeAlias = Mapping[EffectFeature, int]
 _DELTA_DIGITS = 6  # Floating-point columns add rounding errors below this.
 _MAX_SHOWN_VALUES = 3
 _WORD_WITH_DIGIT = re.compile(r"[\w.-]*\d[\w.-]*")
+_TIME_OF_DAY = re.compile(r"\d:\d\d")
 _TYPE_NAMES = {str: "text", int: "number", float: "number"}
 
 
@@ -53,20 +46,7 @@ def count_features(effects: Effects) -> Counter[EffectFeature]:
     for change in effects:
         if len(change.rows) == change.count:
             counts.update(_list_column_features(change))
-            counts.update(_list_new_key_features(change, effects))
     return counts
-
-
-def _list_new_key_features(change: TableChange, effects: Effects) -> Iterator[EffectFeature]:
-    if change.key.kind is not ChangeKind.UPDATE:
-        return
-    for target in effects:
-        keys, table = _list_new_keys((target,)), json.dumps(target.key.table)
-        for row in change.rows if keys else ():
-            for column, value in row.values.items():
-                if isinstance(value, int) and str(value) in keys:
-                    for scope in {"", row.key}:
-                        yield EffectFeature(change.key, Measure.NEW_KEY, column, table, scope)
 
 
 def _list_uncounted_features(periods: Iterable[Effects]) -> Iterator[EffectFeature]:
@@ -85,6 +65,8 @@ def _list_column_features(change: TableChange) -> Iterator[EffectFeature]:
             delta = _subtract(value, row.before.get(column))
             if delta is not None:
                 sums[column] += delta
+            for word in _list_words(row, column):
+                yield EffectFeature(key, Measure.WORD, column, word)
             for scope in ("", row.key) if is_update and row.key else ("",):
                 if is_update or value is not None:
                     yield EffectFeature(key, Measure.SET, column, row=scope)
@@ -95,6 +77,15 @@ def _list_column_features(change: TableChange) -> Iterator[EffectFeature]:
                     yield EffectFeature(key, Measure.DELTA, column, _format_delta(delta), scope)
     for column, total in sums.items():
         yield EffectFeature(key, Measure.SUM, column, _format_delta(total))
+
+
+def _list_words(row: RowChange, column: str) -> set[str]:
+    """Return the words of a text, without the times that runs in the same minute would share."""
+    value = row.values[column]
+    if not isinstance(value, str):
+        return set()
+    words = row.words.get(column) or split_words(value)
+    return {word for word in words if not _TIME_OF_DAY.search(word)}
 
 
 def _subtract(after: ColumnValue, before: ColumnValue) -> Decimal | None:
@@ -115,44 +106,45 @@ def is_structural(feature: EffectFeature) -> bool:
 
 
 def learn_reference(
-    samples: Sequence[Effects],
-    background: Sequence[Effects] = (),
-    *,
-    has_repeated_ids: bool = False,
+    samples: Sequence[Effects], background: Sequence[Effects] = (), *, masks_keys: bool = False
 ) -> EffectReference:
     """Return what all executions of a request have in common.
 
     Args:
         samples: The effects of one or more executions without a fault.
         background: What changed in each period without requests.
-        has_repeated_ids: Whether each sample is from a new cluster, whose sequences start over.
+        masks_keys: Whether to mask the values that contain the key of an inserted row.
     """
-    ids = _list_new_keys(samples[0]) if has_repeated_ids else ()
-    busy = {_get_column(it) for effects in background for it in count_features(effects)}
-    expected = (
-        (feature, count)
-        for feature, count in count_features(samples[0]).items()
-        if (not feature.row or _get_column(feature) in busy)
-        and not (feature.measure is Measure.VALUE and feature.value.strip('"') in ids)
-    )
-    reference = EffectReference(forms=describe_forms(samples[0], ids))
-    reference = _restrict(reference, dict(expected), _list_uncounted_features(samples[:1]))
+    counts = count_features(samples[0])
+    keys = _list_new_keys(samples[0]) if masks_keys else set()
+    copies = {
+        _get_column(feature)
+        for feature in counts
+        if feature.measure in (Measure.VALUE, Measure.WORD) and _contains_key(feature.value, keys)
+    }
+    expected = {}
+    for feature, count in counts.items():
+        if feature.measure is Measure.WORD:
+            is_masked = _contains_key(feature.value, keys)
+        else:
+            is_masked = feature.measure is Measure.VALUE and _get_column(feature) in copies
+        if not is_masked:
+            expected[feature] = count
+    reference = _restrict(EffectReference(), expected, _list_uncounted_features(samples[:1]))
     for sample in samples[1:]:
         reference = widen_reference(reference, sample)
     return mask_background(reference, background)
+
+
+def _contains_key(text: str, keys: Collection[str]) -> bool:
+    return any(number in keys for number in re.findall(r"\d+", text))
 
 
 def widen_reference(reference: EffectReference, sample: Effects) -> EffectReference:
     """Mask the features in which a further execution without a fault differs."""
     counts = count_features(sample)
     kept = {feature: count for feature, count in reference.expected if counts[feature] == count}
-    reference = widen_forms(reference, sample)
     return _restrict(reference, kept, [*counts, *_list_uncounted_features([sample])])
-
-
-def widen_forms(reference: EffectReference, sample: Effects) -> EffectReference:
-    """Drop the traits that a further execution without a fault lacks."""
-    return replace(reference, forms=intersect_forms(reference.forms, describe_forms(sample)))
 
 
 def mask_background(reference: EffectReference, background: Sequence[Effects]) -> EffectReference:
@@ -169,35 +161,12 @@ def mask_background(reference: EffectReference, background: Sequence[Effects]) -
     return _restrict(reference, kept, [*idle, *_list_uncounted_features(background)])
 
 
-def mask_late_changes(reference: EffectReference, late: Effects) -> EffectReference:
-    """Mask changes long after a request, and the inserted rows and values that they may replace."""
-    replaced = {
-        (it.key.store, it.key.table, it.column)
-        for it in filter(is_structural, count_features(late))
-        if it.column or it.key.kind is ChangeKind.DELETE
-    }
-    kept = {
-        it: count
-        for it, count in reference.expected
-        if it.key.kind is not ChangeKind.INSERT
-        or replaced.isdisjoint((it.key.store, it.key.table, name) for name in ("", it.column))
-    }
-    return mask_background(_restrict(reference, kept, ()), [late])
-
-
-def merge_references(first: EffectReference, second: EffectReference) -> EffectReference:
-    """Mask what either of two references of the same request masks, and where they differ."""
-    shared = dict({*first.expected} & {*second.expected})
-    first = replace(first, forms=intersect_forms(first.forms, second.forms))
-    return _restrict(first, shared, [*second.masked, *dict(second.expected)])
-
-
 def _restrict(
     reference: EffectReference, kept: FeatureCounts, seen: Iterable[EffectFeature]
 ) -> EffectReference:
     others = {*reference.masked, *dict(reference.expected), *seen} - {*kept}
     masked = (*sorted(filter(is_structural, others)),)
-    return EffectReference((*sorted(kept.items()),), masked, reference.forms)
+    return EffectReference((*sorted(kept.items()),), masked)
 
 
 def _get_column(feature: EffectFeature) -> tuple[TableKey, str]:
@@ -205,7 +174,8 @@ def _get_column(feature: EffectFeature) -> tuple[TableKey, str]:
 
 
 def _list_new_keys(effects: Effects) -> set[str]:
-    return {key for _, key in list_new_keys(effects)}
+    inserts = [change for change in effects if change.key.kind is ChangeKind.INSERT]
+    return {row.key for change in inserts for row in change.rows if row.key}
 
 
 def has_expected_effects(reference: EffectReference, effects: Effects) -> bool:
@@ -241,34 +211,7 @@ def find_deviations(reference: EffectReference, effects: Effects) -> tuple[Devia
         elif len(change.rows) == change.count:
             for column in sorted({*expected[key], *actual[key]} - {""}):
                 deviations += _compare_column(expected[key][column], actual[key][column], masked)
-    wrong = {(it.key, it.column) for it in deviations}
-    sources = {it for it, _ in reference.expected if wrong.isdisjoint(_list_scopes(it))}
-    for form in _list_compared_forms(reference, expected):
-        change = changes.get(form.key, TableChange(form.key, 0))
-        if form.column == ROW_KEY and change.count > 1 and any(it[0] == form.key for it in wrong):
-            continue  # The roles of the rows would only repeat that deviation.
-        if len(change.rows) == change.count and wrong.isdisjoint(_list_scopes(form)):
-            deviations += filter(None, [compare_form(form, change, sources)])
     return tuple(deviations)
-
-
-def _list_scopes(it: EffectFeature | ColumnForm) -> list[tuple[TableKey, str]]:
-    return [(it.key, ""), (it.key, it.column)]
-
-
-def _list_compared_forms(
-    reference: EffectReference, expected: Mapping[TableKey, Mapping[str, FeatureCounts]]
-) -> Iterator[ColumnForm]:
-    """Yield the forms of the columns that a request always sets, to values that vary."""
-    for form in reference.forms:
-        totals = Counter[Measure]()
-        for it, count in expected[form.key]["" if form.column == ROW_KEY else form.column].items():
-            totals[it.measure] += count * (not it.row)
-        fixed = (
-            0 if is_behind_placeholder(form) else max(totals[Measure.VALUE], totals[Measure.DELTA])
-        )
-        if totals[Measure.SET] + totals[Measure.ROWS] > fixed:
-            yield form
 
 
 def _identify_rows(
@@ -279,7 +222,9 @@ def _identify_rows(
         f"{column}={it.value}"
         for column, counts in sorted(expected.items())
         for it, count in sorted(counts.items())
-        if it.measure is Measure.VALUE and normal > count != actual[column].get(it, 0)
+        if it.measure is Measure.VALUE
+        and not it.row
+        and normal > count != actual[column].get(it, 0)
     )
 
 
@@ -316,10 +261,13 @@ def _compare_column(
     compared = {*expected, *(it for it in actual if is_structural(it) and it not in masked)}
     groups = defaultdict[tuple[str, str], dict[Measure, EffectFeature]](dict)
     for it in sorted(compared):
-        if it.measure is not Measure.NEW_KEY and actual.get(it, 0) != expected.get(it, 0):
+        if actual.get(it, 0) != expected.get(it, 0):
             groups[it.row, it.value if _identifies_rows(it, masked) else ""][it.measure] = it
     found = (_explain_features(wrong, expected, actual, masked) for wrong in groups.values())
-    return {it.kind: it for it in found if it}.values()
+    by_kind: dict[DeviationKind, Deviation] = {}
+    for deviation in found:
+        by_kind.setdefault(deviation.kind, deviation)
+    return by_kind.values()
 
 
 def _identifies_rows(feature: EffectFeature, masked: Collection[EffectFeature]) -> bool:
@@ -332,13 +280,11 @@ def _explain_features(
     expected: FeatureCounts,
     actual: FeatureCounts,
     masked: Collection[EffectFeature],
-) -> Deviation | None:
+) -> Deviation:
     feature = next(wrong[it] for it in Measure if it in wrong)
     key, is_update = feature.key, feature.key.kind is ChangeKind.UPDATE
     actual = {it: count for it, count in actual.items() if it.row == feature.row}
     expected = {it: count for it, count in expected.items() if it.row == feature.row}
-    if {*wrong} <= {Measure.DELTA, Measure.SUM} and _is_pointer(expected, actual):
-        return None
     count, normal = actual.get(feature, 0), expected.get(feature, 0)
     kind, size = DeviationKind.CHANGED, abs(count - normal)
     if is_structural(feature) or (is_update and feature.measure is Measure.SET):
@@ -351,16 +297,25 @@ def _explain_features(
         value = feature.value or "set"
         text = f"{value} in {count} rows"
         return Deviation(key, kind, feature.column, str(normal), text, size, (value,))
+    elif feature.measure is Measure.WORD:
+        return _explain_words(feature, expected, actual)
     values = _list_new_values(expected, actual) if kind is DeviationKind.CHANGED else ()
     texts = (_describe_column(it, is_update=is_update) for it in (expected, actual))
     return Deviation(key, kind, feature.column, next(texts), next(texts), size, values)
 
 
-def _is_pointer(expected: FeatureCounts, actual: FeatureCounts) -> bool:
-    """Return whether a column holds the latest ID, whose sequence skips values after a fault."""
-    rows = sum(count for it, count in actual.items() if it.measure is Measure.SET)
-    pointers = (it for it in expected if it.measure is Measure.NEW_KEY)
-    return sum(actual.get(it, 0) for it in pointers) >= rows
+def _explain_words(
+    feature: EffectFeature, expected: FeatureCounts, actual: FeatureCounts
+) -> Deviation:
+    """Describe a text that varies, and that lacks some of its constant words."""
+    words = sorted(
+        word.value
+        for word, count in expected.items()
+        if word.measure is Measure.WORD and actual.get(word, 0) != count
+    )
+    normal = "has " + join_truncated([f'"{word}"' for word in words], _MAX_SHOWN_VALUES)
+    found = _describe_column(actual, is_update=False)
+    return Deviation(feature.key, DeviationKind.CHANGED, feature.column, normal, found)
 
 
 def _total_change(counts: FeatureCounts) -> float:
@@ -368,6 +323,8 @@ def _total_change(counts: FeatureCounts) -> float:
 
 
 def _describe_column(counts: FeatureCounts, *, is_update: bool) -> str:
+    if any(not feature.row for feature in counts):  # These include the counts of single rows.
+        counts = {feature: count for feature, count in counts.items() if not feature.row}
     prefixes = {
         Measure.DELTA: "",
         Measure.VALUE: "",
@@ -407,29 +364,19 @@ def describe_reference(reference: EffectReference) -> list[str]:
     return phrases
 
 
-def find_varying_amounts(reference: EffectReference, samples: Sequence[Effects]) -> list[str]:
-    """Return the columns that a request always raises or lowers, by an amount that is masked."""
-    signs = [
-        {
-            (_get_column(it), it.value[0])
-            for it in count_features(sample)
-            if it.measure is Measure.DELTA
-        }
-        for sample in samples
-    ]
-    features = dict(reference.expected)
-    updated = {_get_column(it) for it in features if it.measure is Measure.SET}
-    pinned = (Measure.VALUE, Measure.DELTA, Measure.NEW_KEY)
-    updated -= {_get_column(it) for it in features if it.measure in pinned}
-    columns = updated & {column for column, _ in set.intersection(*signs)}
-    return sorted(f"{key.table}.{column}" for key, column in columns)
+def count_rows(reference: EffectReference) -> dict[TableKey, int]:
+    """Return the number of changed rows in each table for which it is constant."""
+    return {
+        feature.key: count
+        for feature, count in reference.expected
+        if feature.measure is Measure.ROWS
+    }
 
 
 def describe_masks(reference: EffectReference) -> tuple[list[str], list[str]]:
-    """Return the masked row counts, and the columns with no fixed value and no origin."""
+    """Return the masked row counts, and the columns with no fixed value."""
     counts = [f"{it.key.table} ({it.key.kind}s)" for it in reference.masked if not it.column]
     features = dict(reference.expected)
     fixed = {_get_column(it) for it in features if it.measure in (Measure.VALUE, Measure.DELTA)}
-    fixed |= {(it.key, it.column) for it in reference.forms if it.origins}
     columns = {_get_column(it) for it in (*features, *reference.masked) if it.column} - fixed
     return counts, sorted({f"{key.table}.{column}" for key, column in columns})

@@ -418,13 +418,16 @@ entry_option = click.option(
     "replaces the plan's workload. In its arguments, {api} is the URL of the service api.",
 )
 @click.option(
+    "--thorough", is_flag=True, help="Try each kind of fault at each step. This takes much longer."
+)
+@click.option(
     "--depth",
     type=click.IntRange(1, 2),
     default=1,
     metavar="1|2",
-    help="With 2, also hold requests to find races, and add a second fault during recovery.",
+    help="With 2, be thorough, hold requests to find races, and add second faults.",
 )
-@click.option("--max-time", default="1h", metavar="DURATION", help="Start no run after this time.")
+@click.option("--max-time", default="1h", metavar="DURATION", help="Stop after this time.")
 @click.option(
     "--resume", is_flag=True, help="Skip the faults that the last sweep of the plan tried."
 )
@@ -457,13 +460,18 @@ entry_option = click.option(
     "--skip-effect", multiple=True, metavar="NAME", help="Omit this effect or error. Repeatable."
 )
 @click.option(
+    "--case", multiple=True, metavar="KEY", help="Try only this case, as a finding's command does."
+)
+@click.option(
     "--ignore",
     multiple=True,
     metavar="PATTERN",
     help="Add a table, or 'SERVICE.*', to the plan's observe.ignore. Repeatable.",
 )
 @click.option("--fail-fast", is_flag=True, help="Stop at the first new finding.")
-@click.option("--isolated", is_flag=True, help="Start a new cluster for each case. This is slower.")
+@click.option(
+    "--isolated", is_flag=True, help="Use no checkpoints: start a new system for each case."
+)
 @entry_option
 @time_limit_option
 @driver_option
@@ -474,7 +482,7 @@ entry_option = click.option(
     "--jobs",
     type=click.IntRange(min=1),
     metavar="INTEGER",
-    help="Number of parallel clusters. Default: the CPU count, or 4 for live runs.",
+    help="Number of parallel clusters. Default: as many as the CPUs and the memory allow.",
 )
 @shard_option
 @dask_scheduler_option
@@ -483,6 +491,7 @@ entry_option = click.option(
 def sweep(
     plan: str,
     command: tuple[str, ...],
+    thorough: bool,
     depth: int,
     max_time: str,
     resume: bool,
@@ -492,6 +501,7 @@ def sweep(
     step: tuple[str, ...],
     effect: tuple[str, ...],
     skip_effect: tuple[str, ...],
+    case: tuple[str, ...],
     ignore: tuple[str, ...],
     fail_fast: bool,
     isolated: bool,
@@ -507,11 +517,11 @@ def sweep(
     results_dir: Path,
     junit_xml: Path | None,
 ) -> int:
-    """Inject each kind of fault at each step of an application.
+    """Inject faults at each commit point of an application.
 
-    A run without faults shows what each client request does to the databases and stubs, and its
-    steps: requests between services, syncs and renames. Each case then injects one fault at one
-    step, and compares the effects. The plan's properties are checked, and its faults are ignored.
+    The scenario runs once, and the system is saved before each request that may write. Each case
+    restores it, sends that request again with one fault, and compares the effects on the databases
+    and stubs. The plan's properties are checked, and its faults are ignored.
     """
     from weaklink.harness.base.durations import parse_duration_option
     from weaklink.harness.cli.commands.sweep import run_sweep
@@ -519,8 +529,8 @@ def sweep(
     from weaklink.harness.runner.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
     from weaklink.harness.search.campaign import CampaignOptions
-    from weaklink.harness.search.sweep import SweepOptions
-    from weaklink.harness.search.sweep_selection import CaseSelection
+    from weaklink.harness.sweep.search import SweepOptions
+    from weaklink.harness.sweep.selection import CaseSelection
 
     options = CampaignOptions(
         PlanOverrides(driver, seed, time_limit, None, set_, results_dir, accept_gaps=accept_gap),
@@ -528,7 +538,7 @@ def sweep(
         ExecutorConfig(jobs, shard, dask_scheduler),
         junit_xml,
     )
-    selection = CaseSelection(service, step, effect, skip_effect, request)
+    selection = CaseSelection(service, step, effect, skip_effect, request, case)
     sweep_options = SweepOptions(
         depth,
         selection,
@@ -539,6 +549,7 @@ def sweep(
         isolated,
         answer_or_prompt(entry),
         ignore,
+        is_thorough=thorough,
     )
     return run_sweep(plan, options, sweep_options)
 
@@ -584,7 +595,7 @@ def accept(
     Without --reason, nothing is added.
     """
     from weaklink.harness.cli.commands.accept import accept_findings
-    from weaklink.harness.search.accept import FindingSelection
+    from weaklink.harness.sweep.accept import FindingSelection
 
     return accept_findings(plan, results_dir, reason, FindingSelection(request, outcome, signature))
 

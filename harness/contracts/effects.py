@@ -15,7 +15,6 @@ from msgspec import Struct
 ColumnValue: TypeAlias = bool | int | float | str | None
 MAX_RECORDED_ROWS = 200  # For each table and kind of change.
 CURRENT_TIME = "<now>"  # Stands for a timestamp that lies within the run.
-ROW_KEY = "(row)"  # The name under which the key of an updated row is compared like a column.
 _MAX_WORD_LENGTH = 40
 _WORD = re.compile(r"\w+(?:[-.:@]\w+)*")
 
@@ -49,19 +48,12 @@ class RowChange(Struct, frozen=True, omit_defaults=True):
         before: For an update, the earlier values of the same columns.
         key: The row's primary key as text, such as "7" or "7, red", or "" if it has none.
         words: For each text that `values` abbreviates, how often its words occur.
-        lifetimes: For each time that `values` shows as current although it is minutes ahead, the
-            seconds from the start of the request.
-        origins: For each column, the other values that it equals or contains.
-        secrets: The texts that `values` hides. They are removed once the origins are known.
     """
 
     values: dict[str, ColumnValue]
     before: dict[str, ColumnValue] = {}
     key: str = ""
     words: dict[str, dict[str, int]] = {}
-    lifetimes: dict[str, int] = {}
-    origins: dict[str, tuple[ValueOrigin, ...]] = {}
-    secrets: dict[str, str] = {}
 
 
 class TableKey(Struct, frozen=True, order=True, array_like=True):
@@ -97,7 +89,7 @@ class Measure(StrEnum):
     DELTA = "delta"  # Those whose column has changed by the value.
     SUM = "sum"  # 1 if the column's changes add up to the value.
     TYPE = "type"  # Those whose column has "text" that is not empty, or a "number".
-    NEW_KEY = "new-key"  # Those updated to the key of a new row. The value names that row's table.
+    WORD = "word"  # Those whose column has a text with this word.
 
 
 class EffectFeature(Struct, frozen=True, order=True, array_like=True, omit_defaults=True):
@@ -115,48 +107,16 @@ class EffectFeature(Struct, frozen=True, order=True, array_like=True, omit_defau
     row: str = ""
 
 
-class ValueOrigin(Struct, frozen=True, array_like=True, omit_defaults=True):
-    """A value of which another one may be a copy.
-
-    Attributes:
-        name: A phrase such as "the key of the new row in orders".
-        is_numeric: Whether it is a small whole number. Those are often equal by coincidence.
-        source: The rows or the column that have it, if it is among the same effects.
-    """
-
-    name: str
-    is_numeric: bool = False
-    source: EffectFeature | None = None
-
-
-class ColumnForm(Struct, frozen=True, array_like=True):
-    """What the values of a column have in common, even if they differ in each execution.
-
-    Attributes:
-        traits: Phrases such as "a positive number", each with how often it applies at least.
-        origins: The same for the other values that the column equals or contains.
-        has_confirmed_numbers: Whether the numeric origins count, because a probe has them too.
-    """
-
-    key: TableKey
-    column: str
-    traits: tuple[tuple[str, int], ...]
-    origins: tuple[tuple[ValueOrigin, int], ...]
-    has_confirmed_numbers: bool = False
-
-
 class EffectReference(Struct, frozen=True):
     """The effects that a request has without a fault.
 
     Attributes:
         expected: The features that had the same count in every execution, with that count.
         masked: The row counts and updated columns that varied, or changed in an idle system.
-        forms: The traits that each column had in every execution.
     """
 
     expected: tuple[tuple[EffectFeature, int], ...] = ()
     masked: tuple[EffectFeature, ...] = ()
-    forms: tuple[ColumnForm, ...] = ()
 
 
 class DeviationKind(StrEnum):
@@ -234,6 +194,9 @@ class Difference(Struct, frozen=True):
         context: What the client saw, such as "the client got 500, and its retry 409".
         rank: Differences with lower ranks are usually more harmful.
         is_in_probe: Whether it concerns a request after the faulted one.
+        applied: The tables in which the first attempt had all or some of its normal effects.
+        unfinished: What the first attempt left missing or changed, whatever its retry did.
+        is_double_submit: Whether two requests at once caused it, rather than a fault.
     """
 
     request: str
@@ -242,3 +205,6 @@ class Difference(Struct, frozen=True):
     context: str
     rank: int
     is_in_probe: bool = False
+    applied: tuple[TableKey, ...] = ()
+    unfinished: tuple[Deviation, ...] = ()
+    is_double_submit: bool = False

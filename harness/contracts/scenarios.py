@@ -5,19 +5,21 @@ A scenario consists of scripts: a command is one script, and a workload has one 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from enum import StrEnum
+from http import HTTPStatus
 from typing import TypeAlias
 
 import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.effects import Difference, EffectOutcome, EffectReference, Effects
+from weaklink.harness.contracts.effects import Difference, EffectReference, Effects, TableKey
 from weaklink.harness.contracts.steps import Step, StepEvent, StepFault
 from weaklink.harness.history.op import WATCH, Op, observation
 
 SCENARIO_F, EFFECTS_CHECK = "scenario", "effects"
+FIRST_CHECKPOINT = "start"
 FILES_TABLE = "volume-files"  # Stands for the files of a service in `observe.ignore`.
 
 
@@ -33,6 +35,16 @@ class ClientReply(Struct, frozen=True):
     status: int = 0
     excerpt: str = ""
     has_error: bool = False
+
+    @property
+    def is_failure(self) -> bool:
+        """Whether it is missing, or reports any error."""
+        return self.has_error or not 0 < self.status < HTTPStatus.BAD_REQUEST
+
+    @property
+    def is_served(self) -> bool:
+        """Whether the application has accepted or rejected the request, rather than failed."""
+        return not self.has_error and 0 < self.status < HTTPStatus.INTERNAL_SERVER_ERROR
 
     def __str__(self) -> str:
         return str(self.status or "no reply") + " with an error" * self.has_error
@@ -62,8 +74,8 @@ class RequestObservation(Struct, frozen=True, omit_defaults=True):
         latency: When the last change occurred, from the reply. After a fault, from the request.
         steps: The steps in that time, in order. Their occurrences count from the request's start.
         is_safe: Whether its HTTP method is read-only, like GET.
-        is_repeatable: Whether its client may send it twice.
-        commits: In a survey, the commits until its last effect.
+        is_repeatable: Whether the plan or an idempotency key says that clients retry it.
+        commits: The commits to embedded stores until its last effect.
     """
 
     request: RequestId
@@ -81,25 +93,40 @@ class RequestProfile(Struct, frozen=True):
     """What a request does without a fault.
 
     Attributes:
-        status: As in `ClientReply`, like `has_error`.
-        latency: The longest time from its reply to its last effect or write.
+        reply: The reply to one request.
+        reference: The effects of one request.
+        retried: The same without the generated keys, which a failed attempt may use up.
+        second_reply: The reply to a second, identical request.
+        twice: The effects of both requests together, also without the generated keys.
+        probe: What the request does in every execution of a workload's script. It is None for a
+            command, and for a script that works only once.
+        latency: The longest time from a reply to the last effect or write.
     """
 
     request: RequestId
-    status: int
+    reply: ClientReply
     reference: EffectReference
+    retried: EffectReference = EffectReference()
+    second_reply: ClientReply = ClientReply()
+    twice: EffectReference = EffectReference()
+    probe: EffectReference | None = None
     latency: Nanos = 0
-    has_error: bool = False
 
 
-class Repeatability(StrEnum):
-    """How a script can be executed again in one cluster."""
+class StartMode(StrEnum):
+    """How a run reaches its request. The quickest way comes first."""
 
-    SAME_INPUTS = "same-inputs"
-    NEW_INPUTS = "new-inputs"  # Its random values must change, as when it books a seat.
-    AFTER_TEARDOWN = "after-teardown"  # Only if the last execution got as far as its teardown.
-    SAME_AFTER_TEARDOWN = "same-after-teardown"  # Otherwise it works, but has other effects.
-    NEVER = "never"
+    REPLAY = "replay"  # Restore the request's checkpoint, and send the recorded bytes.
+    RESTORE = "restore"  # Restore the first checkpoint, and run the scenario up to the request.
+    FRESH = "fresh"  # Start a new system, and run the scenario up to the request.
+
+
+class CaseKind(StrEnum):
+    """How many requests a case sends while its faults last."""
+
+    SINGLE = "single"
+    DOUBLE_SUBMIT = "double-submit"
+    BACKLOG = "backlog"
 
 
 class CaseSpec(Struct, frozen=True):
@@ -111,42 +138,89 @@ class CaseSpec(Struct, frozen=True):
         step_timeout: How long after the reply a step may occur, if that is more than usual.
     """
 
-    key: str
     description: str
-    request: RequestId
     faults: tuple[tuple[StepFault, Nanos], ...]
+    kind: CaseKind = CaseKind.SINGLE
     awaits_retries: bool = True
     step_timeout: Nanos = 0
 
 
-class SessionSpec(Struct, frozen=True, omit_defaults=True):
-    """The work of one cluster. Without `profiles`, that is a survey, which learns them.
-
-    Without `cases`, it is a control, which shows what changes as time passes.
+class ControlSpec(Struct, frozen=True):
+    """A run with the restarts and the wait of a case, but without a fault in the request.
 
     Attributes:
-        scripts: The scripts to execute. If there are none, a survey tries all.
-        window: How long a request's effects may take without a fault. 0 selects the default.
-        idle_steps: The steps without requests, each with `is_reply` and its line of code.
-        is_isolated: Whether this is the only case, whose result is final.
-        prelude: Cases to run before an isolated one, whose difference needs their damage.
-        known: The requests and outcomes of earlier differences. Any other ends the session soon.
-        effect_timeout: How long a shared cluster waits before a case becomes a suspect.
-        extra_controls: How many further executions without a fault precede an isolated case.
-        final_watch: The least time for which to watch the idle system at the end.
+        restarted: The nodes to kill and start again.
+        sends_first: Whether the request is sent before the restarts, as well as after the wait.
+        wait: The least time from the start of the first request to that of the second.
     """
 
-    scripts: Mapping[str, Repeatability] = {}
-    profiles: tuple[RequestProfile, ...] = ()
+    restarted: tuple[str, ...] = ()
+    sends_first: bool = True
+    wait: Nanos = 0
+
+
+class ScenarioFacts(Struct, frozen=True, omit_defaults=True):
+    """What later runs must know of the recording.
+
+    Attributes:
+        scripts: The scripts that succeeded, in their order.
+        labels: The labels of all requests that may get faults.
+        window: How long the system may be silent before a request has had all its effects.
+        idle_steps: The steps without requests, each with `is_reply` and its line of code.
+        busy_tables: What changes without requests.
+        outgoing: The steps that publish a message which no service consumes.
+        started_s: When the recording started, in seconds since the epoch.
+    """
+
+    scripts: tuple[str, ...] = ()
+    labels: tuple[str, ...] = ()
     window: Nanos = 0
     idle_steps: tuple[tuple[Step, bool, str], ...] = ()
-    cases: tuple[CaseSpec, ...] = ()
-    is_isolated: bool = False
-    prelude: tuple[CaseSpec, ...] = ()
-    known: tuple[tuple[str, EffectOutcome], ...] = ()
-    effect_timeout: Nanos = 0
-    extra_controls: int = 0
-    final_watch: Nanos = 0
+    busy_tables: tuple[TableKey, ...] = ()
+    outgoing: tuple[Step, ...] = ()
+    started_s: float = 0
+
+
+class SessionSpec(Struct, frozen=True, omit_defaults=True):
+    """The work of one run of a sweep.
+
+    Without a `request`, it is the recording. Otherwise it is a `case`, a `control`, or else a
+    reference run, from which the `profile` is learned.
+
+    Attributes:
+        checkpoint_store: The directory of the checkpoints, or "" if the run uses none.
+        checkpoint: The checkpoint from which the run starts, or "".
+        start: How the run reaches its request. A recording saves the checkpoints for this mode.
+        named_reads: Parts of the labels of a command's reads that may get faults.
+        is_interactive: Whether a person sends the requests, at any pace.
+        has_checks: Whether the plan has written checks, which must not see a copy of a request.
+        advances_sequences: Whether the databases skip some IDs first, as after a rollback.
+    """
+
+    request: RequestId | None = None
+    case: CaseSpec | None = None
+    control: ControlSpec | None = None
+    profile: RequestProfile | None = None
+    facts: ScenarioFacts = ScenarioFacts()
+    checkpoint_store: str = ""
+    checkpoint: str = ""
+    start: StartMode = StartMode.FRESH
+    named_reads: tuple[str, ...] = ()
+    is_interactive: bool = False
+    has_checks: bool = False
+    advances_sequences: bool = False
+
+    @property
+    def faults(self) -> list[StepFault]:
+        """The faults that the run injects."""
+        return [fault for fault, _ in self.case.faults] if self.case else []
+
+    @property
+    def applies_checks(self) -> bool:
+        """Whether the run's history is one that the plan's own clients could have produced."""
+        if self.case:
+            return self.case.kind is CaseKind.SINGLE
+        return self.request is None
 
 
 class StoreCoverage(Struct, frozen=True):
@@ -177,86 +251,87 @@ class StoreCoverage(Struct, frozen=True):
     written_files: dict[str, tuple[str, ...]] = {}
 
 
-class SurveyRecord(Struct, frozen=True, tag="survey"):
-    """What a system does without faults.
+class RecordedRequest(Struct, frozen=True):
+    """A request of the recording that may get faults.
 
     Attributes:
-        executions: The requests of each execution from which references are learned.
-        warm_ups: The requests of each script's first execution.
+        tables: What changed until its reply.
+        late_tables: What changed from then until the next recorded request.
+        steps: The first occurrence of each step in both periods, other than those of idle work.
+        checkpoint: The checkpoint from just before the request, or "".
+    """
+
+    request: RequestId
+    reply: ClientReply
+    tables: tuple[TableKey, ...] = ()
+    late_tables: tuple[TableKey, ...] = ()
+    steps: tuple[StepEvent, ...] = ()
+    checkpoint: str = ""
+
+
+class ScenarioRecording(Struct, frozen=True, tag="recording"):
+    """What one execution of the scenario, and then the idle system, did without faults.
+
+    Attributes:
         background: What changed in each period without requests.
         idle_steps: The steps in such a period.
         idle_time: The length of the longest of these periods.
-        window: As in `SessionSpec`.
+        idle_commits: The commits in each of them.
         failures: For each script that did not succeed, the reason.
-        idle_commits: The commits in each period without requests.
+        writing_reads: The labels of a command's other reads during which their receiver wrote.
+        has_first_checkpoint: Whether the system was saved before the scenario.
+        checkpoint_problem: Why a checkpoint could not be saved, or "".
     """
 
-    scripts: dict[str, Repeatability]
-    executions: tuple[tuple[RequestObservation, ...], ...]
-    warm_ups: tuple[RequestObservation, ...]
-    background: tuple[Effects, ...]
-    idle_steps: tuple[StepEvent, ...]
-    idle_time: Nanos
-    window: Nanos
-    stores: StoreCoverage
-    failures: dict[str, str] = {}
+    facts: ScenarioFacts = ScenarioFacts()
+    requests: tuple[RecordedRequest, ...] = ()
+    stores: StoreCoverage = StoreCoverage()
+    background: tuple[Effects, ...] = ()
+    idle_steps: tuple[StepEvent, ...] = ()
+    idle_time: Nanos = 0
     idle_commits: tuple[CommitSample, ...] = ()
-
-
-class ProfileRecord(Struct, frozen=True, tag="profiles"):
-    """The profiles with which a cluster's cases are compared, after its own control executions."""
-
-    profiles: tuple[RequestProfile, ...]
+    failures: dict[str, str] = {}
+    writing_reads: tuple[str, ...] = ()
+    has_first_checkpoint: bool = False
+    checkpoint_problem: str = ""
 
 
 class CaseRecord(Struct, frozen=True, omit_defaults=True, tag="case"):
-    """What happened in a case.
+    """What happened in a case, a control or a reference run.
 
     Attributes:
-        key: As in `CaseSpec`, like `description`.
-        faulted: The request, or None if the script did not get that far.
+        description: As in `CaseSpec`, like `kind`.
+        faulted: The first attempt, or None if the run did not get that far.
         is_reached: Whether all faults were injected.
-        problem: Why a fault or an observation failed, or "".
-        retry: The retry. Its effects include those of `faulted`.
-        failed_probes: The request that went wrong in each of the first and the last probes.
-        has_recovered: Whether a probe worked in the end, or None if probes show nothing.
-        probe_time: How long the probes took.
-        probe_effects: What the same request did in the probe that worked.
-        earlier_effects: What it did in its last execution before the fault, if there was one.
-        has_failed_check: Whether a property did not hold afterwards, or a node has failed.
-        is_spoiled: Whether a property held until the retry, which it does not expect.
+        problem: Why the scenario, a fault or an observation failed, or "".
+        other_replies: The replies to the other requests of a double submit or a backlog, whose
+            effects are part of `faulted`.
+        restarted: The nodes that were restarted during the first attempt.
+        elapsed: The time from the start of the first attempt to the end of its watch.
+        retry: The second, identical request. Its effects include those of `faulted`.
+        probe: In a reference run, the request in a further execution of a workload's script.
+        failed_probes: The first and the last of such executions that went wrong after a fault.
+        has_recovered: Whether a probe worked in the end, or None if there was none.
+        probe_time: How long the probes, or else the retries, took.
     """
 
-    key: str
     description: str
     faulted: RequestObservation | None = None
     is_reached: bool = True
     problem: str = ""
+    kind: CaseKind = CaseKind.SINGLE
+    other_replies: tuple[ClientReply, ...] = ()
+    restarted: tuple[str, ...] = ()
+    elapsed: Nanos = 0
     retry: RequestObservation | None = None
+    probe: RequestObservation | None = None
     failed_probes: tuple[RequestObservation, ...] = ()
     has_recovered: bool | None = None
     probe_time: Nanos = 0
-    probe_effects: Effects = ()
-    earlier_effects: Effects = ()
-    has_failed_check: bool = False
-    is_spoiled: bool = False
+    stores: StoreCoverage = StoreCoverage()
 
 
-class LateEffectsRecord(Struct, frozen=True, tag="late-effects"):
-    """Changes that belong to no request in progress, and so perhaps to an earlier case."""
-
-    effects: Effects
-
-
-class SessionEndRecord(Struct, frozen=True, tag="end"):
-    """The final watch has ended."""
-
-    stores: StoreCoverage
-
-
-ScenarioRecord: TypeAlias = (
-    SurveyRecord | ProfileRecord | CaseRecord | LateEffectsRecord | SessionEndRecord
-)
+ScenarioRecord: TypeAlias = ScenarioRecording | CaseRecord
 
 
 class RequestSummary(Struct, frozen=True):
@@ -265,7 +340,7 @@ class RequestSummary(Struct, frozen=True):
     Attributes:
         normal: A phrase for each of its effects, such as "+1 orders".
         masked_counts: The tables whose row counts are not compared.
-        masked_columns: The columns whose values are compared at most by their form.
+        masked_columns: The columns whose values vary. Only their constant words are compared.
         is_complete: Whether all its cases were selected, and have a result.
     """
 
@@ -327,3 +402,8 @@ def find_scenario_records(ops: Iterable[Op]) -> tuple[ScenarioRecord, ...]:
     """Return the records among the events of a history."""
     values = [op.value for op in ops if op.process == WATCH and op.f == SCENARIO_F]
     return msgspec.convert(values, tuple[ScenarioRecord, ...])
+
+
+def find_case_record(records: Iterable[ScenarioRecord]) -> CaseRecord | None:
+    """Return the record of a case, a control or a reference run, if the run got that far."""
+    return next((record for record in records if isinstance(record, CaseRecord)), None)

@@ -266,7 +266,7 @@ class Interceptor:
         self._asked_at = self._tracker.client_requests
         barrier = self._tracker.write_barrier
         if barrier and request.kind in _WRITE_KINDS and not self.is_from_clients:
-            barrier.wait(self._start_hold(self._to_server))
+            barrier.wait(self._start_hold(self._to_server), self._port.call_later)
         rule = self._observe(request, is_reply=False)
         if rule and rule.error:
             return rule.error
@@ -442,7 +442,7 @@ class Interceptor:
 
     def _repeat(self, rule: RequestRule, occurrence: StepOccurrence) -> None:
         tracker, is_concurrent = self._tracker, rule.effect is StepEffect.REPEAT_CONCURRENTLY
-        barrier = WriteBarrier(self._port.call_later)
+        barrier = WriteBarrier()
 
         def report(obstacle: str) -> None:
             if obstacle:

@@ -52,15 +52,14 @@ class RepetitionPort(Protocol):
 class WriteBarrier:
     """Holds writes and releases them together, so that two copies both check before one writes."""
 
-    def __init__(self, call_later: CallLater) -> None:
-        self._call_later = call_later
+    def __init__(self) -> None:
         self._rounds: Iterator[Nanos] = iter(BARRIER_ROUNDS)
         self._waiting: list[Callback] = []
 
-    def wait(self, release: Callback) -> None:
+    def wait(self, release: Callback, call_later: CallLater) -> None:
         """Call `release` at the end of the current round."""
         if not self._waiting:
-            self._call_later(next(self._rounds, 0), self._end_round)
+            call_later(next(self._rounds, 0), self._end_round)
         self._waiting.append(release)
 
     def _end_round(self) -> None:

@@ -172,6 +172,10 @@ class StepTracker:
         trace, self._trace = self._trace or [], []
         return trace
 
+    def hold_writes(self) -> None:
+        """Hold the next writes of all services briefly, and release them together."""
+        self.write_barrier = WriteBarrier()
+
     def add_rule(self, rule: RequestRule) -> None:
         """Apply a rule from now on. If several select a step, the oldest applies."""
         state = self._rules[rule.tag] = _RuleState(rule)

@@ -18,6 +18,7 @@ from weaklink.harness.contracts.effects import (
 from weaklink.harness.contracts.scenarios import (
     CaseRecord,
     RequestObservation,
+    find_case_record,
     find_scenario_records,
 )
 from weaklink.harness.history.formatting import join_truncated, truncate_end
@@ -109,10 +110,8 @@ def format_watch(duration: Nanos) -> str:
 
 
 def find_only_case(plan: Plan, history: History) -> CaseRecord | None:
-    """Return the case of a run that has exactly one, as a run that confirms a finding does."""
-    records = find_scenario_records(history.ops) if plan.tracks_steps else ()
-    cases = [it for it in records if isinstance(it, CaseRecord)]
-    return cases[0] if len(cases) == 1 else None
+    """Return the case of a run that a sweep has planned, or None for any other run."""
+    return find_case_record(find_scenario_records(history.ops)) if plan.sweep_session else None
 
 
 def describe_case(case: CaseRecord) -> str:

@@ -113,6 +113,8 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
         from weaklink.checker.effects.checker import EffectChecker
 
         del checkers["availability"]  # Probes take its place.
+        if not session.applies_checks:
+            checkers.clear()
         checkers["faults-applied"] = FaultsAppliedChecker(["step"], required=False)
         checkers[EffectChecker.name] = EffectChecker(session, plan.recovery_time)
     return checkers

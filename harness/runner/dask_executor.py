@@ -72,16 +72,16 @@ for name in (__name__, unpack_archive.__module__):  # Workers cannot import thes
     cloudpickle.register_pickle_by_value(sys.modules[name])
 
 
-def imap_unordered(
+def poll_unordered(
     address: str,
     fn: Callable[[T], R],
     items: Iterable[T],
     jobs: int,
     timeout_s: Callable[[T], float] = lambda item: NO_TIMEOUT_S,
-) -> Generator[tuple[int, T, R | InfrastructureError]]:
+) -> Generator[tuple[int, T, R | InfrastructureError] | None]:
     """Apply `fn` to the items on the workers of the Dask scheduler at `address`.
 
-    This works like `process_pool.imap_unordered`. At most `jobs` tasks are in flight; 0 means
+    This works like `process_pool.poll_unordered`. At most `jobs` tasks are in flight; 0 means
     enough to keep all workers busy. The files in an item's `run_dir` are sent with it, and the
     files that `fn` writes are copied back.
 
@@ -145,7 +145,7 @@ def _distribute_tasks(
     items: Iterable[T],
     jobs: int,
     timeout_s: Callable[[T], float],
-) -> Generator[tuple[int, T, R | InfrastructureError]]:
+) -> Generator[tuple[int, T, R | InfrastructureError] | None]:
     """Submit `fn(item)` for each item to Dask, and yield `(index, item, result)` as each ends.
 
     At most `jobs` tasks are in flight; 0 means two for each worker thread.
@@ -183,8 +183,10 @@ def _distribute_tasks(
                     f"the cluster has had no workers for {NO_WORKERS_TIMEOUT_S:g} s: "
                     "check the workers' logs, and start one with `dask worker`"
                 )
-            with suppress(TimeoutError):
+            try:
                 wait([*running], WORKER_POLL_INTERVAL_S, "FIRST_COMPLETED")
+            except TimeoutError:
+                yield None
             for future in list(running):
                 if (payload := _fetch_payload(client, future)) is not None:
                     yield *running.pop(future), _unpack_result(payload)

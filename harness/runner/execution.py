@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Generator, Iterable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from datetime import datetime
 from itertools import islice
 from pathlib import Path
@@ -30,7 +30,7 @@ from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind, system_name
-from weaklink.harness.runner.process_pool import imap_unordered
+from weaklink.harness.runner.process_pool import poll_unordered
 from weaklink.harness.runner.repro_command import format_report_command
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
@@ -96,15 +96,22 @@ class ExecutorConfig(Struct, frozen=True):
         Raises:
             UserError: If a scheduler is configured but Dask is not installed.
         """
+        with closing(self.poll_unordered(fn, items, jobs, timeout_s)) as results:
+            yield from filter(None, results)
+
+    def poll_unordered(
+        self, fn: Callable[[T], R], items: Iterable[T], jobs: int, timeout_s: Callable[[T], float]
+    ) -> Generator[tuple[int, T, R | InfrastructureError] | None]:
+        """Work like `imap_unordered`, but also yield None every few seconds without a result."""
         if not self.dask_scheduler:
-            return imap_unordered(fn, items, jobs, timeout_s)
+            return poll_unordered(fn, items, jobs, timeout_s)
         try:
             from weaklink.harness.runner import dask_executor
         except ModuleNotFoundError as error:
             raise UserError(
                 f"--dask-scheduler: {error}: {pip_install_command('distributed')}"
             ) from error
-        return dask_executor.imap_unordered(self.dask_scheduler, fn, items, jobs, timeout_s)
+        return dask_executor.poll_unordered(self.dask_scheduler, fn, items, jobs, timeout_s)
 
 
 LOCAL_EXECUTOR = ExecutorConfig()

@@ -15,9 +15,9 @@ from weaklink.harness.plan.schema import Plan
 
 
 def _list_step_faults(plan: Plan) -> list[Mapping[str, Any]]:
-    cases = session.cases if (session := plan.session) else ()
+    swept = session.faults if (session := plan.session) else []
     planned = [fault.options for fault in plan.nemesis if fault.name == "step"]
-    return [*planned, *(asdict(fault) for case in cases for fault, _ in case.faults)]
+    return [*planned, *map(asdict, swept)]
 
 
 def has_lasting_faults(plan: Plan) -> bool:

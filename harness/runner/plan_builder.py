@@ -230,7 +230,7 @@ class PlanBuilder:
             )
             for prop in ({prop.name: prop for prop in self._properties} | declared).values()
         ]
-        if (session := self.plan.session) and not session.cases:  # It has watched an idle system.
+        if (session := self.plan.session) and not session.case:  # It has watched an idle system.
             self._properties = [replace(prop, settle=0) for prop in self._properties]
 
     def _check_expressions(self, operations: Mapping[str, OperationTemplate]) -> None:

@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Generator, Iterable
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import islice
 from multiprocessing import get_context, parent_process
 from multiprocessing.connection import wait
@@ -26,6 +26,7 @@ from weaklink.harness.history.formatting import strip_control_chars
 T = TypeVar("T")
 R = TypeVar("R")
 
+POLL_INTERVAL_S = 0.5
 NO_TIMEOUT_S = 1e6  # Effectively unlimited.
 SHUTDOWN_TIMEOUT_S = 10.0  # The time for a worker to heal faults and stop its nodes.
 
@@ -53,18 +54,35 @@ def imap_unordered(
     Raises:
         Exception: Any exception from `fn` is raised again in the caller.
     """
+    with closing(poll_unordered(fn, items, jobs, timeout_s)) as results:
+        yield from filter(None, results)
+
+
+def poll_unordered(
+    fn: Callable[[T], R], items: Iterable[T], jobs: int, timeout_s: Callable[[T], float]
+) -> Generator[tuple[int, T, R | InfrastructureError] | None]:
+    """Work like `imap_unordered`, but also yield None after POLL_INTERVAL_S without a result.
+
+    While any task is running, `items` is asked again even if it has had no item before.
+    """
     pending = enumerate(items)
-    workers = [_PoolWorker(fn) for _ in range(jobs)]
+    workers: list[_PoolWorker[T, R]] = []
     try:
         while True:
-            for worker in (worker for worker in workers if not worker.is_busy):
-                for index, item in islice(pending, 1):
-                    worker.submit(index, item, timeout_s(item))
+            idle = [worker for worker in workers if not worker.is_busy]
+            for index, item in islice(pending, jobs - len(workers) + len(idle)):
+                if not idle:
+                    workers.append(_PoolWorker(fn))
+                    idle.append(workers[-1])
+                idle.pop(0).submit(index, item, timeout_s(item))
             busy = {worker.pipe: worker for worker in workers if worker.is_busy}
             if not busy:
                 return
             wait_s = min(worker.deadline for worker in busy.values()) - monotonic()
-            for pipe in wait(list(busy), max(0.0, min(wait_s, 3600.0))):
+            ready = wait(list(busy), max(0.0, min(wait_s, POLL_INTERVAL_S)))
+            if not ready:
+                yield None
+            for pipe in ready:
                 yield busy.pop(pipe).collect_result()  # type: ignore[call-overload]
             for worker in busy.values():
                 if worker.deadline <= monotonic():

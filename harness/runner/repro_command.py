@@ -6,7 +6,7 @@ import os
 import shlex
 import shutil
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from weaklink.harness.plan.schema import Plan
@@ -41,6 +41,14 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
         argv += ["--accept-gap", code]
     if overrides.results_dir != Path("results"):
         argv += ["--results-dir", str(overrides.results_dir)]
+    return _format_env_prefix(plan.shell_variables) + shlex.join(argv)
+
+
+def format_sweep_command(plan: Plan, options: Sequence[str], results_dir: Path) -> str:
+    """Return the shell command that sweeps a saved plan with these command-line options."""
+    argv = [executable_name(), "sweep", str(plan.path), *options]
+    if results_dir != Path("results"):
+        argv += ["--results-dir", str(results_dir)]
     return _format_env_prefix(plan.shell_variables) + shlex.join(argv)
 
 

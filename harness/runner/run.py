@@ -55,7 +55,7 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.nemesis import get_declared_name
-from weaklink.harness.contracts.scenarios import SurveyRecord, find_scenario_records
+from weaklink.harness.contracts.scenarios import ScenarioRecording, find_scenario_records
 from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.contracts.steps import find_step_events
 from weaklink.harness.contracts.system import StateMachineSystem
@@ -485,7 +485,7 @@ def _start_checks(run: _FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]
     suite = CheckSuite(checkers, run.history, time_limit=run.check_time_limit)
     gaps = [*run_gaps.find_unchecked_reads(run.plan, run.history)]
     if run.is_complete:
-        is_partial = (session := run.plan.session) and session.profiles  # Unlike its survey.
+        is_partial = (session := run.plan.session) and session.request  # Unlike the recording.
         excused = GapCode.STUB_NOT_CALLED if is_partial else None
         gaps += (gap for gap in run.driver_result.gaps if gap.code is not excused)
         gaps += run_gaps.find_skipped_checks(run.plan, {*checkers, *check_results})
@@ -497,8 +497,10 @@ def _start_checks(run: _FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]
 
 
 def _has_failed_command(plan: Plan, outcome: RunResult) -> bool:
-    surveys = (it for it in outcome.scenario_records if isinstance(it, SurveyRecord))
-    return plan.has_command and any(it.failures for it in surveys)
+    return plan.has_command and any(
+        isinstance(record, ScenarioRecording) and record.failures
+        for record in outcome.scenario_records
+    )
 
 
 def checkers_for_partial_run(checkers: Mapping[str, Checker]) -> dict[str, Checker]:

@@ -28,7 +28,7 @@ class Retention(StrEnum):
         FAILURES_AND_UNKNOWNS: Save only runs that fail or have an unknown verdict.
         FAILURES: Save only runs that fail. An unknown verdict counts as passing.
         FAILURES_AND_LIVE_LOGS: The same, but keep the files of an unknown live run, which a second
-            run may not reproduce, and those of a survey whose command failed.
+            run may not reproduce, and those of a recording whose command failed.
         NONE: Save nothing. Real processes still have a directory while they run.
     """
 

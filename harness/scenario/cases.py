@@ -1,4 +1,4 @@
-"""Run a sweep's cases one after another in a cluster.
+"""Reach one request of a scenario, and run a case, a control or a reference run with it.
 
 A case injects its fault, watches the effects, and checks the properties before any further request,
 because a request can resume work that the fault has stranded. Only then does it retry and probe.
@@ -9,56 +9,52 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Hashable, Sequence
 from contextlib import ExitStack, suppress
-from http import HTTPStatus
 
 from msgspec.structs import replace
 
 from weaklink.checker.effects.outcomes import (
     classify_case,
     classify_request,
-    is_success,
-    needs_retry,
+    find_unfinished,
+    is_like,
+    is_retry_answered,
 )
 from weaklink.checker.effects.reference import find_deviations, has_expected_effects, is_comparable
-from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.effects import ChangeKind, DeviationKind, EffectOutcome, Effects
-from weaklink.harness.contracts.nemesis import Action, ActionResult, StartNode
+from weaklink.harness.contracts.nemesis import Action, ActionResult, KillNode, StartNode
 from weaklink.harness.contracts.scenarios import (
+    CaseKind,
     CaseRecord,
     CaseSpec,
     ClientReply,
-    LateEffectsRecord,
-    ProfileRecord,
-    Repeatability,
+    ControlSpec,
     RequestObservation,
-    ScenarioRecord,
-    SessionEndRecord,
+    RequestProfile,
     SessionSpec,
-    encode_scenario_record,
+    StartMode,
 )
 from weaklink.harness.contracts.steps import CLIENTS, StepFault
 from weaklink.harness.history.op import Op
 from weaklink.harness.scenario.ports import HeldRequest, StoreUnavailableError
-from weaklink.harness.scenario.probes import CONTROL_COUNT, ScriptProber
+from weaklink.harness.scenario.probes import ScriptProber, back_off
 from weaklink.harness.scenario.step_faults import ArmedStepFault
-from weaklink.harness.scenario.timing import QUIET_TIME, REPLY_TIMEOUT, SHARED_WINDOWS, WatchPeriods
+from weaklink.harness.scenario.timing import QUIET_TIME, REPLY_TIMEOUT, WatchPeriods
 from weaklink.harness.scenario.traces import generalize_labels
-from weaklink.harness.scenario.watcher import ClusterWatcher, EffectWatch, await_reply
+from weaklink.harness.scenario.watcher import ClusterWatcher, EffectWatch, ScriptRun, await_reply
 
-_NEWS_DELAY = 120 * SECOND  # A new cluster is expensive, so only the first finding is urgent.
-_EXECUTIONS_PER_CASE = 4  # More than a case needs on average, with its retry and probes.
-_MAX_RETRIES = 12  # A pool may return one error for each dead connection.
-_POOL_PROBES = 12  # To make a pool hand out a broken connection that it has kept.
-_CONTROL_PAUSES = (1 / 64, 1 / 32, 1 / 16, 1 / 8, 1)  # Fractions of a control's longest watch.
+BACKLOG_SIZE = 30
+_REFERENCE_QUIET_TIME = 10 * SECOND  # The first job of a worker is slow on a busy machine.
+_MAX_POOL_ERRORS = 12  # A pool may return one error for each dead connection.
 
 
 class CaseRunner:
-    """Runs the cases of a session, and records what it observes.
+    """Does the work of a session that has a request.
 
     Args:
         record: Adds an event to the history.
-        is_command: Whether the script is a command, which has no assertions that count.
+        is_command: Whether the script is a command, which is stopped after the request.
     """
 
     def __init__(
@@ -70,189 +66,155 @@ class CaseRunner:
         *,
         is_command: bool,
     ) -> None:
-        self._watcher, self._spec, self._periods, self._record = watcher, spec, periods, record
-        self._is_command, self._poller = is_command, watcher.environment.property_poller
-        self._prober = ScriptProber(watcher, spec, lambda it: self._save(LateEffectsRecord(it)))
-        self._settle = max(periods.settle, spec.final_watch)
-        self._is_final = spec.is_isolated  # Whether the current case gets the full waits.
-        self._has_broken_property = self._has_news = False
-        # If nothing runs in the background, a further difference is unlikely to be only a delay.
-        is_prompt = not spec.idle_steps and spec.effect_timeout <= SHARED_WINDOWS * spec.window
-        slow = {it.request.label for it in spec.profiles if it.latency > 10 * MS}
-        self._prompt_requests = {request for request, _ in spec.known if is_prompt} - slow
-        watcher.idle_steps = {*spec.idle_steps}
+        assert spec.request is not None
+        self._watcher = watcher
+        self._spec = spec
+        self._periods = periods
+        self._record = record
+        self._is_command = is_command
+        self._target = spec.request
+        self._window = spec.facts.window
+        self._effect_timeout = max(periods.effect_timeout, self._window)
+        self._prober = ScriptProber(watcher, spec.request, periods, is_command=is_command)
+        self._blank = CaseRecord(spec.case.description if spec.case else "no fault")
+        self._restarted: set[str] = set()
 
     @property
-    def _effect_timeout(self) -> Nanos:
-        return self._shorten(max(self._periods.effect_timeout, self._spec.window))
+    def _profile(self) -> RequestProfile:
+        assert self._spec.profile is not None
+        return self._spec.profile
 
-    @property
-    def _recovery(self) -> Nanos:
-        return self._shorten(self._periods.recovery)
+    async def run(self) -> CaseRecord:
+        """Return what the request did. If it could not be observed, the record has a `problem`."""
+        try:
+            result = await self._reach_and_send()
+        except StoreUnavailableError as error:
+            return replace(self._blank, problem=str(error))
+        return replace(result, stores=self._watcher.observer.coverage)
 
-    def _shorten(self, period: Nanos) -> Nanos:
-        return period if self._is_final else min(period, self._spec.effect_timeout)
-
-    def _save(self, record: ScenarioRecord) -> None:
-        self._record(encode_scenario_record(record))
-
-    async def run(self, time_limit: Nanos) -> None:
-        """Run cases until one needs a new cluster or `time_limit` has passed, and then watch."""
-        spec, prober = self._spec, self._prober
-        await self._warm_up()
-        if not spec.cases:
-            await self._calibrate_over_time()
-        self._save(ProfileRecord((*prober.profiles.values(),)))
-        for case in spec.cases if await self._run_prelude() else ():
-            try:
-                result = await self._run_case(case)
-            except StoreUnavailableError as error:
-                self._save(CaseRecord(case.key, case.description, problem=str(error)))
-                await self._conclude_properties()
-                return
-            self._save(result)
-            if not self._can_continue(result) or self._watcher.now() > time_limit:
-                if self._has_news and case is spec.cases[0] and not (spec.known or self._is_final):
-                    await self._conclude_properties()
-                    return  # The scheduler runs a case again if its final watch is missing.
-                break
-        watch = await prober.start_watch()
-        await self._conclude_properties()
-        if spec.cases and not spec.is_isolated:
-            await asyncio.sleep(max(0, watch.started + self._settle - self._watcher.now()) / SECOND)
-            await watch.wait(lambda _: (None, 0), 0)
-            prober.report_late(watch.effects)
-        self._save(SessionEndRecord(self._watcher.observer.coverage))
-
-    async def _warm_up(self) -> None:
+    async def _reach_and_send(self) -> CaseRecord:
         spec = self._spec
-        targeted = {case.request.script for case in spec.cases}
-        if any(spec.scripts[it] is Repeatability.NEVER for it in targeted):
-            await asyncio.sleep(spec.window / SECOND)  # As in the survey.
-            return
-        for script in spec.scripts:
-            is_decisive = spec.is_isolated and script in targeted
-            await self._prober.calibrate(
-                script, (CONTROL_COUNT + spec.extra_controls) * is_decisive
-            )
+        scripts = spec.facts.scripts
+        if not self._is_command:
+            await self._prober.settle()
+        for script in scripts[: scripts.index(self._target.script)]:
+            await self._prober.run_other_script(script)
+        async with self._watcher.run_script(self._target.script) as run:
+            request: HeldRequest | None
+            if spec.start is StartMode.REPLAY:
+                _, request = await anext(run)
+            else:
+                request = await self._prober.advance(run)
+            if request is None:
+                reason = run.failure or "it ended first"
+                problem = f"the scenario did not send {self._target.label} again: {reason}"
+                return replace(self._blank, problem=problem)
+            if self._is_command:
+                await self._prober.settle()
+            if spec.advances_sequences:
+                await self._watcher.observer.advance_sequences()
+            watch = await self._watcher.start_watch()
+            if spec.case:
+                return await self._run_case(spec.case, run, request, watch)
+            if spec.control:
+                return await self._run_control(spec.control, request, watch)
+            return await self._run_reference(request, watch)
 
-    async def _calibrate_over_time(self) -> None:
-        """Show what changes in pauses, and mask what only each new minute or Nth request does."""
-        scripts = [it for it, mode in self._spec.scripts.items() if mode is not Repeatability.NEVER]
-        for fraction in _CONTROL_PAUSES if scripts else (1,):
-            await asyncio.sleep(fraction * self._settle / SECOND)
-            await self._prober.start_watch()
-            for script in scripts:
-                await self._prober.calibrate(script, CONTROL_COUNT)
-
-    async def _run_prelude(self) -> bool:
-        """Repeat earlier cases, or return False if the scenario also wears out without faults."""
-        spec = self._spec
-        for case in (*spec.prelude, *spec.cases) if spec.prelude else ():
-            blank, script = CaseRecord(case.key, case.description), case.request.script
-            control = await self._prober.probe(
-                blank, script, spec.effect_timeout, 0, _EXECUTIONS_PER_CASE
-            )
-            if control.failed_probes:
-                return False
-        self._is_final = False
-        for case in spec.prelude:
-            await self._run_case(case)
-        self._is_final = spec.is_isolated
-        return True
-
-    def _can_continue(self, result: CaseRecord) -> bool:
-        """Return False if the cluster is broken, or the sweep should learn of a difference now."""
-        found = {(it.request, it.outcome) for it in classify_case(self._prober.profiles, result)}
-        self._has_news |= any(
-            it is not EffectOutcome.EXTRA for _, it in found - {*self._spec.known}
-        )
-        is_due = not self._spec.known or self._watcher.now() > self._periods.settle + _NEWS_DELAY
-        is_intact = bool(result.has_recovered) and not result.has_failed_check
-        return is_intact and not (self._has_news and is_due)
-
-    async def _check_properties(self) -> None:
-        if self._poller and not self._has_broken_property:
-            self._has_broken_property = not await self._poller.wait_until_holding()
-
-    async def _conclude_properties(self) -> None:
-        poller, self._poller = self._poller, None
-        if poller:
-            await poller.poll_during(lambda: asyncio.sleep(0))
-
-    async def _run_case(self, case: CaseSpec) -> CaseRecord:
-        script, cluster = case.request.script, self._watcher.cluster
-        crashes = cluster.count_crashes()
-        earlier = self._prober.latest_effects.get(case.request, ())
-        result, has_finished = await self._run_faulted_script(case)
-        for node in () if self._is_final else cluster.count_crashes() - crashes:
-            with suppress(InfrastructureError):  # A restart can outlast a shared cluster's probes.
-                await cluster.wait_until_ready(node, self._periods.recovery / SECOND)
-        mode = self._spec.scripts[script]
-        if mode is Repeatability.SAME_AFTER_TEARDOWN:  # The teardown may not have run or worked.
-            await self._prober.clean_up(script)
-        if mode is Repeatability.AFTER_TEARDOWN and not has_finished:
-            probed = await self._prober.probe(result, script, self._effect_timeout, 0)
-            result = probed if not probed.failed_probes else result
-        elif mode is not Repeatability.NEVER:
-            result = await self._prober.probe(result, script, self._effect_timeout, self._recovery)
-            if cluster.broken_connections and result.has_recovered:
-                periods = self._effect_timeout, self._recovery
-                probed = await self._prober.probe(result, script, *periods, _POOL_PROBES)
-                result = probed if probed.failed_probes else result
-        if result.has_recovered:
-            effects = self._prober.latest_effects.get(case.request, ())
-            result = replace(result, probe_effects=effects, earlier_effects=earlier)
-        await self._check_properties()
-        problems = cluster.node_failures, cluster.infrastructure_errors, cluster.broken_connections
-        return replace(result, has_failed_check=self._has_broken_property or any(problems))
-
-    async def _run_faulted_script(self, case: CaseSpec) -> tuple[CaseRecord, bool]:
-        """Return what the case's request did, and whether its script then succeeded."""
-        prober, script = self._prober, case.request.script
-        result, is_normal = CaseRecord(case.key, case.description, is_reached=False), True
-        needs_teardown = self._spec.scripts[script] is Repeatability.AFTER_TEARDOWN
-        async with prober.run_script(script) as run:
-            async for name, request in run:
-                if name == case.request and is_normal:
-                    result = await self._run_faulted_request(case, request)
-                    if self._is_command and not (needs_teardown or self._is_final):
-                        return result, False
-                elif result.faulted:
-                    await prober.observe(name, request, self._spec.window)
-                else:
-                    seen = await prober.observe(name, request, self._effect_timeout)
-                    is_normal &= prober.is_normal(seen)
-            return result, not run.failure
-
-    async def _run_faulted_request(self, case: CaseSpec, request: HeldRequest) -> CaseRecord:
-        watch, profile = await self._prober.start_watch(), self._prober.profiles[case.request]
-        result, reply = await self._inject(case, request)
-        async with self._watcher.polling_properties():
-            await self._watch_outcome(case, watch, reply)
-        if self._poller:  # Their wait can be longer.
-            await self._check_properties()
-            await self._watch_outcome(case, watch, reply)
-        faulted = watch.summarize(case.request, request, reply)
-        result = replace(result, faulted=replace(faulted, latency=watch.changed_at - watch.started))
-        if not is_comparable(profile.reference, watch.effects):
-            return replace(result, problem="too many rows changed to find those of the request")
-        self._prober.report_late(self._prober.identities.add_faulted(watch.effects))
-        if not (result.is_reached and needs_retry(profile, faulted)):
+    async def _run_reference(self, request: HeldRequest, watch: EffectWatch) -> CaseRecord:
+        reply = await await_reply(request.send())
+        quiet_time = min(self._periods.settle, _REFERENCE_QUIET_TIME)
+        await watch.wait_until_quiet(max(self._window, quiet_time))
+        first = watch.summarize(self._target, request, reply)
+        reply = await await_reply(request.retry())
+        await watch.wait_until_quiet(self._window + first.latency)
+        second = replace(watch.summarize(self._target, request, reply), steps=())
+        result = replace(self._blank, faulted=first, retry=second)
+        if self._is_command:
             return result
-        if self._is_final:  # No property expects a request that its client did not send.
-            await self._conclude_properties()
-        retry = await self._retry(case, request, watch)
-        steps, had_held = retry.steps[len(faulted.steps) :], not self._has_broken_property
-        await self._check_properties()
-        return replace(
-            result,
-            retry=replace(retry, steps=steps, watched=retry.watched - faulted.watched),
-            is_spoiled=had_held and self._has_broken_property,
+        probe = await self._prober.observe_another(None, self._window + first.latency)
+        return replace(result, probe=replace(probe, steps=()))
+
+    async def _run_control(
+        self, control: ControlSpec, request: HeldRequest, watch: EffectWatch
+    ) -> CaseRecord:
+        reply = ClientReply()
+        if control.sends_first:
+            reply = await await_reply(request.send())
+            await self._watch_attempt(self._blank, request, reply, watch, self._window)
+        for node in control.restarted:
+            await self._apply([KillNode(node)])
+            await self._apply([StartNode(node)])
+        await asyncio.sleep(max(0, watch.started + control.wait - self._watcher.now()) / SECOND)
+        await watch.wait_until_quiet(self._window)
+        result = replace(self._blank, faulted=watch.summarize(self._target, request, reply))
+        result = await self._retry(result, request, watch)
+        return await self._prober.probe(result, self._profile)
+
+    async def _run_case(
+        self, case: CaseSpec, run: ScriptRun, request: HeldRequest, watch: EffectWatch
+    ) -> CaseRecord:
+        watcher = self._watcher
+        crashes = watcher.cluster.count_crashes()
+        if case.kind is CaseKind.DOUBLE_SUBMIT:
+            result, reply = await self._submit_twice(request)
+        else:
+            result, reply = await self._inject(case, request)
+        if result.problem or not result.is_reached:
+            await watch.wait_until_quiet(0)
+            return replace(result, faulted=watch.summarize(self._target, request, reply))
+
+        hold = self._periods.settle if case.awaits_retries else self._window
+        async with watcher.polling_properties():
+            result = await self._watch_attempt(result, request, reply, watch, hold)
+        if watcher.poller:  # Their wait can be longer.
+            await watcher.poller.wait_until_holding()
+            result = await self._watch_attempt(result, request, reply, watch, hold)
+        self._restarted.update(watcher.cluster.count_crashes() - crashes)
+        result = replace(result, restarted=tuple(sorted(self._restarted)))
+        if not is_comparable(self._profile.reference, watch.effects):
+            return replace(result, problem="too many rows changed to find those of the request")
+        if case.kind is not CaseKind.SINGLE:
+            return result
+        return await self._follow_up(result, run, request, watch)
+
+    async def _follow_up(
+        self, result: CaseRecord, run: ScriptRun, request: HeldRequest, watch: EffectWatch
+    ) -> CaseRecord:
+        """Send the request again, or let the scenario continue for the sake of its checks."""
+        assert result.faulted is not None
+        first = classify_request(self._profile, result.faulted)
+        is_partial = first is not None and first.outcome is EffectOutcome.PARTIAL
+        is_decided = first is not None and first.outcome is not EffectOutcome.EXTRA
+        is_retried = request.is_repeatable and not is_like(
+            result.faulted.reply, self._profile.reply
         )
+        has_checked_client = self._spec.has_checks and not self._is_command
+        if has_checked_client and is_retried:
+            result = await self._watch_own_retries(result, run, watch)
+        if result.retry is None and (is_partial or not (is_decided or has_checked_client)):
+            await self._watcher.conclude_properties()
+            result = await self._retry(result, request, watch)
+            if has_checked_client:
+                return result
+        elif has_checked_client:
+            await self._prober.advance(run)
+        result = await self._prober.probe(result, self._profile)
+        if has_checked_client and result.has_recovered is not False:
+            scripts = self._spec.facts.scripts
+            for script in scripts[scripts.index(self._target.script) + 1 :]:
+                await self._prober.run_other_script(script)
+        return result
+
+    async def _submit_twice(self, request: HeldRequest) -> tuple[CaseRecord, ClientReply]:
+        self._watcher.cluster.network.interception.hold_writes()
+        first, second = await asyncio.gather(
+            await_reply(request.retry()), await_reply(request.retry())
+        )
+        return replace(self._blank, kind=CaseKind.DOUBLE_SUBMIT, other_replies=(second,)), first
 
     async def _inject(self, case: CaseSpec, request: HeldRequest) -> tuple[CaseRecord, ClientReply]:
         """Send a request, and return when its faults have ended, or cannot be expected anymore."""
+        backlog: list[ClientReply] = []
         with ExitStack() as cleanup:
             armed = [
                 ArmedStepFault(
@@ -268,18 +230,38 @@ class CaseRunner:
             cleanup.callback(sending.cancel)
             for fault in armed:
                 cleanup.callback(fault.cancel)
-            for fault, (spec, _) in zip(armed, case.faults, strict=True):
+            for fault, (spec, duration) in zip(armed, case.faults, strict=True):
                 await self._await_step(fault, sending, case.step_timeout)
                 if spec.effect.is_repeat and spec.step.sender == CLIENTS:
-                    await asyncio.wait([sending], timeout=case.faults[0][1] / SECOND)
+                    await asyncio.wait([sending], timeout=duration / SECOND)
                     await fault.end()
+                if case.kind is CaseKind.BACKLOG and fault.is_reached.is_set():
+                    backlog = await self._send_backlog(request, sending, duration)
                 async with self._watcher.polling_properties():
                     await fault.wait_until_healed()
             results = [result for fault in armed for result in await fault.end()]
             reply = await await_reply(sending, self._effect_timeout)
-        problem = next((it.reason for it in results if not it.applied), "")
-        is_reached = all(fault.is_reached.is_set() for fault in armed)
-        return CaseRecord(case.key, case.description, None, is_reached, problem), reply
+        record = replace(
+            self._blank,
+            kind=case.kind,
+            is_reached=all(fault.is_reached.is_set() for fault in armed),
+            problem=next((result.reason for result in results if not result.applied), ""),
+            other_replies=tuple(backlog),
+        )
+        return record, reply
+
+    async def _send_backlog(
+        self, request: HeldRequest, sending: asyncio.Task[ClientReply], duration: Nanos
+    ) -> list[ClientReply]:
+        deadline = self._watcher.now() + duration
+        await asyncio.wait([sending], timeout=duration / SECOND)
+        replies: list[ClientReply] = []
+        while sending.done() and len(replies) < BACKLOG_SIZE and self._watcher.now() < deadline:
+            if self._profile.probe:
+                replies.append(await self._prober.send_another())
+            else:
+                replies.append(await await_reply(request.retry()))
+        return replies
 
     async def _await_step(
         self, fault: ArmedStepFault, sending: asyncio.Task[ClientReply], limit: Nanos
@@ -292,7 +274,8 @@ class CaseRunner:
                 timeout=REPLY_TIMEOUT / SECOND,
                 return_when=asyncio.FIRST_COMPLETED,
             )
-            await asyncio.wait([reached], timeout=max(limit, self._spec.window) / SECOND)
+            usual = max(self._window, _REFERENCE_QUIET_TIME) + 2 * self._profile.latency
+            await asyncio.wait([reached], timeout=max(limit, usual) / SECOND)
         finally:
             reached.cancel()
 
@@ -300,67 +283,108 @@ class CaseRunner:
         results = await self._watcher.environment.apply_actions(*actions)
         for index, action in enumerate(actions):
             if isinstance(action, StartNode):
-                # A node that stays down is the system's failure, which the probe will show.
+                self._restarted.add(action.node)
+                # A node that stays down is the system's failure, which the retry will show.
                 results[index] = replace(results[index], applied=True)
                 with suppress(InfrastructureError):
                     await self._watcher.cluster.wait_until_ready(action.node)
         return results
 
-    async def _watch_outcome(self, case: CaseSpec, watch: EffectWatch, reply: ClientReply) -> None:
-        """Wait until the effects are an allowed outcome and stay so, or the time is up."""
-        profile = self._prober.profiles[case.request]
-        brief = self._periods.backoff if case.awaits_retries else QUIET_TIME
-        hold = max(brief, self._settle * self._is_final)
+    async def _watch_attempt(
+        self,
+        result: CaseRecord,
+        request: HeldRequest,
+        reply: ClientReply,
+        watch: EffectWatch,
+        hold: Nanos,
+    ) -> CaseRecord:
+        """Wait until the effects are an allowed outcome and stay so for `hold`, or time is up."""
+        profile = self._profile
 
         def rule(effects: Effects) -> tuple[Hashable, Nanos]:
-            found = classify_request(profile, RequestObservation(case.request, reply, effects))
-            if found is None:
-                has_effects = has_expected_effects(profile.reference, effects)
-                return has_effects, hold + (0 if has_effects else 2 * profile.latency)
-            state = frozenset((it.key, it.kind) for it in found.deviations)
-            if any(
-                (key.kind, kind) == (ChangeKind.CALL, DeviationKind.SURPLUS) for key, kind in state
-            ):
-                return state, brief + 2 * profile.latency  # A call cannot be taken back.
-            is_noise = (
-                found.outcome is EffectOutcome.EXTRA
-                and (found.request, found.outcome) in self._spec.known
+            attempt = RequestObservation(self._target, reply, effects)
+            differences = classify_case(profile, replace(result, faulted=attempt))
+            deviations = differences[0].deviations if differences else ()
+            state = has_expected_effects(profile.reference, effects), deviations
+            has_repeated_call = any(  # No later work can take that back.
+                deviation.key.kind is ChangeKind.CALL and deviation.kind is DeviationKind.SURPLUS
+                for deviation in deviations
             )
-            if is_noise or found.request in self._prompt_requests:
-                return state, hold + 2 * profile.latency
-            return state, max(self._effect_timeout, hold)
+            if differences and not has_repeated_call:
+                return state, max(self._effect_timeout, hold)
+            return state, hold + 2 * profile.latency
 
         await watch.wait(rule, 2 * (self._effect_timeout + hold))
-
-    async def _retry(
-        self, case: CaseSpec, request: HeldRequest, watch: EffectWatch
-    ) -> RequestObservation:
-        profile, reply = self._prober.profiles[case.request], ClientReply()
-        before = find_deviations(profile.reference, watch.effects)
-        has_waited = has_expected_effects(profile.reference, watch.effects)  # For a recovery.
-        effect_timeout = (
-            min(self._effect_timeout, self._spec.effect_timeout)
-            if has_waited
-            else self._effect_timeout
+        faulted = watch.summarize(self._target, request, reply)
+        return replace(
+            result,
+            faulted=replace(faulted, latency=watch.changed_at - watch.started),
+            elapsed=self._watcher.now() - watch.started,
         )
 
-        def rule(effects: Effects) -> tuple[Hashable, Nanos]:
-            deviations = find_deviations(profile.reference, effects)
-            is_pending = any(it.kind is not DeviationKind.SURPLUS for it in deviations)
-            if is_pending and is_success(reply, profile):
-                return (attempt, deviations), effect_timeout
-            return (attempt, deviations), QUIET_TIME + profile.latency
-
-        for attempt in range(_MAX_RETRIES):
+    async def _retry(
+        self, result: CaseRecord, request: HeldRequest, watch: EffectWatch
+    ) -> CaseRecord:
+        """Send the same bytes until they are answered or have an effect, and watch the total."""
+        profile = self._profile
+        before = find_deviations(profile.reference, watch.effects)
+        was_applied = not find_unfinished(profile.reference, watch.effects)
+        # The system has already had its time to recover while the rest was awaited.
+        is_partial = not was_applied and has_expected_effects(profile.reference, watch.effects)
+        start = self._watcher.now()
+        attempts = 0
+        while True:
+            attempts += 1
+            elapsed = self._watcher.now() - start
             reply = await await_reply(request.retry(), self._effect_timeout)
-            await watch.wait(rule, self._effect_timeout)
-            has_changed = find_deviations(profile.reference, watch.effects) != before
-            is_served = 0 < reply.status < HTTPStatus.INTERNAL_SERVER_ERROR and not reply.has_error
-            if has_changed or is_served or is_success(reply, profile):
+            if is_retry_answered(profile, reply, was_applied=was_applied):
                 break
-            if attempt and self._watcher.now() - watch.started > 3 * self._effect_timeout:
+            await watch.wait_until_quiet(QUIET_TIME + profile.latency)
+            if find_deviations(profile.reference, watch.effects) != before:
                 break
-        return watch.summarize(case.request, request, reply)
+            if is_partial and (reply.is_served or attempts == _MAX_POOL_ERRORS):
+                break
+            if elapsed > self._periods.recovery:
+                break
+            await back_off(elapsed)
+        result = replace(result, probe_time=self._watcher.now() - start)
+        return await self._watch_retry(result, request, reply, watch)
+
+    async def _watch_own_retries(
+        self, result: CaseRecord, run: ScriptRun, watch: EffectWatch
+    ) -> CaseRecord:
+        """Deliver the retries that a workload's client sends by itself, if there are any."""
+        last = None
+        async for name, request in run:
+            if name.label != self._target.label:
+                run.put_back(name, request)
+                break
+            reply = await await_reply(request.send(), self._effect_timeout)
+            last = request, reply
+            if is_like(reply, self._profile.reply):
+                break
+        return await self._watch_retry(result, *last, watch) if last else result
+
+    async def _watch_retry(
+        self, result: CaseRecord, request: HeldRequest, reply: ClientReply, watch: EffectWatch
+    ) -> CaseRecord:
+        profile = self._profile
+        faulted = result.faulted
+        assert faulted is not None
+        is_unfinished = bool(find_unfinished(profile.reference, faulted.effects))
+        expected = profile.retried if is_unfinished else profile.twice
+
+        def rule(effects: Effects) -> tuple[Hashable, Nanos]:
+            state = find_deviations(expected, effects)
+            if is_like(reply, profile.reply) and find_unfinished(expected, effects):
+                return state, self._effect_timeout
+            return state, self._window + 2 * profile.latency
+
+        await watch.wait(rule, 2 * self._effect_timeout)
+        retry = watch.summarize(self._target, request, reply)
+        steps = retry.steps[len(faulted.steps) :]
+        watched = retry.watched - faulted.watched
+        return replace(result, retry=replace(retry, steps=steps, watched=watched))
 
 
 def _address_fault(fault: StepFault, label: str) -> StepFault:

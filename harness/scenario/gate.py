@@ -66,7 +66,7 @@ class RequestGate:
         network, is_gated = self._cluster.network, node in self.list_gated_nodes()
         route = network.routes[CLIENTS][node] if is_gated else network.direct_addresses[node]
         uses_tls = is_gated and route.uses_https and port == "client"
-        return GateUpstream(route.address, route.ports[port], uses_tls, is_gated)
+        return GateUpstream(route.address, route.ports[port], uses_tls, is_gated, node, port)
 
     async def listen_for_programs(self) -> dict[NodeId, NodeAddress]:
         """Listen on a free port for each port of each program, and return these addresses."""

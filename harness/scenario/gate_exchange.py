@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import re
 import socket
 import struct
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from http import HTTPStatus
 from typing import NamedTuple
-from urllib.parse import parse_qsl, unquote
+from urllib.parse import unquote
 
 import h11
 import httpx
@@ -26,8 +25,7 @@ from weaklink.harness.contracts.request_faults import REPEATABLE_REQUEST_HEADER
 from weaklink.harness.contracts.scenarios import ClientReply
 from weaklink.harness.contracts.steps import StepKind
 from weaklink.harness.protocols.decoder import MAX_BUFFER_BYTES, MAX_PREFIX_BYTES
-from weaklink.harness.protocols.http_semantics import describe_request
-from weaklink.harness.scenario.origins import list_members
+from weaklink.harness.protocols.http_semantics import IDEMPOTENCY_HEADERS, describe_request
 from weaklink.harness.scenario.reply_errors import ReplyConditions, find_error_member, reports_error
 
 MAX_HELD_BYTES = 256 << 20  # A longer message is treated as an endless stream.
@@ -86,6 +84,8 @@ class GateUpstream(NamedTuple):
     port: int
     uses_tls: bool = False
     is_gated: bool = True
+    node: str = ""
+    port_name: str = ""
 
     async def connect(self) -> GateStream:
         tls = get_client_context() if self.uses_tls else None
@@ -106,7 +106,7 @@ class BufferedRequest:
         target = head.target.decode(errors="replace")
         step = describe_request(head.method.decode(), target, named, body if is_json else b"")
         self.label, self.is_safe = step.label, step.kind is StepKind.READ
-        self.is_repeatable = step.is_repeatable or step.label in repeated
+        self.is_repeatable = step.label in repeated or not IDEMPOTENCY_HEADERS.isdisjoint(named)
         headers = [it for it in head.headers.raw_items() if it[0].lower() not in _CONSUMED_HEADERS]
         if b"transfer-encoding" in named:
             headers = [it for it in headers if it[0].lower() != b"content-length"]
@@ -123,20 +123,6 @@ class BufferedRequest:
         self._target = head.target
         self._headers = headers
         self._body = body
-
-    def list_inputs(self) -> Iterator[tuple[str, str]]:
-        """Yield the name and the value of each path segment, parameter and member of the body."""
-        path, _, query = self._head.target.decode(errors="replace").partition("?")
-        for position, segment in enumerate(path.split("/")):
-            yield f"path segment {position}", unquote(segment)
-        yield from ((f"query.{name}", value) for name, value in parse_qsl(query))
-        if len(self._body) > MAX_PREFIX_BYTES:
-            return
-        if b"urlencoded" in dict(self._head.headers).get(b"content-type", b""):
-            fields = parse_qsl(self._body.decode(errors="replace"))
-            yield from ((f"body.{name}", value) for name, value in fields)
-        with suppress(ValueError, RecursionError):
-            yield from list_members("body", json.loads(self._body))
 
     def encode(self, protocol: h11.Connection) -> bytes:
         events = self._head, h11.Data(data=self._body), h11.EndOfMessage()

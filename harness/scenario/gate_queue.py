@@ -42,8 +42,7 @@ class HeldExchange:
 
     @property
     def has_failed(self) -> bool:
-        reply = self.reply
-        return bool(reply and (reply.has_error or not 0 < reply.status < HTTPStatus.BAD_REQUEST))
+        return self.reply is not None and self.reply.is_failure
 
     def abort(self) -> None:
         assert self._task is not None
@@ -130,17 +129,13 @@ class RequestGroup:
     def __init__(self, queue: RequestQueue, members: list[HeldExchange]) -> None:
         self._queue, self.members = queue, members
         self.is_safe = all(it.request.is_safe for it in members)
-        self.label = " + ".join(sorted({it.request.label for it in self._list_decisive()}))
+        self.label = " + ".join(sorted({it.request.label for it in self.list_decisive()}))
 
     @property
     def is_repeatable(self) -> bool:
-        return all(it.request.is_repeatable for it in self._list_decisive())
+        return all(it.request.is_repeatable for it in self.list_decisive())
 
-    @property
-    def inputs(self) -> list[tuple[str, str]]:
-        return [item for it in self._list_decisive() for item in it.request.list_inputs()]
-
-    def _list_decisive(self) -> list[HeldExchange]:
+    def list_decisive(self) -> list[HeldExchange]:
         """Return the writes if there are any. A missing icon must not make a write look failed."""
         return [it for it in self.members if self.is_safe or not it.request.is_safe]
 
@@ -160,12 +155,12 @@ class RequestGroup:
             raise
         finally:
             await queue.after_send(self)
-        return _find_worst(it.reply for it in self._list_decisive() if it.reply)
+        return find_worst_reply(it.reply for it in self.list_decisive() if it.reply)
 
     def _advance(self) -> bool:
         """Forward the requests that overlap, and return whether only long polls may be left."""
         queue = self._queue
-        is_awaited = any(it.is_awaited for it in self._list_decisive())
+        is_awaited = any(it.is_awaited for it in self.list_decisive())
         if is_awaited:  # A write never joins reads, whose label would hide it.
             self.members += [it for it in queue.waiting if it.request.is_safe or not self.is_safe]
             queue.waiting = [it for it in queue.waiting if it not in self.members]
@@ -180,9 +175,9 @@ class RequestGroup:
         return delays_others or all(it.label in queue.long_polls for it in pending)
 
     async def retry(self) -> ClientReply:
-        members = self._list_decisive()
+        members = self.list_decisive()
         failed = [it for it in members if it.has_failed] or members
-        return _find_worst([await it.resend() for it in failed])
+        return find_worst_reply([await it.resend() for it in failed])
 
     def release(self) -> None:
         """Let the client have the responses. A request that was never sent is reset."""
@@ -192,7 +187,8 @@ class RequestGroup:
                 member.abort()
 
 
-def _find_worst(replies: Iterable[ClientReply]) -> ClientReply:
+def find_worst_reply(replies: Iterable[ClientReply]) -> ClientReply:
+    """Return the reply that stands for a group of requests."""
     return max(
         replies, key=lambda it: (not it.status, it.status, it.has_error), default=_LONG_POLL_REPLY
     )

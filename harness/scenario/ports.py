@@ -25,11 +25,8 @@ class EffectObserver(Protocol):
         """Return the committed state of all stores, or raise StoreUnavailableError."""
         ...
 
-    def compare(self, before: Any, after: Any, *, keeps_secrets: bool = False) -> Effects:
-        """Return the changes between any two snapshots, bounded in size and redacted.
-
-        With `keeps_secrets`, the result must pass through `trace_origins` before it is recorded.
-        """
+    def compare(self, before: Any, after: Any) -> Effects:
+        """Return the changes between any two snapshots, bounded in size and redacted."""
         ...
 
     def count_commits(self, before: Any, after: Any) -> dict[str, int]:
@@ -61,11 +58,6 @@ class HeldRequest(Protocol):
     @property
     def is_repeatable(self) -> bool:
         """As in `RequestObservation`."""
-        ...
-
-    @property
-    def inputs(self) -> Sequence[tuple[str, str]]:
-        """The values in its URL and body, each after a name such as "body.items.id"."""
         ...
 
     async def send(self) -> ClientReply:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from functools import partial
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -13,7 +13,8 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
-from weaklink.harness.contracts.scenarios import encode_scenario_record
+from weaklink.harness.contracts.nemesis import KillNode, StartNode
+from weaklink.harness.contracts.scenarios import StartMode, encode_scenario_record
 from weaklink.harness.contracts.workload import copy_with
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
@@ -23,12 +24,13 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.python_declarations import PythonDeclarations
 from weaklink.harness.scenario.cases import CaseRunner
 from weaklink.harness.scenario.clients import open_scenario
-from weaklink.harness.scenario.ports import StoreUnavailableError
+from weaklink.harness.scenario.ports import ScenarioClient, StoreUnavailableError
+from weaklink.harness.scenario.recording import ScenarioRecorder
+from weaklink.harness.scenario.saved_request import SavedScenario
 from weaklink.harness.scenario.stores.discovery import find_stores, inspect_containers
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
 from weaklink.harness.scenario.stores.observer import StoreObserver
 from weaklink.harness.scenario.stores.uncompared import UncomparedDataMonitor
-from weaklink.harness.scenario.survey import Survey
 from weaklink.harness.scenario.timing import choose_periods
 from weaklink.harness.scenario.watcher import ClusterWatcher
 from weaklink.nemesis.steps import StepNemesis
@@ -38,14 +40,15 @@ def add_session(config: DriverConfig, plan: Plan, python: PythonDeclarations) ->
     """Return a configuration that runs the plan's `sweep_session` in place of its workload."""
     spec = plan.session
     assert spec is not None
-    nemeses = [
-        StepNemesis(fault) for case in (*spec.prelude, *spec.cases) for fault, _ in case.faults
-    ]
-    actions = frozenset[type]().union(*(it.required_actions for it in nemeses))
+    actions: set[type] = {KillNode, StartNode} if spec.control else set()
+    for fault in spec.faults:
+        actions |= StepNemesis(fault).required_actions
     return replace(
         config,
-        nemesis=copy_with(config.nemesis, required_actions=actions),
-        monitors_bypasses=plan.has_command and not spec.profiles,  # A workload has a recording.
+        nemesis=copy_with(config.nemesis, required_actions=frozenset(actions)),
+        monitors_bypasses=plan.has_command and not spec.request,  # A workload has another run.
+        checkpoint_store=Path(spec.checkpoint_store) if spec.checkpoint_store else None,
+        restored_checkpoint=spec.checkpoint,
         session=partial(_run_session, plan, python),
     )
 
@@ -64,24 +67,29 @@ async def _run_session(
         cluster, rules = environment.cluster, IgnoreRules(plan.observe.ignore)
         assert isinstance(cluster, ExternalCluster)
         inventory = find_stores(cluster, plan.observe.redis, rules)
-        observer = StoreObserver(inventory, rules)
+        observer = StoreObserver(inventory, rules, spec.facts.started_s if spec.checkpoint else 0)
         cleanup.push_async_callback(observer.close)
-        client = await open_scenario(plan, python, config, environment, record)
+        client: ScenarioClient
+        if spec.request and spec.start is StartMode.REPLAY:
+            client = SavedScenario(cluster, spec)
+        else:
+            client = await open_scenario(plan, python, config, environment, record)
         cleanup.push_async_callback(client.close)
-        watcher = ClusterWatcher(environment, observer, client)
+        watcher = ClusterWatcher(environment, observer, client, spec.facts)
+        if not spec.applies_checks:
+            watcher.poller = None
+        if spec.request:
+            runner = CaseRunner(watcher, spec, periods, record, is_command=plan.has_command)
+            record(encode_scenario_record(await runner.run()))
+            await watcher.conclude_properties()
+            return
+        monitor = UncomparedDataMonitor(cluster.hosts, inventory, rules)
+        recorder = ScenarioRecorder(watcher, spec, periods, is_command=plan.has_command)
         try:
-            if spec.profiles:
-                runner = CaseRunner(watcher, spec, periods, record, is_command=plan.has_command)
-                await runner.run(plan.time_limit)
-                return
-            monitor = UncomparedDataMonitor(cluster.hosts, inventory, rules)
-            survey = await Survey(
-                watcher, spec, periods, monitor, is_command=plan.has_command
-            ).run()
+            recording = await recorder.run(monitor, rules)
         except StoreUnavailableError as error:
             raise InfrastructureError(str(error), code=ErrorCode.STORE_UNAVAILABLE) from error
-        elapsed_s = watcher.now() / SECOND
-        stores = await inspect_containers(watcher.cluster, survey.stores, rules, elapsed_s)
-        record(encode_scenario_record(replace(survey, stores=stores)))
-        if environment.property_poller and survey.scripts:
-            await environment.property_poller.poll_during(lambda: asyncio.sleep(0))
+        stores = await inspect_containers(cluster, recording.stores, rules, watcher.now() / SECOND)
+        record(encode_scenario_record(replace(recording, stores=stores)))
+        if recording.facts.scripts:
+            await watcher.conclude_properties()

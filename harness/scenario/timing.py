@@ -15,7 +15,6 @@ from weaklink.harness.properties.watch_periods import (
 )
 
 QUIET_TIME = 150 * MS  # The least time for which a faulted request's effects must stay the same.
-SHARED_WINDOWS = 2  # A shared cluster's initial timeout for missing effects, in windows.
 REPLY_TIMEOUT = 60 * SECOND  # For a request without a fault.
 SCRIPT_TIMEOUT = 120 * SECOND  # For a script to send its next request, or to end.
 
@@ -25,23 +24,21 @@ class WatchPeriods(Struct, frozen=True):
 
     Attributes:
         window: How long the effects of a request may take without a fault.
-        backoff: How long a case waits for a service to repeat a write, before the next one starts.
-        settle: How long the last case of a cluster is watched.
-        effect_timeout: How long a case that runs alone waits for missing effects.
-        recovery: How long it waits for a probe to work.
+        settle: How long the idle system is watched, and a case for late duplicates.
+        effect_timeout: How long a case waits for missing effects.
+        recovery: How long it waits for a further request to work.
     """
 
     window: Nanos
-    backoff: Nanos
     settle: Nanos
     effect_timeout: Nanos
     recovery: Nanos
 
 
 # Queues commonly redeliver a job after at most 60 s.
-_LIVE = WatchPeriods(3 * SECOND, SECOND, 10 * SECOND, 65 * SECOND, 65 * SECOND)
+_LIVE = WatchPeriods(3 * SECOND, 10 * SECOND, 65 * SECOND, 65 * SECOND)
 _SIMULATED = WatchPeriods(
-    15 * SECOND, 3 * SECOND, SIMULATED_SETTLE_AFTER_FAULTS, SIMULATED_MAX_DELAY, SIMULATED_MAX_DELAY
+    15 * SECOND, SIMULATED_SETTLE_AFTER_FAULTS, SIMULATED_MAX_DELAY, SIMULATED_MAX_DELAY
 )
 
 
@@ -55,7 +52,6 @@ def choose_periods(
     settle = max((it.settle for it in properties if it.sets_settle), default=default.settle)
     return WatchPeriods(
         default.window,
-        default.backoff,
         settle if plan.settle is None else plan.settle,
         max(declared, default=default.effect_timeout),
         default.recovery if plan.recovery_time is None else plan.recovery_time,

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable
 from contextlib import asynccontextmanager
 from typing import Any, TypeAlias
 
-from weaklink.checker.effects.forms import trace_origins
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.effects import Effects
-from weaklink.harness.contracts.scenarios import ClientReply, RequestId, RequestObservation
+from weaklink.harness.contracts.scenarios import (
+    ClientReply,
+    CommitSample,
+    RequestId,
+    RequestObservation,
+    ScenarioFacts,
+)
+from weaklink.harness.contracts.steps import CLIENTS, StepEvent, StepKind
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
-from weaklink.harness.scenario.origins import OriginLog, list_issued_values
+from weaklink.harness.scenario.messages import count_messages
 from weaklink.harness.scenario.ports import (
     EffectObserver,
     HeldRequest,
@@ -21,45 +27,58 @@ from weaklink.harness.scenario.ports import (
     ScriptExecution,
     StoreUnavailableError,
 )
+from weaklink.harness.scenario.stores.changes import merge_changes
 from weaklink.harness.scenario.timing import REPLY_TIMEOUT, SCRIPT_TIMEOUT
-from weaklink.harness.scenario.traces import RequestNamer, RequestTrace, StepKey
+from weaklink.harness.scenario.traces import RequestNamer, RequestTrace, StepKey, get_step_key
 
 # Returns what matters about the effects, and how long that must stay the same.
 WatchRule: TypeAlias = Callable[[Effects], tuple[Hashable, Nanos]]
-MAX_REQUESTS = 2_000  # For one execution.
+MAX_REQUESTS = 20_000  # For one execution.
 _MIN_POLL_INTERVAL, _BACKOFF_DIVISOR = 25 * MS, 2
+_MAX_QUIET_PERIODS = 4  # Work that lasts longer is unlikely to end at all.
 _STORE_TIMEOUT, _STORE_RETRY_INTERVAL_S = 60 * SECOND, 0.2
 
 
 class ScriptRun:
     """Iterates over the requests of one execution, each with its ID."""
 
-    def __init__(self, execution: ScriptExecution, namer: RequestNamer, origins: OriginLog) -> None:
-        self._execution, self._namer, self._origins = execution, namer, origins
-        self._count, self._problem = 0, ""
+    def __init__(
+        self, execution: ScriptExecution, namer: RequestNamer, timeout_s: float | None
+    ) -> None:
+        self._execution = execution
+        self._namer = namer
+        self._timeout_s = timeout_s
+        self._count = 0
+        self._problem = ""
+        self._returned: list[tuple[RequestId, HeldRequest]] = []
 
     @property
     def failure(self) -> str:
         """As in `ScriptExecution`."""
         return self._problem or self._execution.failure
 
+    def put_back(self, name: RequestId, request: HeldRequest) -> None:
+        """Make a request that has not been sent the next one again."""
+        self._returned.append((name, request))
+
     def __aiter__(self) -> ScriptRun:
         return self
 
     async def __anext__(self) -> tuple[RequestId, HeldRequest]:
+        if self._returned:
+            return self._returned.pop()
         self._count += 1
         if self._count > MAX_REQUESTS:
             self._problem = f"it sent more than {MAX_REQUESTS:,} requests"
             raise StopAsyncIteration
         try:
-            async with asyncio.timeout(SCRIPT_TIMEOUT / SECOND):
+            async with asyncio.timeout(self._timeout_s):
                 request = await self._execution.next_request()
         except TimeoutError:
             self._problem = f"it neither sent a request nor ended for {SCRIPT_TIMEOUT // SECOND} s"
             raise StopAsyncIteration from None
         if request is None:
             raise StopAsyncIteration
-        self._origins.add_request(request)
         return self._namer.identify(request.label), request
 
 
@@ -67,39 +86,62 @@ class ClusterWatcher:
     """The running cluster, as a session uses it.
 
     Attributes:
-        idle_steps: The steps that also occur without requests.
+        facts: What is known of the scenario and the idle system.
         latest: The latest snapshot.
-        origins: What the current execution has sent and created.
+        poller: Evaluates the plan's properties, until they are concluded.
     """
 
     def __init__(
-        self, environment: LiveEnvironment, observer: EffectObserver, client: ScenarioClient
+        self,
+        environment: LiveEnvironment,
+        observer: EffectObserver,
+        client: ScenarioClient,
+        facts: ScenarioFacts,
     ) -> None:
         assert isinstance(environment.cluster, ExternalCluster)
-        self.environment, self.cluster = environment, environment.cluster
-        self.observer, self.client, self.now = observer, client, environment.clock.now
-        self.idle_steps = set[StepKey]()
+        self.environment = environment
+        self.cluster = environment.cluster
+        self.observer = observer
+        self.client = client
+        self.now = environment.clock.now
+        self.facts = facts
         self.latest: Any = None
-        self.origins = OriginLog()
-        self._variation = 0
+        self.poller = environment.property_poller
 
     @asynccontextmanager
     async def run_script(
-        self, script: str, labels: Sequence[str], *, has_new_inputs: bool
+        self, script: str, *, has_timeout: bool = True
     ) -> AsyncIterator[ScriptRun]:
-        """Start a script whose requests normally have these `labels`, and stop it on exit."""
-        self._variation += has_new_inputs
-        execution = await self.client.start(script, self._variation * has_new_inputs)
+        """Start a script, and stop it on exit. Each script has other random values."""
+        execution = await self.client.start(script, self.client.scripts.index(script))
+        timeout_s = SCRIPT_TIMEOUT / SECOND if has_timeout else None
         try:
-            yield ScriptRun(execution, RequestNamer(script, labels), self.origins)
+            yield ScriptRun(execution, RequestNamer(script, self.facts.labels), timeout_s)
         finally:
-            self.origins = OriginLog()
             await execution.close()
+
+    def list_writes(self, events: Iterable[StepEvent]) -> list[StepKey]:
+        """Return the writes of services that an idle system does not perform."""
+        idle = set(self.facts.idle_steps)
+        return [
+            get_step_key(event)
+            for event in events
+            if event.kind is StepKind.WRITE
+            and event.step.sender != CLIENTS
+            and get_step_key(event) not in idle
+        ]
+
+    async def conclude_properties(self) -> None:
+        """Give the properties their verdicts. They are not evaluated afterwards."""
+        poller = self.poller
+        self.poller = None
+        if poller:
+            await poller.poll_during(lambda: asyncio.sleep(0))
 
     @asynccontextmanager
     async def polling_properties(self) -> AsyncIterator[None]:
         """Evaluate the `always` properties in the background."""
-        poller = self.environment.property_poller
+        poller = self.poller
         task = asyncio.create_task(poller.poll_always()) if poller else None
         try:
             yield
@@ -133,16 +175,15 @@ class EffectWatch:
     Attributes:
         started: The time of that snapshot.
         changed_at: When a rule's result last changed.
+        commits: The commits to embedded stores until then.
     """
 
     def __init__(self, watcher: ClusterWatcher) -> None:
         self._watcher, self._before = watcher, watcher.latest
         self.started = self.changed_at = watcher.now()
         self.effects: Effects = ()
-        self._changes: Effects = ()  # The same without origins.
-        self._known = watcher.origins.list_known()
-        self._first_call = len(watcher.cluster.stubs.calls)
-        self.trace = RequestTrace(watcher.idle_steps)
+        self.commits = CommitSample()
+        self.trace = RequestTrace(set(watcher.facts.idle_steps))
         self._state: Hashable = object()
         self._first_wait: Nanos | None = None
 
@@ -153,26 +194,38 @@ class EffectWatch:
         while True:
             now = watcher.now()
             after = await watcher.take_snapshot()
-            changes = watcher.observer.compare(self._before, after, keeps_secrets=True)
-            if changes != self._changes:
-                issued = list_issued_values(watcher.cluster.stubs.calls, self._first_call)
-                self._changes = changes
-                self.effects = trace_origins(changes, {**issued, **self._known})
             self.trace.extend(watcher.cluster.network.interception.take_trace())
+            changes = watcher.observer.compare(self._before, after)
+            messages = count_messages(self.trace.events, set(watcher.facts.outgoing))
+            self.effects = merge_changes([*changes, *messages])
             state, period = rule(self.effects)
             if state != self._state:
-                self._state, self.changed_at = state, now
+                self._state = state
+                self.changed_at = now
+                counts = watcher.observer.count_commits(self._before, after)
+                self.commits = CommitSample(counts, watcher.now() - self.started)
             end = min(max(self.changed_at + period, start + minimum), start + limit)
             if now >= end:
                 return
             interval = max(_MIN_POLL_INTERVAL, (now - start) // _BACKOFF_DIVISOR)
             await asyncio.sleep(min(interval, end - now + MS) / SECOND)
 
+    async def wait_until_quiet(self, period: Nanos) -> None:
+        """Wait until the system has done nothing but its idle work for `period`."""
+        watcher = self._watcher
+        start = watcher.now()
+
+        def rule(effects: Effects) -> tuple[Hashable, Nanos]:
+            changes = [change for change in effects if change.key not in watcher.facts.busy_tables]
+            writes = watcher.list_writes(self.trace.events)
+            return (start, repr(changes), frozenset(writes)), period
+
+        await self.wait(rule, _MAX_QUIET_PERIODS * period)
+
     def summarize(
         self, name: RequestId, request: HeldRequest, reply: ClientReply
     ) -> RequestObservation:
         """Return what has been observed so far."""
-        self._watcher.origins.add_effects(self.effects)
         start = self._first_wait or self.started
         return RequestObservation(
             name,
@@ -183,6 +236,7 @@ class EffectWatch:
             (*self.trace.events,),
             request.is_safe,
             request.is_repeatable,
+            self.commits,
         )
 
 

@@ -1,4 +1,4 @@
-"""The library entry points `weaklink.chaos`, `weaklink.fuzz` and `weaklink.sweep`.
+"""The library entry points `weaklink.chaos` and `weaklink.fuzz`.
 
 They run the search to its end, because a test that forgot to consume an iterator would pass.
 """
@@ -6,7 +6,7 @@ They run the search to its end, because a test that forgot to consume an iterato
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 
 from weaklink.harness.base.durations import parse_duration_option
@@ -18,9 +18,6 @@ from weaklink.harness.search.campaign_result import CampaignResult
 from weaklink.harness.search.chaos import chaos_search
 from weaklink.harness.search.events import SearchEvent, run_search
 from weaklink.harness.search.fuzz import fuzz_search
-from weaklink.harness.search.sweep import SweepOptions, sweep_search
-from weaklink.harness.search.sweep_result import SweepResult
-from weaklink.harness.search.sweep_selection import CaseSelection
 
 
 def chaos(
@@ -56,8 +53,8 @@ def chaos(
     Raises:
         UserError: If a plan or an argument is invalid.
     """
-    options = _build_options(overrides, max_time, seed, jobs, results_dir)
-    return run_search(chaos_search([_to_plan_name(plan)], options), on_event or _ignore_event)
+    options = build_options(overrides, max_time, seed, jobs, results_dir)
+    return run_search(chaos_search([to_plan_name(plan)], options), on_event or ignore_event)
 
 
 def fuzz(
@@ -79,88 +76,25 @@ def fuzz(
     Raises:
         UserError: If a plan or an argument is invalid, or every plan expects a failure.
     """
-    options = _build_options(overrides, max_time, seed, jobs, results_dir)
-    return run_search(fuzz_search([_to_plan_name(plan)], options), on_event or _ignore_event)
+    options = build_options(overrides, max_time, seed, jobs, results_dir)
+    return run_search(fuzz_search([to_plan_name(plan)], options), on_event or ignore_event)
 
 
-def sweep(
-    plan: str | Path,
-    *overrides: str,
-    command: Sequence[str | Path] = (),
-    depth: int = 1,
-    requests: Sequence[str] = (),
-    services: Sequence[str] = (),
-    steps: Sequence[str] = (),
-    effects: Sequence[str] = (),
-    skip_effects: Sequence[str] = (),
-    isolated: bool = False,
-    list_only: bool = False,
-    fail_fast: bool = False,
-    max_time: str = "1h",
-    seed: int | None = None,
-    jobs: int | None = None,
-    results_dir: str | Path = "results",
-    on_event: Callable[[SearchEvent], object] | None = None,
-) -> SweepResult:
-    """Inject each kind of fault at each step of an application.
-
-    Args:
-        plan: A plan file, the name of a bundled plan, or a Compose file.
-        *overrides: Overrides in the syntax of `weaklink run --set`, such as "driver=sim" or
-            "accept_gaps=[cases-not-run]".
-        command: A command that sends the requests instead of the plan's workload, such as
-            `["pytest", "tests/e2e"]`. A Compose file requires it.
-        depth: With 2, also hold requests to find races, and add a second fault during recovery.
-        requests: Try only the client requests whose label contains one of these texts.
-        services: Try only the steps that one of these services sends or receives.
-        steps: Try only the steps whose label or line of code contains one of these texts.
-        effects: Try only these effects or errors, such as "crash-after" or "429".
-        skip_effects: Do not try these effects or errors.
-        isolated: Start a new cluster for each case.
-        list_only: Return the cases without running them. Such a result does not pass.
-        fail_fast: Stop at the first new finding. The cases in progress count as not run.
-        max_time: How long to start new runs. A sweep that is cut short has a gap.
-        seed: The seed of all runs. None selects the plan's seed.
-        jobs: The number of parallel runs. None means one for each CPU, or four if runs are live.
-        results_dir: The directory in which failures and the coverage page are saved.
-        on_event: Receives each `SearchEvent`; see `chaos`.
-
-    Returns:
-        The result of each case, and the gaps.
-
-    Raises:
-        UserError: If the plan or an argument is invalid, or the system has no programs.
-    """
-    if isinstance(command, str):
-        raise UserError(f"command: expected a list of arguments, such as {command.split()}")
-    options = _build_options(overrides, max_time, seed, jobs, results_dir)
-    conditions = services, steps, effects, skip_effects, requests
-    selection = CaseSelection(*([it] if isinstance(it, str) else it for it in conditions))
-    sweep_options = SweepOptions(
-        depth,
-        selection,
-        list_only=list_only,
-        fail_fast=fail_fast,
-        command=[*map(str, command)],
-        is_isolated=isolated,
-    )
-    search = sweep_search(_to_plan_name(plan), options, sweep_options)
-    return run_search(search, on_event or _ignore_event)
-
-
-def _to_plan_name(plan: str | Path) -> str:
+def to_plan_name(plan: str | Path) -> str:
+    """Return a plan's name or path as text, or raise UserError for any other value."""
     if not isinstance(plan, (str, os.PathLike)):
         raise UserError("a search needs a plan's name or path, so that a command can reproduce it")
     return os.fspath(plan)
 
 
-def _build_options(
+def build_options(
     overrides: tuple[str, ...],
     max_time: str,
     seed: int | None,
     jobs: int | None,
     results_dir: str | Path,
 ) -> CampaignOptions:
+    """Convert the arguments that all searches have, or raise UserError."""
     if jobs is not None and jobs < 1:
         raise UserError(f"jobs: expected at least 1, got {jobs}")
     if any(override.startswith("seed=") for override in overrides):
@@ -172,5 +106,5 @@ def _build_options(
     )
 
 
-def _ignore_event(event: SearchEvent) -> None:
-    pass
+def ignore_event(event: SearchEvent) -> None:
+    """Do nothing, for a caller without a callback."""

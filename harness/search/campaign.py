@@ -40,7 +40,12 @@ from weaklink.harness.search.campaign_result import (
     RandomizedSettings,
     group_unknown_runs,
 )
-from weaklink.harness.search.case_source import CaseSource, PlannedRun, PollingIterator
+from weaklink.harness.search.case_source import (
+    CaseSource,
+    PlannedRun,
+    PollingIterator,
+    RunAssessment,
+)
 from weaklink.harness.search.events import (
     CampaignProgress,
     FailureFound,
@@ -167,6 +172,7 @@ class Campaign(Generic[R]):
         self._deadline = self._start + options.max_time / SECOND
         self._started_at = datetime.now().astimezone()
         self._in_flight: dict[str, RunTask] = {}  # Keyed by reproduction command.
+        self._deferred: dict[Path | None, tuple[RunTask, RunResult]] = {}  # Keyed by plan file.
         self._outcomes: list[RunResult] = []
         self._unknown_runs: list[tuple[RunResult, RandomizedSettings]] = []
         self._failures: dict[str, FailedRuns] = {}  # Keyed by signature.
@@ -240,9 +246,15 @@ class Campaign(Generic[R]):
         scheduled: deque[RunTask | ShrinkTask] = deque()
         supply = PollingIterator(lambda: scheduled.popleft() if scheduled else next(tasks, None))
         execute = partial(_execute_task, self._results_dir, self._source.retention)
-        results = self._options.executor.imap_unordered(execute, supply, jobs, _task_timeout)
+        results = self._options.executor.poll_unordered(execute, supply, jobs, _task_timeout)
         with closing(results):
-            for _, task, result in results:
+            for completion in results:
+                yield from self._source.poll_events()
+                if completion is None:
+                    if self._source.is_stopped:
+                        break
+                    continue
+                _, task, result = completion
                 if isinstance(task, RunTask):
                     assert result is not None and not isinstance(result, ShrinkResult)
                     if not isinstance(result, RunResult):
@@ -358,7 +370,7 @@ class Campaign(Generic[R]):
 
     def _make_run_task(self, run: PlannedRun, overrides: PlanOverrides) -> RunTask:
         """Create the task for a run, and record it as in progress."""
-        command = format_repro_command(run.plan, overrides)
+        command = run.command or format_repro_command(run.plan, overrides)
         known = frozenset(
             () if run.saves_known_failure else self._list_known_signatures(run.base_file)
         )
@@ -382,6 +394,19 @@ class Campaign(Generic[R]):
         """
         self._in_flight.pop(task.command, None)
         assessment = self._source.assess(task.plan, outcome)
+        if assessment.is_deferred:
+            self._deferred[task.plan.path] = task, outcome
+            events = list(assessment.events)
+        else:
+            events = self._count_run(task, outcome, assessment)
+        for path, counts in assessment.decisions.items():
+            task, outcome = self._deferred.pop(path)
+            events += self._count_run(task, outcome, RunAssessment(outcome if counts else None))
+        return events
+
+    def _count_run(
+        self, task: RunTask, outcome: RunResult, assessment: RunAssessment
+    ) -> list[SearchEvent]:
         if assessment.result is None:
             if outcome.directory and outcome.directory.exists():
                 delete_run_directory(outcome.directory)

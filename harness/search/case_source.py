@@ -26,9 +26,10 @@ class PlannedRun(Struct, frozen=True):
         plan: The plan, including its seed.
         is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
         saves_known_failure: Whether to save the run even if its failure has been seen before.
-        is_screening: Whether another run will confirm a failure, so that this one is not saved.
+        is_screening: Whether the run only informs the source, so that only an error is saved.
         is_cancelable: Whether the source may stop during the run, which then leaves no files.
         base_file: The plan file whose accepted failures apply to the run, if any.
+        command: The command that reproduces the run, if that is not a run of its plan file.
     """
 
     plan: Plan
@@ -37,6 +38,7 @@ class PlannedRun(Struct, frozen=True):
     is_screening: bool = False
     is_cancelable: bool = False
     base_file: Path | None = None
+    command: str = ""
 
 
 RunBatch: TypeAlias = Iterable[PlannedRun]  # It is consumed lazily, and may be endless.
@@ -64,18 +66,22 @@ class RunAssessment(Struct, frozen=True):
         result: The result that the campaign counts, or None if the run decides nothing.
         events: The source's own events, such as one for each case that the run tried.
         settings: The values that the source chose at random for the system's settings.
+        is_deferred: Whether `decisions`, now or later, says if the result counts.
+        decisions: Whether each of these deferred runs counts, by the path of its plan.
     """
 
     result: RunResult | None
     events: Sequence[SearchEvent] = ()
     settings: RandomizedSettings = {}
+    is_deferred: bool = False
+    decisions: Mapping[Path | None, bool] = {}
 
 
 class CaseSource(Protocol[R_co]):
     """Turns cases into runs, and the results of runs into the result of a search.
 
-    A campaign sees only runs, each of which has its own cluster. The source decides how many cases
-    a run tries, and how many runs a case needs.
+    A campaign sees only runs, each of which has its own cluster. The source decides how many runs
+    a case needs.
 
     Attributes:
         name: The name of the search in the saved statistics.
@@ -102,6 +108,10 @@ class CaseSource(Protocol[R_co]):
 
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
         """Interpret the result of a run."""
+
+    def poll_events(self) -> Sequence[SearchEvent]:
+        """Return the events that are due. This is called every few seconds during the runs."""
+        return ()
 
     def list_gaps(self) -> Sequence[Gap]:
         """Return what the search as a whole should have checked, but did not."""

@@ -21,7 +21,7 @@ from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.contracts.containers import SupportsContainers
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.contracts.scenarios import RequestId
+from weaklink.harness.contracts.scenarios import CaseKind, RequestId
 from weaklink.harness.contracts.steps import (
     DELIVERY_PREFIX,
     DISK,
@@ -140,7 +140,8 @@ class SweepCase(Struct, frozen=True):
         request: The request that gets the fault, or None if the whole workload runs meanwhile.
         title: The request's label, and what tells it from others with that label.
         is_required: Whether the request writes here every time, so that a miss is a gap.
-        step_timeout: As in `CaseSpec`.
+        step_timeout: As in `CaseSpec`, like `kind`.
+        is_default: Whether a sweep that is not thorough has it.
     """
 
     faults: tuple[PlacedFault, ...]
@@ -150,9 +151,16 @@ class SweepCase(Struct, frozen=True):
     title: str = ""
     is_required: bool = False
     step_timeout: Nanos = 0
+    kind: CaseKind = CaseKind.SINGLE
+    is_default: bool = False
 
     def __str__(self) -> str:
-        return f"{self.title}: " * bool(self.title) + ", then ".join(map(str, self.faults))
+        text = ", then ".join(map(str, self.faults))
+        if self.kind is CaseKind.DOUBLE_SUBMIT:
+            text = "submit it twice at once"
+        elif self.kind is CaseKind.BACKLOG:
+            text += ", and send more requests meanwhile"
+        return f"{self.title}: {text}" if self.title else text
 
     @property
     def key(self) -> str:
@@ -414,7 +422,9 @@ def list_second_faults(
     is_promising = again.effect in (*_SECOND_EFFECTS, StepEffect.ERROR) and case.cost <= 2
     if is_promising and all(second.fault != again for second in seconds):
         seconds.insert(0, PlacedFault(again, "", first.time + 3 * first.duration))
-    common = replace(case, cost=SECOND_FAULT_COST, awaits_retries=True, is_required=False)
+    common = replace(
+        case, cost=SECOND_FAULT_COST, awaits_retries=True, is_required=False, is_default=False
+    )
     return [replace(common, faults=(first, second)) for second in seconds]
 
 

@@ -153,7 +153,7 @@ if TYPE_CHECKING:
     )
     from weaklink.harness.history.recorder import HistoryRecorder as HistoryRecorder
     from weaklink.harness.report.sweep_report import CaseReport as CaseReport
-    from weaklink.harness.search.api import chaos as chaos, fuzz as fuzz, sweep as sweep
+    from weaklink.harness.search.api import chaos as chaos, fuzz as fuzz
     from weaklink.harness.search.campaign_result import CampaignResult as CampaignResult
     from weaklink.harness.search.events import (
         CampaignProgress as CampaignProgress,
@@ -166,13 +166,15 @@ if TYPE_CHECKING:
         ShrinkStarted as ShrinkStarted,
     )
     from weaklink.harness.search.failures import FailedRuns as FailedRuns
-    from weaklink.harness.search.sweep import (
+    from weaklink.harness.store.history_loader import load as load
+    from weaklink.harness.sweep.api import sweep as sweep
+    from weaklink.harness.sweep.events import (
         CaseFinished as CaseFinished,
         FindingsConfirmed as FindingsConfirmed,
         StepsRecorded as StepsRecorded,
+        SweepProgress as SweepProgress,
     )
-    from weaklink.harness.search.sweep_result import SweepResult as SweepResult
-    from weaklink.harness.store.history_loader import load as load
+    from weaklink.harness.sweep.result import SweepResult as SweepResult
     from weaklink.workloads.application.users.api import (
         Indeterminate as Indeterminate,
         Rejected as Rejected,
@@ -228,13 +230,14 @@ _HOMES = {
     "harness.history.op": "Op fail info invoke ok",
     "harness.history.recorder": "HistoryRecorder",
     "harness.report.sweep_report": "CaseReport",
-    "harness.search.api": "chaos fuzz sweep",
+    "harness.search.api": "chaos fuzz",
+    "harness.sweep.api": "sweep",
     "harness.search.campaign_result": "CampaignResult",
     "harness.search.events": "CampaignProgress CampaignStarted FailureFound RunFinished"
     " SearchEvent SearchFinished SearchNotice ShrinkStarted",
     "harness.search.failures": "FailedRuns",
-    "harness.search.sweep": "CaseFinished FindingsConfirmed StepsRecorded",
-    "harness.search.sweep_result": "SweepResult",
+    "harness.sweep.events": "CaseFinished FindingsConfirmed StepsRecorded SweepProgress",
+    "harness.sweep.result": "SweepResult",
     "harness.store.history_loader": "load",
     "workloads.application.users.api": "Indeterminate Rejected User always eventually operation",
     "workloads.application.users.json_values": "OperationRecord",

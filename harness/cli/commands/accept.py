@@ -6,7 +6,7 @@ from pathlib import Path
 
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.cli.terminal import echo
-from weaklink.harness.search.accept import FindingSelection, update_accepted_file
+from weaklink.harness.sweep.accept import FindingSelection, update_accepted_file
 
 
 def accept_findings(

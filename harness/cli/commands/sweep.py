@@ -23,16 +23,14 @@ from weaklink.harness.search.events import (
     SearchNotice,
     run_search,
 )
-from weaklink.harness.search.sweep import (
+from weaklink.harness.sweep.events import (
     CaseFinished,
     FindingsConfirmed,
     StepsRecorded,
-    SweepOptions,
-    sweep_search,
+    SweepProgress,
 )
-from weaklink.harness.search.sweep_result import SweepResult
-
-PROGRESS_LINES, MIN_CASES_PER_LINE = 10, 10
+from weaklink.harness.sweep.result import SweepResult
+from weaklink.harness.sweep.search import SweepOptions, sweep_search
 
 
 def run_sweep(name: str, options: CampaignOptions, sweep: SweepOptions) -> int:
@@ -55,16 +53,16 @@ def _print_event(event: SearchEvent, *, list_only: bool) -> None:
             echo_progress(f"{description}, seed {seed}")
         case StepsRecorded(steps, cases):
             echo_progress(f"found {pluralize(steps, 'step')}: {pluralize(cases, 'fault')} to try")
-        case CaseFinished(case, done, total):
+        case CaseFinished(case):
             LOGGER.info("%s: %s", case.status, case.description)
-            if done < total and done % max(MIN_CASES_PER_LINE, total // PROGRESS_LINES) == 0:
-                echo_progress(f"{done} of {total} cases done", err=True)
+        case SweepProgress():
+            echo_progress(_format_progress(event), err=True)
         case FindingsConfirmed(findings):
             for section in group_by_request(findings, ()):
                 for bug in section.new:
                     place = f" in {section.label}" * bool(section.label)
                     echo_progress(f"found{place}: " + "\n".join(format_bug(bug)), err=True)
-        case FailureFound(plan, run) if not (plan.nemesis or (plan.session and plan.session.cases)):
+        case FailureFound(plan, run) if not (plan.nemesis or (plan.session and plan.session.case)):
             summary.print_run_summary(run, plan, more_follows=True)
         case SearchFinished(result) if list_only and result.cases:
             for case in result.cases:
@@ -81,10 +79,27 @@ def _print_event(event: SearchEvent, *, list_only: bool) -> None:
             _print_result(result)
 
 
+def _format_progress(progress: SweepProgress) -> str:
+    minutes, seconds = divmod(round(progress.elapsed_s), 60)
+    text = {
+        "recording": "starting the system and recording the scenario",
+        "learning": f"{progress.done} of {pluralize(progress.total, 'request')} learned",
+        "trying": f"{progress.done} of {pluralize(progress.total, 'case')} done",
+    }[progress.phase]
+    if progress.remaining_s is not None:
+        goal = "until the first fault" if progress.phase == "learning" else "left"
+        text += f", about {max(1, round(progress.remaining_s / 60))} min {goal}"
+    return f"[{minutes}:{seconds:02}] {text}"
+
+
 def _print_result(result: SweepResult) -> None:
-    if result.recording and result.recording.exit_code != EXIT_OK:
+    if result.recording is None:
+        echo("No fault was tried, because the sweep was stopped during the recording.")
+    elif result.recording.exit_code != EXIT_OK:
         echo("No fault was tried, because the plan does not pass without faults.")
-    elif result.recording:
+    else:
         echo(f"\n{result.summary}")
+    if result.error:
+        echo(f"The sweep stopped, because a run without faults failed: {result.error.summary}")
     if result.page:
         echo(f"Report: {result.page}")

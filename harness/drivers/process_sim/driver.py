@@ -649,6 +649,7 @@ class _ControllerSession:
             "remove rule": tracker.remove_rule,
             "list flows": lambda: msgspec.msgpack.encode(tracker.traffic.list_flows()),
             "take trace": lambda: msgspec.msgpack.encode(tracker.take_trace()),
+            "hold writes": tracker.hold_writes,
             "file step": tracker.on_file_operation,
         }
 

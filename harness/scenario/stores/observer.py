@@ -43,11 +43,15 @@ class StoreSnapshot(Struct, frozen=True):
 
 
 class StoreObserver:
-    """The `EffectObserver` of a set of readers."""
+    """The `EffectObserver` of a set of readers.
 
-    def __init__(self, inventory: StoreInventory, rules: IgnoreRules) -> None:
+    Args:
+        started_s: When a restored system first started, in seconds since the epoch.
+    """
+
+    def __init__(self, inventory: StoreInventory, rules: IgnoreRules, started_s: float = 0) -> None:
         self._inventory, self._rules = inventory, rules
-        self._start = time.time()
+        self._start = started_s or time.time()
         self._lock = asyncio.Lock()
         self._latest: dict[str, StoreTables] = {}
         self._timeouts_s: dict[str, float] = {}
@@ -136,11 +140,13 @@ class StoreObserver:
                         raise StoreUnavailableError(redact(reason)) from error
 
     def compare(
-        self, before: StoreSnapshot, after: StoreSnapshot, *, keeps_secrets: bool = False
+        self,
+        before: StoreSnapshot,
+        after: StoreSnapshot,
     ) -> Effects:
         utc_offset_s = time.localtime(after.time).tm_gmtoff
         times = TimeFrame(self._start, before.time, after.time, utc_offset_s)
-        formatter = ValueFormatter(times, redact, keeps_secrets)
+        formatter = ValueFormatter(times, redact)
         return merge_changes(
             change
             for store, tables in after.stores.items()

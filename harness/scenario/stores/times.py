@@ -75,13 +75,6 @@ class TimeFrame(Struct, frozen=True):
         nearest = min(_OFFSETS, key=lambda name: abs(math.log(offset / _OFFSETS[name])))
         return f"<in about {nearest}>"
 
-    def measure_lifetime(self, time: StoredTime) -> int:
-        """Return the seconds by which a current time follows the request, or 0 below a minute."""
-        offsets = (time.seconds - self.before - it for it in (0, self.utc_offset_s * time.is_naive))
-        is_current = self.describe(time) == CURRENT_TIME and not time.is_date
-        lifetime_s = math.ceil(min(offsets, key=abs))
-        return lifetime_s * (is_current and lifetime_s >= _MINUTE)
-
     def measure_shift(self, old: StoredTime, new: StoredTime) -> int | None:
         """Return the seconds that an update added to a time.
 

@@ -16,7 +16,7 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.secret_names import is_secret_variable
-from weaklink.harness.contracts.effects import CURRENT_TIME, RowChange, split_words
+from weaklink.harness.contracts.effects import RowChange, split_words
 from weaklink.harness.scenario.stores.tables import RowFields
 from weaklink.harness.scenario.stores.times import ISO_TIME, TimeFrame
 
@@ -80,11 +80,10 @@ class ValueFormatter(Struct, frozen=True):
 
     times: TimeFrame
     redact: Callable[[str], str] = str
-    keeps_secrets: bool = False
 
     def format_row(self, columns: RowFields, key: str = "") -> RowChange:
-        """Return the short values of a row, with the words and lifetimes that these omit."""
-        row = RowChange({}, key=key, words={}, lifetimes={})
+        """Return the short values of a row, with the words that these omit."""
+        row = RowChange({}, key=key, words={})
         for column, value in columns.items():
             name, masked = self._clean(column), self._mask(column, value, _MAX_DEPTH)
             if isinstance(masked, list | dict):
@@ -92,11 +91,6 @@ class ValueFormatter(Struct, frozen=True):
             row.values[name] = _shorten(masked) if isinstance(masked, str) else masked
             if row.values[name] != masked:
                 row.words[name] = _count_words(masked)
-            if self.keeps_secrets and masked in (HIDDEN_VALUE, LONG_HIDDEN_VALUE):
-                row.secrets[name] = self._clean(str(value))
-            if masked == CURRENT_TIME and (time := self.times.parse(value)):
-                if lifetime_s := self.times.measure_lifetime(time):
-                    row.lifetimes[name] = lifetime_s
         return row
 
     def format_key(self, column: str, value: Any) -> str:

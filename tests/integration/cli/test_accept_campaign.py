@@ -21,8 +21,8 @@ from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.search.accepted_file import load_accepted
 from weaklink.harness.search.events import RunFinished
-from weaklink.harness.search.sweep_result import SweepState
 from weaklink.harness.store.run_directory import write_json
+from weaklink.harness.sweep.result import SweepState
 
 PLAN = "system: toy\nnodes: 1\nworkload: register\ntime_limit: 2s\nrate: 20\n"
 ONE_RUN = ["--max-time", "1ms", "--seed", "0", "--jobs", "1"]

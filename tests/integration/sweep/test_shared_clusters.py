@@ -15,7 +15,7 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.gaps import GapCode
-from weaklink.harness.search.case_scheduler import CaseScheduler
+from weaklink.harness.sweep.scheduler import CaseScheduler
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
 

@@ -138,7 +138,7 @@ def test_write_whose_label_changes_is_attempted_twice_and_is_a_gap(
     monkeypatch.setattr("weaklink.harness.search.sweep_cases.list_cases", list_one_case)
     write_plan("random-path")
     events: list[weaklink.SearchEvent] = []
-    monkeypatch.setattr("weaklink.harness.search.request_cases.list_request_cases", lambda *_: [])
+    monkeypatch.setattr("weaklink.harness.sweep.request_cases.list_request_cases", lambda *_: [])
     result = weaklink.sweep("plan.yaml", "driver=live", jobs=1, on_event=events.append)
 
     attempts = [it.case.status for it in events if isinstance(it, weaklink.CaseFinished)]

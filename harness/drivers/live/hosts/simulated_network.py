@@ -112,6 +112,9 @@ class SimulatedInterception:
     def take_trace(self) -> list[StepEvent]:
         return msgspec.msgpack.decode(call_simulator("take trace"), type=list[StepEvent])
 
+    def hold_writes(self) -> None:
+        call_simulator("hold writes")
+
     def add_rule(self, rule: RequestRule) -> None:
         call_simulator("add rule", pickle.dumps(rule))
 

@@ -131,6 +131,10 @@ class RequestInterception(Protocol):
         """Return every step since the previous call."""
         ...
 
+    def hold_writes(self) -> None:
+        """Hold the next writes of all services briefly, and release them together."""
+        ...
+
     def add_rule(self, rule: RequestRule) -> None:
         """Apply a rule from now on."""
         ...

@@ -186,6 +186,10 @@ class RelayInterception:
         assert self._tracker is not None
         return self._tracker.take_trace()
 
+    def hold_writes(self) -> None:
+        assert self._tracker is not None
+        self._tracker.hold_writes()
+
     def add_rule(self, rule: RequestRule) -> None:
         assert self._tracker is not None
         self._tracker.add_rule(rule)

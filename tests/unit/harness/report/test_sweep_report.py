@@ -35,7 +35,7 @@ from weaklink.harness.report.sweep_report import (
     render_page,
 )
 from weaklink.harness.search.acceptance import AcceptedFindings
-from weaklink.harness.search.sweep_result import group_findings
+from weaklink.harness.sweep.result import group_findings
 
 
 def exchange(label: str, kind: StepKind = StepKind.WRITE, status: str = "") -> list[StepEvent]:

@@ -12,11 +12,11 @@ from tests.support.sweep_findings import REQUEST, accept_results, make_report, m
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.contracts.effects import ChangeKind, DeviationKind, TableKey
 from weaklink.harness.runner.plan_loader import list_plans_in
-from weaklink.harness.search.accept import FindingSelection, update_accepted_file
 from weaklink.harness.search.acceptance import AcceptedFindings, SweepScope
 from weaklink.harness.search.accepted_file import load_accepted, save_accepted
-from weaklink.harness.search.sweep_result import CaseResult, SweepState
 from weaklink.harness.store.run_directory import write_json
+from weaklink.harness.sweep.accept import FindingSelection, update_accepted_file
+from weaklink.harness.sweep.result import CaseResult, SweepState
 
 AUDIT = missing("audit")
 KNOWN = make_result(AUDIT, missing("feed", 2), code="property-empty")

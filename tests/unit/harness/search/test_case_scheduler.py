@@ -27,11 +27,11 @@ from weaklink.harness.contracts.scenarios import (
     SurveyRecord,
 )
 from weaklink.harness.scenario.timing import WatchPeriods
-from weaklink.harness.search.case_scheduler import CaseScheduler, ClusterTask
-from weaklink.harness.search.scenario_model import ScenarioModel
 from weaklink.harness.search.sweep_cases import SweepCase, SweepTargets
-from weaklink.harness.search.sweep_result import CaseResult
 from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.sweep.model import ScenarioModel
+from weaklink.harness.sweep.result import CaseResult
+from weaklink.harness.sweep.scheduler import CaseScheduler, ClusterTask
 
 TABLES = {"order": ("orders", "mails"), "refund": ("refunds", "mails"), "invite": ("mails",)}
 END = SessionEndRecord(StoreCoverage())

@@ -12,7 +12,7 @@ from weaklink.harness.contracts.scenarios import (
     StoreCoverage,
     SurveyRecord,
 )
-from weaklink.harness.search.commit_gaps import find_commit_gaps
+from weaklink.harness.sweep.commit_gaps import find_commit_gaps
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.scenarios import Repeatability, StoreCoverage, SurveyRecord
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.execution import error_result
-from weaklink.harness.search.scenario_model import ScenarioModel
 from weaklink.harness.store.run_result import RunResult
+from weaklink.harness.sweep.model import ScenarioModel
 
 
 def make_failed_run() -> RunResult:

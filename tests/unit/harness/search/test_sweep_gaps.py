@@ -20,7 +20,7 @@ from weaklink.harness.contracts.steps import (
 )
 from weaklink.harness.contracts.traffic import TrafficFlow, TrafficKind, UndecodedTraffic
 from weaklink.harness.search.sweep_cases import PlacedFault, SweepCase, SweepStatus
-from weaklink.harness.search.sweep_gaps import (
+from weaklink.harness.sweep.gaps import (
     CaseCoverage,
     ObservedActivity,
     SweepCoverage,

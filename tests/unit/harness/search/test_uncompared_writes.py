@@ -4,12 +4,12 @@ import pytest
 
 from weaklink.harness.contracts.scenarios import StoreCoverage
 from weaklink.harness.contracts.steps import DISK, Step, StepEvent, StepKind
-from weaklink.harness.search.scenario_model import (
+from weaklink.harness.sweep.databases import is_proxy
+from weaklink.harness.sweep.model import (
     find_alternating_services,
     find_opaque_writes,
     find_uncompared_writes,
 )
-from weaklink.harness.search.sweep_databases import is_proxy
 
 
 @pytest.mark.parametrize(

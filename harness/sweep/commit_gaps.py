@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator, Sequence
 
 from weaklink.harness.contracts.gaps import Gap, GapCode
-from weaklink.harness.contracts.scenarios import CommitSample, RequestObservation, SurveyRecord
+from weaklink.harness.contracts.scenarios import CommitSample, RequestObservation, ScenarioRecording
 from weaklink.harness.contracts.steps import CLIENTS, StepKind
 
 # If fewer background commits are expected during a request, some execution will have none.
@@ -17,12 +17,14 @@ _REMEDY = (
 )
 
 
-def find_commit_gaps(samples: Sequence[RequestObservation], survey: SurveyRecord) -> Iterator[Gap]:
+def find_commit_gaps(
+    samples: Sequence[RequestObservation], recording: ScenarioRecording
+) -> Iterator[Gap]:
     """Yield a gap for each store to which a request may commit more often than steps separate."""
     label, steps = samples[0].request.label, max(map(_count_steps, samples))
-    for store in survey.stores.embedded:
-        count = _count_own_commits(store, samples, survey.idle_commits)
-        if count is None and not steps and _always_changes(store, samples, survey):
+    for store in recording.stores.embedded:
+        count = _count_own_commits(store, samples, recording.idle_commits)
+        if count is None and not steps and _always_changes(store, samples, recording):
             yield Gap(
                 GapCode.COMMITS_NOT_SEPARATED,
                 f"{label} may commit several times to SQLite in {store}, with no crash in between: "
@@ -61,9 +63,9 @@ def _count_own_commits(
 
 
 def _always_changes(
-    store: str, samples: Sequence[RequestObservation], survey: SurveyRecord
+    store: str, samples: Sequence[RequestObservation], recording: ScenarioRecording
 ) -> bool:
-    busy = {it.key for effects in survey.background for it in effects}
+    busy = {it.key for effects in recording.background for it in effects}
     return all(
         any(it.key.store == store and it.key not in busy for it in sample.effects)
         for sample in samples

@@ -57,8 +57,7 @@ class CaseResult(Struct, frozen=True, omit_defaults=True):
         failed_case: The case if it failed, because the recording of a resumed sweep may lack it.
         failures: Each check that failed, with a signature for each of its finding codes.
         messages: The description of each of these signatures.
-        is_confirmed: Whether the case ran alone. If not, a similar one has confirmed its findings.
-        record: The observations of a confirmed finding.
+        record: The observations of a finding.
         note: As in `CaseReport`.
     """
 
@@ -76,7 +75,6 @@ class CaseResult(Struct, frozen=True, omit_defaults=True):
     differences: tuple[Difference, ...] = ()
     failures: tuple[tuple[str, str], ...] = ()
     messages: dict[str, str] = {}
-    is_confirmed: bool = True
     record: CaseRecord | None = None
     note: str = ""
 
@@ -118,6 +116,7 @@ class SweepResult(Struct, frozen=True):
         page: The HTML page that shows the coverage, or None if there are no cases.
         findings: The failures, and then the differences, the most harmful first.
         requests: What each swept request normally does.
+        error: A later run without a fault that failed to start, and so ended the sweep.
     """
 
     recording: RunResult | None
@@ -128,6 +127,7 @@ class SweepResult(Struct, frozen=True):
     page: Path | None
     findings: Sequence[SweepFinding] = ()
     requests: Sequence[RequestSummary] = ()
+    error: RunResult | None = None
 
     @property
     def exit_code(self) -> int:
@@ -141,6 +141,8 @@ class SweepResult(Struct, frozen=True):
         codes = [code for code, status in STATUS_BY_EXIT_CODE.items() if status in statuses]
         codes += [EXIT_UNKNOWN for gap in self.gaps if not gap.is_accepted]
         codes += [EXIT_FAILED for it in self.findings if it.accepted_reason is None]
+        if self.error:
+            codes.append(self.error.exit_code)
         return combine_exit_codes(codes)
 
     @property
@@ -204,7 +206,6 @@ def group_findings(
     for case in sorted(
         results,
         key=lambda it: (
-            not results[it].is_confirmed,
             not report_case(it, results[it]).shows_race,
             not results[it].directory,
         ),
@@ -222,7 +223,7 @@ def group_findings(
             label,
             first.differences,
             check,
-            (*dict.fromkeys(results[it].signature for it in cases if results[it].is_confirmed),),
+            (*dict.fromkeys(results[it].signature for it in cases),),
             first.summary,
             (*dict.fromkeys(map(str, cases)),),
             first.reproduce,
@@ -268,7 +269,6 @@ def _rank_example(
     kinds = {it.kind for it in keys}
     has_number = any((it.key, it.column) in numbers for it in found.deviations)
     return (
-        not result.is_confirmed,
         found.rank,
         ChangeKind.CALL not in kinds,
         not (ChangeKind.DELETE in kinds or has_number),

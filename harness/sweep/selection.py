@@ -24,6 +24,7 @@ class CaseSelection(Struct, frozen=True):
         effects: Each fault has one of these effects or errors.
         skipped_effects: No fault has one of these effects or errors.
         requests: The label of the client's request contains one of these texts.
+        cases: The case has one of these keys.
     """
 
     services: Sequence[str] = ()
@@ -31,6 +32,16 @@ class CaseSelection(Struct, frozen=True):
     effects: Sequence[str] = ()
     skipped_effects: Sequence[str] = ()
     requests: Sequence[str] = ()
+    cases: Sequence[str] = ()
+
+    @property
+    def names_faults(self) -> bool:
+        """Whether it selects from all cases, even in a sweep that is not thorough."""
+        return bool(self.steps or self.effects or self.cases)
+
+    def includes_request(self, title: str) -> bool:
+        """Return whether the request with this title may have selected cases."""
+        return not self.requests or any(text.lower() in title.lower() for text in self.requests)
 
     def check_names(self, services: Collection[str]) -> None:
         """Raise UserError for an unknown service or effect, given the system's services."""
@@ -51,13 +62,14 @@ class CaseSelection(Struct, frozen=True):
         return (
             (not self.services or step.sender in self.services or step.receiver in self.services)
             and (not self.steps or any(it.lower() in text for it in self.steps))
-            and (not self.requests or any(it.lower() in case.title.lower() for it in self.requests))
+            and self.includes_request(case.title)
+            and (not self.cases or case.key in self.cases)
             and all(map(self._includes_effect, case.faults))
         )
 
     def split_by_value(self) -> Iterator[tuple[str, CaseSelection]]:
         """Yield each value as a command-line option, with the selection narrowed to it."""
-        for name in ("services", "steps", "effects", "requests"):
+        for name in ("services", "steps", "effects", "requests", "cases"):
             for value in getattr(self, name):
                 yield f"--{name[:-1]} {shlex.quote(value)}", replace(self, **{name: [value]})
 

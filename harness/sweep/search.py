@@ -1,9 +1,10 @@
-"""Sweeps: inject each kind of fault at each step of an application."""
+"""Sweeps: record a scenario, learn what its requests do, and try faults in each of them."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 
@@ -28,27 +29,27 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.scenarios import (
     EFFECTS_CHECK,
-    Repeatability,
+    RequestId,
+    ScenarioRecording,
     SessionSpec,
+    StartMode,
     SweepFinding,
 )
-from weaklink.harness.contracts.steps import StepEffect
+from weaklink.harness.drivers.live.checkpoints import CheckpointStore
 from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import COMPOSE, Plan, dump_plan
 from weaklink.harness.report.finding_text import map_accepted_reasons
-from weaklink.harness.report.sweep_report import CaseReport
 from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.scenario.timing import choose_periods
-from weaklink.harness.search import request_cases, sweep_cases, sweep_databases, sweep_gaps
+from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.acceptance import SweepScope
 from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_result import CampaignResult
-from weaklink.harness.search.case_scheduler import CaseScheduler, ClusterTask
 from weaklink.harness.search.case_source import (
     CaseSource,
     PlannedRun,
@@ -63,11 +64,22 @@ from weaklink.harness.search.events import (
     SearchEvent,
     SearchNotice,
 )
-from weaklink.harness.search.idle_run import observe_idle_run
-from weaklink.harness.search.scenario_model import ScenarioModel
 from weaklink.harness.search.sweep_cases import SweepCase, SweepStatus
-from weaklink.harness.search.sweep_gaps import CaseCoverage, ObservedActivity, SweepCoverage
-from weaklink.harness.search.sweep_result import (
+from weaklink.harness.store.run_directory import write_json
+from weaklink.harness.store.run_result import EVIDENCE_CHECK, RunResult
+from weaklink.harness.sweep import databases, gaps, request_cases
+from weaklink.harness.sweep.admission import RunAdmission
+from weaklink.harness.sweep.coverage import find_scenario_gaps
+from weaklink.harness.sweep.events import (
+    CaseFinished,
+    FindingsConfirmed,
+    StepsRecorded,
+    SweepProgress,
+)
+from weaklink.harness.sweep.gaps import CaseCoverage, ObservedActivity, SweepCoverage
+from weaklink.harness.sweep.idle_run import observe_idle_run
+from weaklink.harness.sweep.model import ScenarioModel
+from weaklink.harness.sweep.result import (
     PAGE_FILE,
     STATE_FILE,
     SWEEPS_DIRECTORY,
@@ -78,14 +90,12 @@ from weaklink.harness.search.sweep_result import (
     report_case,
     write_sweep_reports,
 )
-from weaklink.harness.search.sweep_selection import CaseSelection
-from weaklink.harness.store.run_directory import write_json
-from weaklink.harness.store.run_result import EVIDENCE_CHECK, RunResult
+from weaklink.harness.sweep.runs import RunPlanner
+from weaklink.harness.sweep.scheduler import CaseScheduler, SweepTask
+from weaklink.harness.sweep.selection import CaseSelection
 
-LIVE_JOBS = 4  # A live case mostly waits.
-MAX_SESSION_TIME = 600 * SECOND  # A live cluster starts no case after this.
-_SIMULATED_SESSION_TIME = 3600 * SECOND
-_FRESH_SURVEYS = 2  # Further surveys for the scripts that work only once in a cluster.
+PROGRESS_INTERVAL_S = 20.0
+_UNLIMITED_TIME = 365 * 86_400 * SECOND
 _UNDECIDED_STATUSES = (SweepStatus.NOT_RUN, SweepStatus.UNKNOWN, SweepStatus.ERROR)
 
 
@@ -95,12 +105,14 @@ class SweepOptions(Struct, frozen=True):
     Attributes:
         depth: With 2, it also holds requests and adds second faults.
         resume: Whether to keep the verdicts of the last sweep.
-        list_only: Whether to run only the recording, and leave the last sweep's results alone.
+        list_only: Whether to inject no fault, and leave the last sweep's results alone.
         fail_fast: Whether to stop all clusters once a case has a new finding.
         command: The command that replaces the plan's workload.
-        is_isolated: Whether each case gets a new cluster.
+        is_isolated: Whether each case starts a new system, rather than from a checkpoint.
         entry: The service of a Compose file that receives the requests.
         ignore: Patterns to add to the plan's `observe.ignore`.
+        is_thorough: Whether to try every fault at every step. A `depth` of 2 implies it.
+        is_interactive: As in `SessionSpec`.
     """
 
     depth: int = 1
@@ -112,27 +124,13 @@ class SweepOptions(Struct, frozen=True):
     is_isolated: bool = False
     entry: EntryChoice = ""
     ignore: Sequence[str] = ()
+    is_thorough: bool = False
+    is_interactive: bool = False
 
-
-class StepsRecorded(SearchEvent, frozen=True):
-    """A sweep's run without faults found `step_count` steps, which give `case_count` cases."""
-
-    step_count: int
-    case_count: int
-
-
-class CaseFinished(SearchEvent, frozen=True):
-    """A sweep has the result of a `case`, and so of `done` of the `total` cases known so far."""
-
-    case: CaseReport
-    done: int
-    total: int
-
-
-class FindingsConfirmed(SearchEvent, frozen=True):
-    """A case has shown `findings` that are not accepted, and that no earlier case has shown."""
-
-    findings: Sequence[SweepFinding]
+    @property
+    def has_all_cases(self) -> bool:
+        """Whether the selection applies to all cases, rather than to the default ones."""
+        return self.is_thorough or self.depth > 1 or self.selection.names_faults
 
 
 def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Search[SweepResult]:
@@ -146,11 +144,19 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
     plan = plan_loader.load_sweep_plan(name, options.overrides, sweep.command, sweep.entry)
     executor = options.executor
     executor.select_shard(())  # Report an invalid --shard before the first run.
+    admission = None
     if _can_run_side_by_side(plan) and not (executor.jobs or executor.dask_scheduler):
-        options = replace(options, executor=replace(executor, jobs=LIVE_JOBS))
-    source = _SweepSource(plan, options, sweep)
-    # The JUnit file's tests are cases rather than runs, so the source writes it.
-    return Campaign(source, replace(options, junit_path=None)).run()
+        admission = RunAdmission()
+        options = replace(options, executor=replace(executor, jobs=admission.max_runs))
+    source = _SweepSource(plan, options, sweep, admission)
+    # The source keeps the time. It also writes the JUnit file, whose tests are cases and not runs.
+    campaign = Campaign(source, replace(options, max_time=_UNLIMITED_TIME, junit_path=None))
+
+    def run() -> Search[SweepResult]:
+        with source.cleanup:
+            yield from campaign.run()
+
+    return run()
 
 
 def _can_run_side_by_side(plan: Plan) -> bool:
@@ -174,12 +180,35 @@ def _examines_data(plan: Plan, recording: RunResult) -> bool:
     )
 
 
+def _require_working_command(run: RunResult, recording: ScenarioRecording) -> None:
+    """Raise UserError if the command failed without a fault, or sent no request."""
+    stub_codes = (GapCode.STUB_REQUEST_INVALID, GapCode.STUB_ROUTE_MISSING)
+    causes = [note.message for note in run.notes if note.code == NoteCode.SERVICE_UNREACHABLE]
+    causes += [f"{gap.message}. {gap.remedy}" for gap in run.gaps if gap.code in stub_codes]
+    if run.directory:
+        causes.append(f"The services' logs: {run.directory}/*/node.log")
+    for failure in recording.failures.values():
+        raise UserError("\n".join([f"without any fault, {failure}", *causes]))
+
+
+class _ActiveRun(Struct, frozen=True):
+    task: SweepTask
+    plan: Plan
+    started: float
+
+
 class _SweepSource(CaseSource[SweepResult]):
     name = "sweep"
     retention = Retention.FAILURES_AND_LIVE_LOGS
-    min_runs = 2  # The recording and the survey.
+    min_runs = 2  # The recordings of the whole workload and of the scenario.
 
-    def __init__(self, plan: Plan, options: CampaignOptions, sweep: SweepOptions) -> None:
+    def __init__(
+        self,
+        plan: Plan,
+        options: CampaignOptions,
+        sweep: SweepOptions,
+        admission: RunAdmission | None,
+    ) -> None:
         overrides, executor = options.overrides, options.executor
         assert plan.path is not None
         source = str(plan_loader.relative_to_cwd(plan.path))
@@ -196,14 +225,16 @@ class _SweepSource(CaseSource[SweepResult]):
         )
         self._long_recording = make_recording(keeps_time_limit=True)
         has_time_limit = overrides.time_limit is not None or "time_limit" in assigned
-        self._recording = self._long_recording if has_time_limit else make_recording()
-        built = build.build_plan(self._recording)  # Report now if steps cannot be observed.
-        self._periods = choose_periods(
-            plan, built.properties, is_simulated=plan.driver.deterministic
-        )
+        recording = self._long_recording if has_time_limit else make_recording()
+        built = build.build_plan(recording)  # Report now if steps cannot be observed.
+        periods = choose_periods(plan, built.properties, is_simulated=plan.driver.deterministic)
         self._has_properties = bool(built.properties)
-        self._deadline = time.monotonic() + options.max_time / SECOND
-        self.plans = [self._recording]
+        self._max_time_s = options.max_time / SECOND
+        self._started = self._reported = time.monotonic()
+        self._begin_phase("recording")
+        self._admission = admission
+        self.cleanup = ExitStack()
+        self.plans = [recording]
         # The saved plans already contain the other overrides.
         self.overrides = PlanOverrides(seed=plan.seed, results_dir=overrides.results_dir)
         self._plan_name, self._options, self._executor = plan.name, sweep, executor
@@ -216,27 +247,29 @@ class _SweepSource(CaseSource[SweepResult]):
         shard = f"-{executor.shard.replace('/', '-of-')}" if executor.shard else ""
         self._directory = self._results_dir / SWEEPS_DIRECTORY / f"{plan.name}{shard}"
         ensure_inside(self._results_dir, self._directory / STATE_FILE, self._directory / PAGE_FILE)
+        self._runs = RunPlanner(
+            recording, self._results_dir, self._directory, periods.effect_timeout
+        )
         self._state = SweepState(
-            dump_plan(replace(self._recording, accept_gaps=())),
+            dump_plan(replace(self._runs.plan, accept_gaps=())),
             source=source,
             shard=executor.shard,
             depth=sweep.depth,
         )
         if sweep.resume:
             self._load_state()
-        # These did not pass before. They are kept, because they now show that a fix works.
-        self._earlier_plans = {*self._directory.glob("*.yaml")}
         self._recorded: RunResult | None = None
         self._cases: dict[str, SweepCase] = {}
         self._has_other_shards = self._has_load_checks = self._has_data_checks = False
         self._deselected, self._unmatched = set[SweepCase](), list[str]()
         self._idle = ObservedActivity()
         self._junit_path = options.junit_path
-        self._surveys: list[RunResult] = []
-        self._model = ScenarioModel([])
-        self._scheduler: CaseScheduler | None = None
-        self._running: dict[str, ClusterTask] = {}  # By the stem of the plan's file.
-        self._started_count = 0
+        self._scenario_run: RunResult | None = None
+        self._model = ScenarioModel(ScenarioRecording(), ())
+        self._scheduler = CaseScheduler(self._model, self._targets)
+        self._thorough_cases: set[SweepCase] = set()  # Those that a default sweep leaves out.
+        self._running: dict[Path | None, _ActiveRun] = {}  # By the plan's file.
+        self._deferred: dict[SweepCase, tuple[Plan, RunResult]] = {}
         self._database_gaps: list[Gap] = []
         self._blocked_calls: list[Gap] = []
         self._announced = set[tuple[str, str, str]]()
@@ -254,168 +287,203 @@ class _SweepSource(CaseSource[SweepResult]):
         self._state = replace(self._state, results=saved.results)
 
     def generate_batches(self) -> Iterator[RunBatch | SearchEvent]:
-        yield CampaignStarted(f"sweep of {self._plan_name}", self._recording.seed)
+        yield CampaignStarted(f"sweep of {self._plan_name}", self._runs.plan.seed)
         yield from self._run_without_faults()
-        if self._recording.system.name == COMPOSE:
+        if self._recorded and self._runs.plan.system.name == COMPOSE:
             yield from self._learn_databases()
-        assert self._recorded is not None  # The first run starts even if the time is up.
-        if self._recorded.exit_code != EXIT_OK:
+        if self._recorded is None or self._recorded.exit_code != EXIT_OK or self.is_stopped:
             return
-        selection = self._options.selection
-        cases = self._list_cases(selection)
-        parts = selection.split_by_value()
-        self._unmatched = [option for option, part in parts if not self._list_cases(part)]
-        self._deselected = {*self._list_cases(CaseSelection())} - {*cases}
-        self._has_other_shards = not all(map(self._is_in_shard, cases))
-        self._add_cases(it.failed_case for it in self._state.results.values() if it.failed_case)
-        cases = self._add_cases(filter(self._is_in_shard, cases))
-        yield StepsRecorded(len({(it.step, it.site) for it in self._recorded.steps}), len(cases))
+        if self._options.is_interactive:
+            self._started = self._reported = time.monotonic()
+        yield from self._learn_requests()
+        if self.is_stopped:
+            return
+        self._begin_phase("trying")
+        cases = self._select_cases()
+        steps = {(event.step, event.site) for event in self._recorded.steps}
+        yield StepsRecorded(len(steps), len(cases))
         if self._options.list_only:
             return
         for gap in self._get_coverage().scenario_gaps:  # The user may prefer to start again now.
-            if gap.code not in self._recording.accept_gaps:
+            if gap.code not in self._runs.plan.accept_gaps:
                 yield SearchNotice(f"gap: {gap.message} [{gap.code}]\n  {gap.remedy}")
         yield from self._generate_case_batches(cases)
-        if self._scheduler and not self.is_stopped:  # These are worse than cases not run.
-            for case, result in self._scheduler.list_unconfirmed().items():
-                self._state.results[case.key] = result
-        if sweep_gaps.needs_idle_run(self._get_coverage()):
+        if gaps.needs_idle_run(self._get_coverage()) and not self.is_stopped:
             yield SearchNotice("running without clients, to recognize housekeeping")
             duration = self._recorded.traffic.duration
-            self._idle = observe_idle_run(self._recording, duration, self._executor)
+            self._idle = observe_idle_run(self._runs.plan, duration, self._executor)
 
     def _run_without_faults(self) -> Iterator[RunBatch | SearchEvent]:
-        """Record the steps under the whole workload, and survey the single requests."""
-        plan = self._recording
-        yield SearchNotice("learning what the system does without faults")
-        runs = [] if plan.has_command else [self._prepare_run(plan, "no-faults")]
-        yield [*runs, self._prepare_survey(SessionSpec(), 0)] if plan.has_scenario else runs
-        assert self._recorded is not None
-        if self._recorded.exit_code == EXIT_UNKNOWN and runs and plan != self._long_recording:
-            self._recording = self._long_recording
-            limit = format_duration(self._recording.time_limit)
+        """Record the steps under the whole workload, and the scenario's single requests."""
+        plan = self._runs.plan
+        yield SearchNotice("recording what the system does without faults")
+        runs = [] if plan.has_command else [self._runs.plan_load_recording()]
+        yield [*runs, self._plan_scenario_recording()] if plan.has_scenario else runs
+        is_unknown = self._recorded is not None and self._recorded.exit_code == EXIT_UNKNOWN
+        if is_unknown and runs and plan != self._long_recording and not self.is_stopped:
+            self._runs.plan = self._long_recording
+            limit = format_duration(self._runs.plan.time_limit)
             yield SearchNotice(f"the short recording has no verdict: recording for {limit}")
-            yield [self._prepare_run(self._recording, "no-faults")]
-        scripts = self._model.scripts.items()
-        if once := {name: mode for name, mode in scripts if mode is Repeatability.NEVER}:
-            yield SearchNotice("the scenario works only once, so each case needs a new cluster")
-            spec = SessionSpec(once, window=self._model.window)
-            yield [self._prepare_survey(spec, index + 1) for index in range(_FRESH_SURVEYS)]
+            yield [self._runs.plan_load_recording()]
+
+    def _plan_scenario_recording(self) -> PlannedRun:
+        plan = self._runs.plan
+        options = self._options
+        if plan.driver.deterministic or options.is_isolated or self._executor.dask_scheduler:
+            start = StartMode.FRESH
+        else:
+            store = self.cleanup.enter_context(closing(CheckpointStore()))
+            self._runs.checkpoint_store = str(store.path)
+            # Checks and workloads need their own clients.
+            can_replay = options.is_interactive or (plan.has_command and not self._has_properties)
+            start = StartMode.REPLAY if can_replay else StartMode.RESTORE
+        spec = SessionSpec(
+            start=start,
+            named_reads=tuple(options.selection.requests),
+            is_interactive=options.is_interactive,
+        )
+        return self._runs.plan_recording(spec)
+
+    def _learn_requests(self) -> Iterator[RunBatch | SearchEvent]:
+        assert self._recorded is not None
+        self._begin_phase("learning")
+        self._runs.has_checks = self._has_data_checks or self._has_properties
+        self._scheduler = CaseScheduler(
+            self._model,
+            self._targets,
+            self._recorded.steps,
+            can_run_scenario=not self._options.is_interactive,
+        )
+        if problem := self._model.recording.checkpoint_problem:
+            yield SearchNotice(f"the system could not be saved, so cases take longer: {problem}")
+        if requests := self._list_selected_requests():
+            yield SearchNotice(f"learning the effects of {pluralize(len(requests), 'request')}")
+            self._scheduler.learn(requests)
+            yield PollingIterator(self._prepare_next_run)
+
+    def _list_selected_requests(self) -> list[RequestId]:
+        titles = self._model.titles
+        return [name for name in titles if self._options.selection.includes_request(titles[name])]
 
     def _learn_databases(self) -> Iterator[RunBatch | SearchEvent]:
         """Add the databases that the steps have revealed, and spare those that are not durable."""
         assert self._recorded is not None
-        plan, steps = self._recording, [*self._recorded.steps, *self._model.recorded_steps]
-        if plan.has_scenario and self._recorded.exit_code == EXIT_OK:
-            if unknown := sweep_databases.find_unknown_databases(plan, steps):
+        plan, steps = self._runs.plan, [*self._recorded.steps, *self._model.recorded_steps]
+        if plan.has_scenario and self._recorded.exit_code == EXIT_OK and not self.is_stopped:
+            if unknown := databases.find_unknown_databases(plan, steps):
                 yield SearchNotice(f"looking for the port and the login of {', '.join(unknown)}")
-                self._recording = sweep_databases.add_databases(plan, unknown)
-                self._long_recording = replace(self._long_recording, system=self._recording.system)
-            remaining = sweep_databases.find_unknown_databases(self._recording, steps)
-            self._database_gaps = [*sweep_databases.make_database_gaps(remaining)]
+                self._runs.plan = databases.add_databases(plan, unknown)
+                self._long_recording = replace(self._long_recording, system=self._runs.plan.system)
+            remaining = databases.find_unknown_databases(self._runs.plan, steps)
+            self._database_gaps = [*databases.make_database_gaps(remaining)]
             if remaining != unknown:
-                self._surveys.clear()
                 yield from self._run_without_faults()
-        volatile = sweep_databases.find_volatile_databases(steps, self._model.durable_stores)
+        volatile = databases.find_volatile_databases(steps, self._model.recording.stores.durable)
         self._targets = replace(self._targets, spared={**self._targets.spared, **volatile})
 
-    def _prepare_survey(self, spec: SessionSpec, index: int) -> PlannedRun:
-        # With other seeds than the cases, a process's random ID does not look like a constant.
-        plan = replace(self._make_session_plan(spec), seed=self._recording.seed + 1 + index)
-        return self._prepare_run(plan, f"survey-{index + 1}")
+    def _select_cases(self) -> list[SweepCase]:
+        """Return the cases of this shard, and note which ones the options leave out."""
+        selection = self._options.selection
+        has_all = self._options.has_all_cases
+        cases = self._list_cases(selection, has_all=has_all)
+        self._unmatched = [
+            option
+            for option, part in selection.split_by_value()
+            if not (part.cases or self._list_cases(part, has_all=has_all))
+        ]
+        unselected = set(self._list_cases(CaseSelection(), has_all=True)) - set(cases)
+        self._deselected = {case for case in unselected if has_all or case.is_default}
+        self._thorough_cases = unselected - self._deselected
+        self._has_other_shards = not all(map(self._is_in_shard, cases))
+        saved = self._state.results.values()
+        self._add_cases(result.failed_case for result in saved if result.failed_case)
+        return self._add_cases(filter(self._is_in_shard, cases))
 
-    def _make_session_plan(self, spec: SessionSpec) -> Plan:
-        plan, limit = self._recording, MAX_SESSION_TIME
-        if plan.driver.deterministic:
-            limit = _SIMULATED_SESSION_TIME
-        elif spec.cases[1:]:
-            limit = min(limit, max(1, round(self._deadline - time.monotonic())) * SECOND)
-        title = (
-            spec.cases[0].description if spec.is_isolated else pluralize(len(spec.cases), "case")
-        )
-        return replace(
-            plan,
-            title=title if spec.cases else plan.title,
-            time_limit=limit,
-            sweep_session=msgspec.json.encode(spec).decode(),
-        )
-
-    def _list_cases(self, selection: CaseSelection) -> list[SweepCase]:
+    def _list_cases(self, selection: CaseSelection, *, has_all: bool) -> list[SweepCase]:
         assert self._recorded is not None
-        depth, steps = self._options.depth, self._recorded.steps
+        depth = self._options.depth
+        steps = self._recorded.steps
         cases = request_cases.list_request_cases(
             self._model, self._targets, depth, selection.includes
         )
         if self._has_load_checks:
-            limit = self._recording.time_limit
+            limit = self._runs.plan.time_limit
             loaded = sweep_cases.list_cases(steps, self._targets, limit, depth, selection.includes)
-            if depth == 1 and self._model.targets:
+            if not self._model.targets:  # There are no other cases.
+                loaded = [replace(case, is_default=True) for case in loaded]
+            elif depth == 1:
                 loaded = request_cases.select_load_cases(loaded, steps, self._model, limit)
             cases += loaded
-        return sorted(cases, key=lambda it: it.cost)
+        default = [case for case in cases if case.is_default]
+        others = [case for case in cases if has_all and not case.is_default]
+        return [*default, *sorted(others, key=lambda case: case.cost)]
 
     def _generate_case_batches(self, cases: Sequence[SweepCase]) -> Iterator[RunBatch]:
-        assert self._recorded is not None
-        self._scheduler = CaseScheduler(
-            self._model,
-            self._periods,
-            self._targets,
-            self._recorded.steps,
-            jobs=self._executor.parallelism(self.plans) or LIVE_JOBS,
-            is_simulated=self._recording.driver.deterministic,
-            is_isolated=self._options.is_isolated,
-            needs_all_scripts=self._has_properties,
-        )
         if self._options.depth == 1:
-            yield from self._run_cases(cases)
+            yield self._schedule(cases)
             return
         early = [case for case in cases if case.cost < sweep_cases.SECOND_FAULT_COST]
-        yield from self._run_cases(early)
+        late = [case for case in cases if case.cost >= sweep_cases.SECOND_FAULT_COST]
+        yield self._schedule(early)
         seconds: dict[str, SweepCase] = {}
-        for case in (case for it in early for case in self._get_result(it).second_faults):
-            seconds.setdefault(str(case.faults[-1]), case)  # Once for each step of a recovery.
-        yield from self._run_cases([*self._add_cases(seconds.values()), *cases[len(early) :]])
+        for first in early:
+            for case in self._get_result(first).second_faults:
+                seconds.setdefault(str(case.faults[-1]), case)  # Once for each step of a recovery.
+        yield self._schedule([*self._add_cases(seconds.values()), *late])
 
-    def _run_cases(self, cases: Sequence[SweepCase]) -> Iterator[RunBatch]:
-        """Yield batches until the scheduler has no more work, or the campaign starts none."""
-        assert self._scheduler is not None
+    def _schedule(self, cases: Sequence[SweepCase]) -> RunBatch:
         self._scheduler.add(
-            [it for it in cases if self._get_result(it).status in _UNDECIDED_STATUSES]
+            case for case in cases if self._get_result(case).status in _UNDECIDED_STATUSES
         )
-        started = -1
-        while started < self._started_count:
-            started = self._started_count
-            yield PollingIterator(self._prepare_next_run)
-        for path in {self._directory / f"{it}.yaml" for it in self._running} - self._earlier_plans:
-            path.unlink(missing_ok=True)  # Its run was canceled.
+        return PollingIterator(self._prepare_next_run)
 
     def _prepare_next_run(self) -> PlannedRun | None:
-        assert self._scheduler is not None
-        if self.is_stopped or not (task := self._scheduler.take_task()):
+        start_times = [run.started for run in self._running.values()]
+        if self.is_stopped or (self._admission and not self._admission.admits(start_times)):
             return None
-        self._started_count += 1
-        if task.session:
-            plan = self._make_session_plan(task.session)
-        else:
-            plan = sweep_cases.make_case_plan(self._recording, task.cases[0])
-            extension = self._recording.time_limit * task.is_second_attempt
-            plan = replace(plan, time_limit=plan.time_limit + extension)
-        stem = task.cases[0].key if task.is_decisive else f"cluster-{self._started_count}"
-        self._running[stem] = task
-        # A request that is only held is the best explanation of a failure.
-        only_holds = [it.options["effect"] for it in plan.nemesis] == [StepEffect.HOLD]
-        is_example = only_holds or bool(task.session and not self._options.is_isolated)
-        run = self._prepare_run(plan, stem)
-        return replace(
-            run,
-            saves_known_failure=is_example,
-            is_screening=not task.is_decisive,
-            is_cancelable=self._options.fail_fast,
-        )
+        task = self._scheduler.take_task()
+        if task is None:
+            return None
+        run = self._runs.plan_task(task, self._model)
+        self._running[run.plan.path] = _ActiveRun(task, run.plan, time.monotonic())
+        return run
+
+    @property
+    def _awaits_user(self) -> bool:
+        return self._options.is_interactive and self._phase == "recording"
+
+    @property
+    def _has_failed_fast(self) -> bool:
+        return self._options.fail_fast and bool(self._announced)
 
     @property
     def is_stopped(self) -> bool:
-        return self._options.fail_fast and bool(self._announced)
+        is_late = time.monotonic() > self._started + self._max_time_s and not self._awaits_user
+        return is_late or self._has_failed_fast or self._scheduler.error is not None
+
+    def _begin_phase(self, phase: str) -> None:
+        self._phase = phase
+        self._phase_started = time.monotonic()
+        self._finished_runs = 0
+
+    def poll_events(self) -> Sequence[SearchEvent]:
+        now = time.monotonic()
+        if now < self._reported + PROGRESS_INTERVAL_S or self._awaits_user:
+            return ()
+        self._reported = now
+        if self._phase == "trying":
+            done, total = self._count_decided(), len(self._cases)
+        else:
+            done, total = len(self._model.profiles), len(self._list_selected_requests())
+        remaining_s = None
+        if self._running:  # Each run in progress counts as half done.
+            in_progress = len(self._running) / 2
+            run_time_s = (now - self._phase_started) / (self._finished_runs + in_progress)
+            remaining_s = run_time_s * (self._scheduler.count_remaining_runs() - in_progress)
+        return [SweepProgress(self._phase, done, total, now - self._started, remaining_s)]
+
+    def _count_decided(self) -> int:
+        return len(self._cases.keys() & self._state.results.keys())
 
     def _get_result(self, case: SweepCase) -> CaseResult:
         return self._state.results.get(case.key, CaseResult("", SweepStatus.NOT_RUN))
@@ -430,20 +498,13 @@ class _SweepSource(CaseSource[SweepResult]):
         self._cases |= added
         return [*added.values()]
 
-    def _prepare_run(self, plan: Plan, stem: str) -> PlannedRun:
-        """Write a plan to the sweep's directory, so that `weaklink run` reproduces its run."""
-        path = self._directory / f"{stem}.yaml"
-        ensure_inside(self._results_dir, path)
-        self._directory.mkdir(parents=True, exist_ok=True)
-        path.write_text(f"# {plan.title}\n{dump_plan(plan, compact=True)}")
-        return PlannedRun(replace(plan, path=path), is_minimal=True)
-
     def assess(self, plan: Plan, result: RunResult) -> RunAssessment:
-        assert plan.path is not None
-        if task := self._running.pop(plan.path.stem, None):
-            return self._assess_cases(task, plan.path, result)
+        if self._admission and "ready_s" in result.metrics:
+            self._admission.note_start_up(result.metrics["ready_s"])
+        if active := self._running.pop(plan.path, None):
+            return self._assess_task(active.task, plan, result)
         if plan.sweep_session:
-            return self._assess_survey(plan, result)
+            return self._assess_recording(plan, result)
         is_unchecked = any(
             it.has_code(FindingCode.NOTHING_CHECKED) for it in result.results.values()
         )
@@ -460,50 +521,70 @@ class _SweepSource(CaseSource[SweepResult]):
             return RunAssessment(result, [FailureFound(plan, result)])
         return RunAssessment(result)
 
-    def _assess_survey(self, plan: Plan, result: RunResult) -> RunAssessment:
-        self._surveys.append(result)
-        self._model = ScenarioModel(self._surveys)
-        if not plan.has_command:
-            return RunAssessment(
-                None if result.exit_code in (EXIT_FAILED, EXIT_UNKNOWN) else result
-            )
-        self._model.require_working_command()
-        if not self._recorded or self._recorded.exit_code == EXIT_OK:
-            self._recorded = result
+    def _assess_recording(self, plan: Plan, result: RunResult) -> RunAssessment:
+        self._scenario_run = result
+        recording = next(iter(result.scenario_records), ScenarioRecording())
+        assert isinstance(recording, ScenarioRecording)
+        if result.exit_code != EXIT_OK:
+            recording = replace(recording, requests=())
+        self._model = ScenarioModel(recording, result.steps)
+        if not plan.has_command:  # The gaps report any problem.
+            has_verdict = result.exit_code in (EXIT_FAILED, EXIT_UNKNOWN)
+            return RunAssessment(None if has_verdict else result)
+        _require_working_command(result, recording)
+        self._recorded = result
+        if result.exit_code == EXIT_UNKNOWN:  # The campaign reports other failures.
+            return RunAssessment(result, [FailureFound(plan, result)])
+        return RunAssessment(result)
+
+    def _assess_task(self, task: SweepTask, plan: Plan, run: RunResult) -> RunAssessment:
+        scheduler = self._scheduler
+        self._finished_runs += 1
+        scheduler.finish_task(task, run)
+        events: list[SearchEvent] = [SearchNotice(message) for message in scheduler.notices]
+        scheduler.notices.clear()
+        if task.case:
+            self._note_blocked_calls(run)
+            self._deferred[task.case] = plan, run
+        elif run is not scheduler.error:
+            self._runs.discard(plan)
+        decisions = {}
+        for case in [case for case in self._deferred if not scheduler.is_undecided(case)]:
+            case_plan, case_run = self._deferred.pop(case)
+            result = scheduler.results.get(case)  # None if the case must run again.
+            is_shown = bool(result and result.reproduce)
+            decisions[case_plan.path] = is_shown or case_run.exit_code == EXIT_OK
+            if not is_shown:
+                self._runs.discard(case_plan)
+            if result:
+                events += self._save_result(case, result)
         return RunAssessment(
-            result, [FailureFound(plan, result)] * (result.exit_code == EXIT_UNKNOWN)
+            run if run is scheduler.error else None,
+            events,
+            is_deferred=task.case is not None,
+            decisions=decisions,
         )
 
-    def _assess_cases(self, task: ClusterTask, path: Path, run: RunResult) -> RunAssessment:
-        assert self._scheduler is not None
-        decided, events = self._scheduler.finish_task(task, run), []
-        self._note_blocked_calls(run)
-        has_checks = self._has_data_checks or self._has_properties
-        late_work = [] if has_checks else [*self._model.find_late_work()]
-        for case, result in decided.items():
-            gaps = (*result.gaps, *self._blocked_calls, *late_work)  # Saved for `--resume`.
-            self._state.results[case.key] = replace(result, gaps=gaps)
-            done = len(self._cases.keys() & self._state.results.keys())
-            events.append(CaseFinished(report_case(case, result), done, len(self._cases)))
+    def _save_result(self, case: SweepCase, result: CaseResult) -> list[SearchEvent]:
+        self._state.results[case.key] = replace(result, gaps=(*result.gaps, *self._blocked_calls))
         write_json(self._directory / STATE_FILE, self._state)
-        if run.exit_code == EXIT_OK and path not in self._earlier_plans:
-            path.unlink(missing_ok=True)
-        own = decided.get(task.cases[0]) if task.is_decisive else None
-        is_final = run.exit_code == EXIT_OK or (own and own.status is not SweepStatus.PASSED)
-        return RunAssessment(run if is_final else None, [*events, *self._announce(decided)])
+        finished = CaseFinished(report_case(case, result), self._count_decided(), len(self._cases))
+        return [finished, *self._announce([case])]
 
     def _note_blocked_calls(self, run: RunResult) -> None:
         """Keep a gap for the first outside call that only a fault causes, as with a fallback."""
-        if self._recording.system.name != COMPOSE or not self._recorded or self._blocked_calls:
+        if self._runs.plan.system.name != COMPOSE or not self._recorded or self._blocked_calls:
             return
-        usual = [note for it in (self._recorded, *self._surveys) for note in it.notes]
+        usual = [
+            note for other in (self._recorded, self._scenario_run) if other for note in other.notes
+        ]
         for note in run.notes:
             if note.code is NoteCode.SERVICE_UNREACHABLE and note not in usual:
                 remedy = f"{note.message} If only faults cause calls, accept `stub-not-called`."
                 message = "a call to an outside server occurred only under faults, and was blocked"
                 self._blocked_calls = [Gap(GapCode.CALL_BLOCKED, message, remedy)]
 
-    def _announce(self, decided: Mapping[SweepCase, CaseResult]) -> list[SearchEvent]:
+    def _announce(self, decided: Iterable[SweepCase]) -> list[SearchEvent]:
         new = {
             key: it
             for it in self._group_findings(decided)
@@ -514,7 +595,7 @@ class _SweepSource(CaseSource[SweepResult]):
         return [FindingsConfirmed([*new.values()])] if new else []
 
     def _group_findings(self, cases: Iterable[SweepCase]) -> list[SweepFinding]:
-        normal = {name: it[-1] for name, it in self._model.samples.items()}
+        normal = {name: it[0] for name, it in self._model.samples.items()}
         return group_findings({it: self._get_result(it) for it in cases}, normal, self._accepted)
 
     def get_accepted_reasons(self) -> Mapping[str, str]:
@@ -533,20 +614,17 @@ class _SweepSource(CaseSource[SweepResult]):
                 for case, it in results.items()
             ],
             has_other_shards=self._has_other_shards,
-            has_deselected_cases=bool(self._deselected),
+            has_deselected_cases=bool(self._deselected or self._thorough_cases),
             unmatched_options=self._unmatched,
-            is_stopped=self.is_stopped,
-            client_count=self._recording.concurrency,
-            scenario_gaps=self._model.find_gaps(
-                self._options.selection.requests,
-                has_checks=self._has_data_checks or self._has_properties,
-            ),
+            is_stopped=self._has_failed_fast,
+            client_count=self._runs.plan.concurrency,
+            scenario_gaps=find_scenario_gaps(self._model, has_checks=self._runs.has_checks),
         )
 
     def list_gaps(self) -> Sequence[Gap]:
         if self._recorded is None or self._recorded.exit_code != EXIT_OK or self._options.list_only:
             return ()
-        return sweep_gaps.find_sweep_gaps(self._get_coverage(), self._recording.accept_gaps)
+        return gaps.find_sweep_gaps(self._get_coverage(), self._runs.plan.accept_gaps)
 
     def _list_notes(self) -> list[str]:
         notes = [
@@ -559,14 +637,7 @@ class _SweepSource(CaseSource[SweepResult]):
         elif self._options.depth == 1:
             notes.append("races and second faults were not tried: add --depth 2")
         coverage = self._get_coverage()
-        if self._recording.has_command:
-            notes += self._model.describe_unrepeated_writes()
-        else:
-            notes += sweep_cases.describe_unrepeated_writes(coverage.recording.steps, self._targets)
-        notes += sweep_cases.describe_sampling(coverage.recording.steps)
-        notes += self._model.list_notes()
-        notes += self._scheduler.list_notes() if self._scheduler else []
-        return notes + sweep_gaps.describe_housekeeping(coverage)
+        return notes + gaps.describe_housekeeping(coverage)
 
     def _get_scope(self) -> SweepScope:
         assert self._recorded is not None
@@ -586,6 +657,11 @@ class _SweepSource(CaseSource[SweepResult]):
 
     def finish(self, campaign: CampaignResult) -> SweepResult:
         """Write the coverage page, sweep.json and the JUnit file, and return the result."""
+        for active in self._running.values():
+            self._runs.discard(active.plan)
+        if not self._has_failed_fast:  # These are worse than cases that did not run.
+            for case, unconfirmed in self._scheduler.list_unconfirmed().items():
+                self._state.results[case.key] = unconfirmed
         if self._recorded is None:
             return SweepResult(None, [], [], [], self._results_dir, None)
         results = {case: self._get_result(case) for case in self._cases.values()}
@@ -602,9 +678,10 @@ class _SweepSource(CaseSource[SweepResult]):
                 replace(it, is_complete=it.label in scope.complete)
                 for it in self._model.summarize_requests()
             ],
+            self._scheduler.error,
         )
         if self._options.list_only:
-            return replace(result, gaps=sweep_gaps.find_sweep_gaps(self._get_coverage(), ()))
+            return replace(result, gaps=gaps.find_sweep_gaps(self._get_coverage(), ()))
         obsolete = self._accepted.find_obsolete(result.findings, scope)
         notes = [
             f"no longer occurs, so `weaklink accept` removes it: {it}" for it in obsolete.entries

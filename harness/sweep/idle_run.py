@@ -12,7 +12,7 @@ from weaklink.harness.runner.execution import ExecutorConfig
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.subprocess_run import run_timeout
-from weaklink.harness.search.sweep_gaps import ObservedActivity
+from weaklink.harness.sweep.gaps import ObservedActivity
 
 # An idle run is longer than the recording, so it has at least as many heartbeats despite jitter.
 DURATION_FACTOR, EXTRA_SECONDS = 1.25, 2

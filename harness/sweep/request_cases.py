@@ -8,26 +8,33 @@ from collections.abc import Callable, Hashable, Iterator, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.effects.outcomes import count_repeated_rows
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.scenarios import CaseSpec, RequestId, RequestObservation
+from weaklink.harness.contracts.scenarios import CaseKind, CaseSpec, RequestId, RequestObservation
 from weaklink.harness.contracts.steps import (
     CLIENTS,
+    DELIVERY_PREFIX,
     DISK,
+    EMPTY_REPLY_SUFFIX,
     REPEATABLE_EFFECTS,
     Step,
     StepAnchor,
     StepEffect,
     StepEvent,
+    StepFault,
     StepKind,
 )
 from weaklink.harness.scenario.traces import StepKey, generalize_labels, get_step_key
 from weaklink.harness.search import sweep_cases
-from weaklink.harness.search.scenario_model import ScenarioModel
 from weaklink.harness.search.sweep_cases import PlacedFault, SweepCase, SweepTargets
+from weaklink.harness.sweep.model import ScenarioModel
 
 MAX_CALLS = 3  # Of a step that a request repeats, these and the last get faults.
 BRIEF_DURATION = 100 * MS
-_UNCERTAIN_CALL_COST = -1  # No transaction can undo a call that its sender wrongly repeats.
+# No transaction can undo a call that its sender wrongly repeats.
+_UNCERTAIN_CALL_COSTS = {StepEffect.LOSE_REPLY: -2, StepEffect.CRASH_AFTER: -1}
+_DEFAULT_EFFECTS = (StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY, StepEffect.RESET)
+_DEFAULT_ERROR = "503"  # In place of a reset, where the protocol has it.
 _SENDER_CRASHES = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER)
 _BACKLOG_EFFECTS = (StepEffect.TERMINATE, StepEffect.OUTAGE)
 _STATEMENT_FAILURES = (StepEffect.LOSE_REPLY, StepEffect.ERROR, StepEffect.RESET)
@@ -55,15 +62,15 @@ def list_request_cases(
     depth: int,
     is_selected: Callable[[SweepCase], bool],
 ) -> list[SweepCase]:
-    """Return a case for each selected fault at each step of each target, in the order of cost."""
+    """Return a case for each selected fault at each step of a target, the most promising first."""
     sites = [site for name in model.targets for site in _list_sites(model, name)]
     sites += _list_housekeeping_sites(model, sites)
     traced = [event for seen in model.samples.values() for it in seen for event in it.steps]
-    pools = sweep_cases.find_connection_pools([*traced, *model.idle_steps])
+    pools = sweep_cases.find_connection_pools([*traced, *model.recording.idle_steps])
     # A query that repeatedly finds nothing in the middle of a request is no poll.
     last_events = {it.connection: it for it in traced}.values()
     waiting = sweep_cases.find_waiting_steps(model.recorded_steps)
-    waiting &= {it.step for it in (*model.idle_steps, *last_events)}
+    waiting &= {it.step for it in (*model.recording.idle_steps, *last_events)}
     waiting |= sweep_cases.find_waiting_steps(traced)  # The deliveries.
     from_children = {it.step for it in model.recorded_steps if it.is_from_child}
     reads = {*filter(model.cannot_write, model.targets)}
@@ -84,11 +91,107 @@ def list_request_cases(
                 key = step.sender, step.receiver, step.request.partition(" ")[0], effect
             pool = None if effect is StepEffect.OUTAGE else pools.get(event.connection)
             cases.append((case, (key, pool if event.protocol in sweep_cases.DATASTORES else None)))
+    cases += _list_backlogs(model, [case for case, _ in cases])
+    cases += _list_double_submits(model, sites)
+    commit_points = Counter(
+        site.request for site in sites if _is_commit_point(site) and not site.event.is_reply
+    )
+
+    def rank(case: SweepCase) -> tuple[bool, bool, int, bool]:
+        assert case.request is not None
+        is_atomic = commit_points[case.request] <= 1
+        return not case.is_default, case.is_default and is_atomic, case.cost, case.request in reads
+
     distinct: dict[Hashable, SweepCase] = {}
-    for case, key in sorted(cases, key=lambda it: (it[0].cost, it[0].request in reads)):
+    for case, key in sorted(cases, key=lambda pair: rank(pair[0])):
         if is_selected(case):
             distinct.setdefault(key, case)
     return [*distinct.values()]
+
+
+def _is_commit_point(site: _FaultSite) -> bool:
+    """Return whether a step of a service makes a change durable, or visible elsewhere."""
+    step = site.event.step
+    if site.is_housekeeping or step.sender == CLIENTS or step.request.endswith(EMPTY_REPLY_SUFFIX):
+        return False
+    return site.event.kind is StepKind.WRITE or step.request.startswith(DELIVERY_PREFIX)
+
+
+def _is_default(model: ScenarioModel, site: _FaultSite, fault: StepFault) -> bool:
+    """Return whether a fault belongs to the default sweep.
+
+    Crashes between the same two commit points leave the same stores, so one of them is enough
+    (Mohan et al., "Finding Crash-Consistency Bugs with Bounded Black-Box Crash Testing", OSDI 2018,
+    section 4).
+    """
+    event = site.event
+    sample = model.samples[site.request][0]
+    if event.step.sender == CLIENTS:
+        if fault.effect.is_repeat:
+            return sample.is_repeatable
+        return fault.effect is StepEffect.CRASH_AFTER_REPLY and _has_later_work(model, site.request)
+    if site.is_housekeeping or event.kind is StepKind.SETUP:
+        return False
+    if fault.effect is StepEffect.CRASH_BEFORE:
+        # A commit to an embedded database is no step, so it may lie before any step.
+        stores = {key.store for key in model.list_compared_tables(site.request)}
+        if event.step.sender in stores:
+            return True
+        has_reply = any(other.is_reply and other.step == event.step for other in sample.steps)
+        return _is_commit_point(site) and not has_reply
+    if not _is_commit_point(site):
+        return False
+    if _DEFAULT_ERROR in event.errors:
+        return (fault.effect, fault.error) == (StepEffect.ERROR, _DEFAULT_ERROR)
+    return fault.effect in _DEFAULT_EFFECTS
+
+
+def _has_later_work(model: ScenarioModel, name: RequestId) -> bool:
+    """Return whether a request has writes or effects after its reply."""
+    for sample in model.samples[name]:
+        has_replied = False
+        for event in sample.steps:
+            if has_replied and event.kind is StepKind.WRITE:
+                return True
+            has_replied |= event.step.sender == CLIENTS and event.is_reply
+        if sample.latency > MS:
+            return True
+    return False
+
+
+def _list_double_submits(
+    model: ScenarioModel, sites: Sequence[_FaultSite]
+) -> list[tuple[SweepCase, Hashable]]:
+    """Return a case for each write that clients do not retry. Others get `repeat-concurrently`."""
+    cases: list[tuple[SweepCase, Hashable]] = []
+    for site in sites:
+        event = site.event
+        if event.step.sender != CLIENTS or event.is_reply or model.cannot_write(site.request):
+            continue
+        if not model.samples[site.request][0].is_repeatable:
+            placed = PlacedFault(StepFault(event.step, StepEffect.REPEAT_CONCURRENTLY), "", 0)
+            case = _make_case(model, site, placed)
+            case = replace(case, kind=CaseKind.DOUBLE_SUBMIT, is_default=True)
+            cases.append((case, (site.request, case.kind)))
+    return cases
+
+
+def _list_backlogs(
+    model: ScenarioModel, cases: Sequence[SweepCase]
+) -> list[tuple[SweepCase, Hashable]]:
+    """Return a variant of each outage for the requests that add the same later work each time."""
+    requests = {
+        name
+        for name in model.targets
+        if count_repeated_rows(model.profiles[name]) and _has_later_work(model, name)
+    }
+    backlogs: list[tuple[SweepCase, Hashable]] = []
+    for case in cases:
+        fault = case.faults[0].fault
+        if fault.effect is StepEffect.OUTAGE and case.is_required and case.request in requests:
+            key = case.request, CaseKind.BACKLOG, fault.step.receiver
+            backlogs.append((replace(case, kind=CaseKind.BACKLOG), key))
+    return backlogs
 
 
 def _find_empty_reads(sites: Sequence[_FaultSite]) -> set[tuple[RequestId, Step]]:
@@ -103,16 +206,17 @@ def _find_empty_reads(sites: Sequence[_FaultSite]) -> set[tuple[RequestId, Step]
 def _make_case(model: ScenarioModel, site: _FaultSite, placed: PlacedFault) -> SweepCase:
     event, effect = site.event, placed.fault.effect
     cost = sweep_cases.KIND_COSTS[event.kind] + sweep_cases.EFFECT_COSTS.get(effect, 0)
-    if effect is StepEffect.LOSE_REPLY and _is_call_with_effects(event):
-        cost = _UNCERTAIN_CALL_COST
+    if effect in _UNCERTAIN_CALL_COSTS and _is_call_with_effects(event):
+        cost = _UNCERTAIN_CALL_COSTS[effect]
     return SweepCase(
         (replace(placed, fault=replace(placed.fault, after=site.after)),),
         cost + sweep_cases.BACKGROUND_COST * site.is_housekeeping,
         sweep_cases.awaits_retries(event, effect),
         site.request,
-        model.targets[site.request],
+        model.titles[site.request],
         is_required=site.is_regular and event.kind is StepKind.WRITE and not site.after,
-        step_timeout=model.idle_time * site.is_housekeeping,
+        step_timeout=model.recording.idle_time * site.is_housekeeping,
+        is_default=_is_default(model, site, placed.fault),
     )
 
 
@@ -191,7 +295,7 @@ def _list_housekeeping_sites(model: ScenarioModel, sites: Sequence[_FaultSite]) 
             replace(event, occurrence=1, time=len(sites) + position),
             is_housekeeping=True,
         )
-        for position, event in enumerate(model.idle_steps if model.targets else ())
+        for position, event in enumerate(model.recording.idle_steps if model.targets else ())
         if get_step_key(event) not in covered
     ]
 
@@ -203,8 +307,8 @@ def select_load_cases(
 
     Those are at steps that only the workload reaches, and a deploy and an outage for each link.
     """
-    known = {(it.step, it.site) for seen in model.samples.values() for it in seen[-1].steps}
-    known |= {(it.step, it.site) for it in model.idle_steps}
+    known = {(it.step, it.site) for seen in model.samples.values() for it in seen[0].steps}
+    known |= {(it.step, it.site) for it in model.recording.idle_steps}
     unreached = {
         it.step
         for it in events
@@ -226,8 +330,10 @@ def make_case_spec(case: SweepCase, effect_timeout: Nanos) -> CaseSpec:
     """Return a case for a session. The step of a second fault is awaited for `effect_timeout`."""
     assert case.request is not None
     faults = tuple((it.fault, _choose_duration(it)) for it in case.faults)
+    if case.kind is CaseKind.DOUBLE_SUBMIT:  # The session sends both requests itself.
+        faults = ()
     timeout = effect_timeout if faults[1:] else case.step_timeout
-    return CaseSpec(case.key, str(case), case.request, faults, case.awaits_retries, timeout)
+    return CaseSpec(str(case), faults, case.kind, case.awaits_retries, timeout)
 
 
 def _choose_duration(placed: PlacedFault) -> Nanos:

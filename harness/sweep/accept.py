@@ -17,9 +17,9 @@ from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.runner.plan_loader import find_plan_files, relative_to_cwd
 from weaklink.harness.search.acceptance import AcceptedEntry, CampaignFailure
 from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted, save_accepted
-from weaklink.harness.search.sweep_result import STATE_FILE, SWEEPS_DIRECTORY, SweepState
 from weaklink.harness.store.campaign_stats import group_into_sessions, load_tallies
 from weaklink.harness.store.run_directory import safe_read_json
+from weaklink.harness.sweep.result import STATE_FILE, SWEEPS_DIRECTORY, SweepState
 
 _OUTCOMES = ("failed", *map(str, EffectOutcome))
 

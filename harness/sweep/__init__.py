@@ -1,0 +1,1 @@
+"""The sweep: record a scenario once, and try each fault from a checkpoint."""
