@@ -400,6 +400,7 @@ entry_option = click.option(
 
 @register_command(
     "weaklink sweep compose.yaml -- pytest tests/e2e/test_checkout.py",
+    "weaklink sweep compose.yaml --interactive",
     "weaklink sweep shop.yaml --driver sim --depth 2 --resume",
     "weaklink sweep shop.yaml --service worker --effect 429 --fail-fast",
     cls=ReportedCommand,
@@ -416,6 +417,11 @@ entry_option = click.option(
     metavar="[-- COMMAND...]",
     help="A command that sends HTTP requests to $BASE_URL, such as an end-to-end test. It "
     "replaces the plan's workload. In its arguments, {api} is the URL of the service api.",
+)
+@click.option(
+    "--interactive",
+    is_flag=True,
+    help="Instead of running a command, print a URL, and sweep what you do there in a browser.",
 )
 @click.option(
     "--thorough", is_flag=True, help="Try each kind of fault at each step. This takes much longer."
@@ -491,6 +497,7 @@ entry_option = click.option(
 def sweep(
     plan: str,
     command: tuple[str, ...],
+    interactive: bool,
     thorough: bool,
     depth: int,
     max_time: str,
@@ -550,6 +557,7 @@ def sweep(
         answer_or_prompt(entry),
         ignore,
         is_thorough=thorough,
+        is_interactive=interactive,
     )
     return run_sweep(plan, options, sweep_options)
 

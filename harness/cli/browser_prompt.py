@@ -9,6 +9,7 @@ import termios
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from typing import NamedTuple
 
 import msgspec
 
@@ -18,49 +19,75 @@ from weaklink.harness.drivers.live.hosts.scratch_directory import create_socket_
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
 from weaklink.harness.scenario.interactive import BrowserPort
 
+_FIRST_INSTRUCTION = "Open it in a browser, do what you want to test, and then press Enter here."
+_SECOND_INSTRUCTION = (
+    "Your steps revealed another database, so the application was started again to observe it. "
+    "Repeat them, and then press Enter here."
+)
+
+
+class BrowserPrompt(NamedTuple):
+    """The connection between the terminal and a sweep.
+
+    Attributes:
+        command: The command that the plan must have.
+        is_shown: Is set while the person uses the application.
+    """
+
+    command: tuple[str, str]
+    is_shown: threading.Event
+
 
 @contextmanager
-def prompt_for_browser(input_fd: int = 0) -> Iterator[tuple[str, str]]:
+def prompt_for_browser(input_fd: int = 0) -> Iterator[BrowserPrompt]:
     """Show the application's URL once a run has started it, and tell the run about Enter.
 
     Args:
         input_fd: Where the person presses Enter. The end of the input has the same effect.
 
     Yields:
-        The command that the plan must have. Only one run can use it.
+        The prompt, which a thread serves until the context ends.
     """
     stop, stopped = socket.socketpair()
+    is_shown = threading.Event()
+
+    def serve(server: socket.socket) -> None:
+        instruction = _FIRST_INSTRUCTION
+        while stopped not in select.select([server, stopped], [], [])[0]:
+            # If the run dies, the sweep reports why.
+            with server.accept()[0] as run, suppress(ConnectionError, msgspec.DecodeError):
+                is_shown.set()
+                _show_urls(run, instruction, input_fd)
+                if input_fd in select.select([input_fd, run.fileno(), stopped.fileno()], [], [])[0]:
+                    os.read(input_fd, 4096)
+                    run.shutdown(socket.SHUT_WR)
+                    echo_progress("The recording has ended. You can close the page.", err=True)
+            is_shown.clear()
+            instruction = _SECOND_INSTRUCTION
+
     with stop, stopped, create_socket_directory() as directory:
-        path = str(directory / "ui")
-        server = socket.create_server(path, family=socket.AF_UNIX)
-        thread = threading.Thread(target=_serve, args=(server, stopped, input_fd), daemon=True)
-        thread.start()
-        try:
-            yield INTERACTIVE_COMMAND, path
-        finally:
-            stop.shutdown(socket.SHUT_WR)
-            thread.join()
+        path = str(directory / "terminal.sock")
+        with socket.create_server(path, family=socket.AF_UNIX) as server:
+            thread = threading.Thread(target=serve, args=(server,), daemon=True)
+            thread.start()
+            try:
+                yield BrowserPrompt((INTERACTIVE_COMMAND, path), is_shown)
+            finally:
+                stop.shutdown(socket.SHUT_WR)
+                thread.join()
 
 
-def _serve(server: socket.socket, stopped: socket.socket, input_fd: int) -> None:
-    with server:
-        if stopped in select.select([server, stopped], [], [])[0]:
-            return
-        run, _ = server.accept()
-    # If the run dies, the sweep reports why.
-    with run, run.makefile("rb") as lines, suppress(ConnectionError, msgspec.DecodeError):
+def _show_urls(run: socket.socket, instruction: str, input_fd: int) -> None:
+    """Bind the ports that a run asks for, pass them to it, and print their URLs."""
+    with run.makefile("rb") as lines:
         ports = msgspec.json.decode(lines.readline(), type=list[BrowserPort])
-        with ExitStack() as stack:
-            listeners = [stack.enter_context(_listen(port.number)) for port in ports]
-            numbers = [listener.getsockname()[1] for listener in listeners]
-            socket.send_fds(run, [b"\n"], [listener.fileno() for listener in listeners])
-        if os.isatty(input_fd):  # Discard an impatient Enter from the start-up.
-            termios.tcflush(input_fd, termios.TCIFLUSH)
-        echo(_format_prompt(ports, numbers), err=True)
-        if input_fd in select.select([input_fd, run.fileno(), stopped.fileno()], [], [])[0]:
-            os.read(input_fd, 4096)
-            run.shutdown(socket.SHUT_WR)
-            echo_progress("The recording has ended. You can close the page.", err=True)
+    with ExitStack() as stack:
+        listeners = [stack.enter_context(_listen(port.number)) for port in ports]
+        numbers = [listener.getsockname()[1] for listener in listeners]
+        socket.send_fds(run, [b"\n"], [listener.fileno() for listener in listeners])
+    if os.isatty(input_fd):  # Discard an impatient Enter from the start-up.
+        termios.tcflush(input_fd, termios.TCIFLUSH)
+    echo(_format_prompt(ports, numbers, instruction), err=True)
 
 
 def _listen(preferred: int) -> socket.socket:
@@ -73,7 +100,7 @@ def _listen(preferred: int) -> socket.socket:
     return socket.create_server((LOOPBACK, 0))
 
 
-def _format_prompt(ports: list[BrowserPort], numbers: list[int]) -> str:
+def _format_prompt(ports: list[BrowserPort], numbers: list[int], instruction: str) -> str:
     lines = ["", "A private copy of the application is running:", ""]
     warnings = []
     for port, number in zip(ports, numbers, strict=True):
@@ -85,7 +112,4 @@ def _format_prompt(ports: list[BrowserPort], numbers: list[int]) -> str:
                 f"that names localhost:{port.number} is not recorded, and reaches whatever runs "
                 "there, which may be your own copy."
             )
-    instruction = (
-        "Open it in a browser, do what you want to have tested, and then press Enter here."
-    )
     return "\n".join([*lines, "", *warnings, instruction])

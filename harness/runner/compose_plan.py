@@ -41,7 +41,8 @@ def derive_compose_plan(
     if not command:
         raise UserError(
             f"{path}: a Compose file needs a command that sends requests to $BASE_URL, as in "
-            f"`weaklink sweep {path} -- pytest tests/e2e`"
+            f"`weaklink sweep {path} -- pytest tests/e2e`. To use a browser instead, add "
+            "--interactive"
         )
     changes = [it for it in overrides if isinstance(it, str)]
     entry = dict(it.partition("=")[::2] for it in changes).get("workload.service") or entry

@@ -49,7 +49,7 @@ class BrowserPort(msgspec.Struct, frozen=True):
 
 
 class InteractiveScenario:
-    """The `ScenarioClient` of a person's browser. Its script can be started only once."""
+    """The `ScenarioClient` of a person's browser."""
 
     scripts = (COMMAND,)
 

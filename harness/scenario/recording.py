@@ -92,6 +92,12 @@ class ScenarioRecorder:
         initial = await self._watch_idle(self._periods.window)
         watcher.facts = replace(watcher.facts, idle_steps=tuple(initial.steps))
         has_first_checkpoint = await self._save_checkpoint(FIRST_CHECKPOINT)
+        if self._spec.is_interactive and not has_first_checkpoint:  # Do not let them click in vain.
+            failure = (
+                "the system could not be saved, which --interactive requires: "
+                f"{self._checkpoint_problem}. Give a command after `--` instead"
+            )
+            return ScenarioRecording(failures=dict.fromkeys(watcher.client.scripts, failure))
         uncompared = await monitor.take_checkpoint()
         for script in watcher.client.scripts:
             await self._record_script(script)

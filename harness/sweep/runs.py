@@ -9,9 +9,10 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.client.command_options import INTERACTIVE_COMMAND
 from weaklink.harness.contracts.scenarios import FIRST_CHECKPOINT, SessionSpec, StartMode
 from weaklink.harness.contracts.steps import StepEffect
-from weaklink.harness.plan.schema import Plan, dump_plan
+from weaklink.harness.plan.schema import COMMAND, Plan, dump_plan
 from weaklink.harness.runner.repro_command import format_sweep_command
 from weaklink.harness.search.case_source import PlannedRun
 from weaklink.harness.search.sweep_cases import SweepCase, make_case_plan
@@ -112,6 +113,8 @@ class RunPlanner:
             options += ["--case", replace(case, faults=case.faults[:1]).key]
         if len(case.faults) > 1 or case.faults[0].fault.effect.is_hold:
             options += ["--depth", "2"]
+        if INTERACTIVE_COMMAND in self.plan.workload.options.get(COMMAND, ())[:1]:
+            options.insert(0, "--interactive")
         return format_sweep_command(self._save(self.plan, "plan").plan, options, self._results_dir)
 
     def _save_session(self, plan: Plan, spec: SessionSpec, stem: str) -> PlannedRun:

@@ -468,7 +468,7 @@ class _SweepSource(CaseSource[SweepResult]):
 
     def poll_events(self) -> Sequence[SearchEvent]:
         now = time.monotonic()
-        if now < self._reported + PROGRESS_INTERVAL_S or self._awaits_user:
+        if now < self._reported + PROGRESS_INTERVAL_S:
             return ()
         self._reported = now
         if self._phase == "trying":

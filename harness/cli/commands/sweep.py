@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import LOGGER
 from weaklink.harness.cli import summary
+from weaklink.harness.cli.browser_prompt import prompt_for_browser
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.formatting import pluralize
@@ -35,10 +40,47 @@ from weaklink.harness.sweep.search import SweepOptions, sweep_search
 
 def run_sweep(name: str, options: CampaignOptions, sweep: SweepOptions) -> int:
     """Sweep the plan `name`, print its findings, and return the exit code."""
+    print_event = partial(_print_event, list_only=sweep.list_only)
+    if not sweep.is_interactive:
+        return _run_and_print(name, options, sweep, print_event)
+    _check_interactive_options(options, sweep)
+    with prompt_for_browser() as prompt:
+
+        def print_unless_prompting(event: SearchEvent) -> None:
+            if not (isinstance(event, SweepProgress) and prompt.is_shown.is_set()):
+                print_event(event)
+
+        sweep = replace(sweep, command=prompt.command)
+        return _run_and_print(name, options, sweep, print_unless_prompting)
+
+
+def _check_interactive_options(options: CampaignOptions, sweep: SweepOptions) -> None:
+    if sweep.command:
+        raise UserError("--interactive takes the place of a command: give only one of them")
+    conflicts = {
+        "--resume": sweep.resume,
+        "--isolated": sweep.is_isolated,
+        "--shard": options.executor.shard,
+        "--dask-scheduler": options.executor.dask_scheduler,
+    }
+    for flag, value in conflicts.items():
+        if value:
+            raise UserError(
+                f"--interactive cannot be combined with {flag}, which has to run the scenario "
+                "again: omit it, or give a command after `--`"
+            )
+
+
+def _run_and_print(
+    name: str,
+    options: CampaignOptions,
+    sweep: SweepOptions,
+    print_event: Callable[[SearchEvent], None],
+) -> int:
     if sweep.command and is_compose_file(Path(name)):
         echo(TRIAL_NOTICE)
     search = sweep_search(name, options, sweep)
-    result: SweepResult = run_search(search, partial(_print_event, list_only=sweep.list_only))
+    result: SweepResult = run_search(search, print_event)
     if not sweep.list_only and any(it.accepted_reason is None for it in result.findings):
         command = format_accept_command(name, result.results_dir)
         echo(f"Accept: {command} [--request TEXT] [--outcome NAME]")

@@ -13,8 +13,8 @@ import httpx
 import pytest
 
 from tests.support.scenario_runs import run_session, send_all
-from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.cli import browser_prompt
+from weaklink.harness.base.errors import InfrastructureError, UserError
+from weaklink.harness.cli import app, browser_prompt
 from weaklink.harness.scenario.interactive import BrowserPort, _request_listeners
 from weaklink.harness.scenario.ports import ScenarioClient
 
@@ -47,7 +47,7 @@ def test_enter_ends_the_recording_despite_open_connections(
                 idle.recv(1)
 
     (project := tmp_path / "project").mkdir()
-    with stdin, browser_prompt.prompt_for_browser(stdin.fileno()) as command:
+    with stdin, browser_prompt.prompt_for_browser(stdin.fileno()) as (command, _):
         with ThreadPoolExecutor(1) as pool:
             person = pool.submit(browse)
             workload = {"command": command, "cwd": str(project)}
@@ -61,13 +61,13 @@ def test_enter_ends_the_recording_despite_open_connections(
     assert not os.path.exists(command[1])
 
 
-def test_busy_port_is_replaced_and_the_end_of_input_ends_the_only_recording(
+def test_busy_port_is_replaced_and_the_end_of_input_ends_the_recording(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     with (
         socket.create_server(("127.0.0.1", 0)) as own_copy,
         open(os.devnull) as stdin,
-        browser_prompt.prompt_for_browser(stdin.fileno()) as (_, path),
+        browser_prompt.prompt_for_browser(stdin.fileno()) as ((_, path), _),
     ):
         busy = own_copy.getsockname()[1]
         ports = [BrowserPort("api", "client", busy, uses_tls=False)]
@@ -75,8 +75,20 @@ def test_busy_port_is_replaced_and_the_end_of_input_ends_the_only_recording(
         with terminal, listener:
             host, port = listener.getsockname()
             assert terminal.recv(1) == b""
-        with pytest.raises(InfrastructureError, match="by hand"):
-            _request_listeners(path, ports)
+    with pytest.raises(InfrastructureError, match="by hand"):
+        _request_listeners(path, ports)
     output = capsys.readouterr().err
     assert host == "127.0.0.1" and f"http://localhost:{port}/" in output
     assert f"warning: port {busy} of api" in output
+
+
+@pytest.mark.parametrize(
+    "arguments", ["--resume", "--isolated", "--shard 1/2", "--dask-scheduler tcp://h:1", "-- true"]
+)
+def test_options_that_need_a_command_are_rejected(arguments: str) -> None:
+    with app.sweep.make_context(
+        "sweep", ["plan.yaml", "--interactive", *arguments.split()]
+    ) as context:
+        assert app.sweep.callback is not None
+        with pytest.raises(UserError, match=r"^--interactive"):
+            app.sweep.callback(**context.params)
