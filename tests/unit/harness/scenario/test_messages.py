@@ -4,7 +4,15 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.contracts.steps import CLIENTS, Step, StepEffect, StepEvent, StepKind
+from tests.support.fakes.intercepted_connection import FakeConnection
+from weaklink.harness.contracts.steps import (
+    CLIENTS,
+    RequestRule,
+    Step,
+    StepEffect,
+    StepEvent,
+    StepKind,
+)
 from weaklink.harness.scenario.messages import count_messages, find_outgoing_messages
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
 
@@ -65,3 +73,23 @@ def test_message_can_be_ignored(pattern: str) -> None:
 def test_accepted_messages_count_once(events: list[StepEvent], expected: int) -> None:
     effects = count_messages(events, find_outgoing_messages([make_event()]))
     assert sum(change.count for change in effects) == expected
+
+
+@pytest.mark.parametrize("effect", [effect for effect in StepEffect if not effect.is_repeat])
+def test_count_agrees_with_the_bytes_that_reach_the_broker(effect: StepEffect) -> None:
+    message = b"*5\r\n$4\r\nXADD\r\n$6\r\norders\r\n$1\r\n*\r\n$4\r\nitem\r\n$3\r\ntea\r\n"
+    connection = FakeConnection()
+    tracker = connection.faults
+    tracker.add_connection(connection.interceptor, connection.link)
+    step = Step(*connection.link, "XADD orders")
+    error = "loading" if effect.is_error else ""
+    tracker.add_rule(RequestRule("fault", (), effect, error, step=step))
+    tracker.take_trace()
+
+    if message in connection.talk(message).to_server:
+        connection.talk(b"", b"$3\r\n1-0\r\n")
+    tracker.remove_rule("fault")
+
+    trace = tracker.take_trace()
+    assert any(event.effect is effect for event in trace)
+    assert len(count_messages(trace, {step})) == connection.received.to_server.count(message)
