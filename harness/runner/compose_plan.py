@@ -87,7 +87,7 @@ def _observe_and_draft(
     text = "\n".join(["name: trial", *draft.format_system()])
     plan, _ = load_system(Path(files[0]), overrides, derived_text=text)
     try:
-        observed = observe_project(plan)
+        observed = observe_project(plan, entry if isinstance(entry, str) else "")
     except InfrastructureError as error:
         hints = filter(None, (error.info.fields.get("hint"), *draft.describe_variables()))
         context = f"cannot start {files[0]} to observe its services"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import tempfile
 from collections.abc import Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -37,19 +38,23 @@ LOGIN_ATTEMPTS, LOGIN_TIMEOUT_S, LOGIN_RETRY_DELAY_S = 4, 10.0, 0.5
 FIRST_EPHEMERAL_PORT = 32_768
 
 
-def observe_project(plan: Plan) -> dict[str, ObservedService]:
+def observe_project(plan: Plan, entry: str = "") -> dict[str, ObservedService]:
     """Return what the services of a plan's Compose file do, except for the known jobs.
+
+    Args:
+        plan: The plan whose system is started.
+        entry: The "SERVICE[:PORT]" that the user expects to listen, however idle it looks, or "".
 
     Raises:
         InfrastructureError: If there is no engine, or any service fails to start.
     """
-    ((_, _, result),) = imap_unordered(_observe_in_worker, [plan], 1)
+    ((_, _, result),) = imap_unordered(partial(_observe_in_worker, entry), [plan], 1)
     if isinstance(result, InfrastructureError):
         raise result
     return result
 
 
-def _observe_in_worker(plan: Plan) -> dict[str, ObservedService]:
+def _observe_in_worker(entry: str, plan: Plan) -> dict[str, ObservedService]:
     spec = components.system_spec(plan)
     config = DriverConfig(
         spec=spec,
@@ -61,17 +66,19 @@ def _observe_in_worker(plan: Plan) -> dict[str, ObservedService]:
     with tempfile.TemporaryDirectory(prefix="weaklink-") as results, temporary_event_loop() as loop:
         (directory := Path(results, "trial")).mkdir()
         try:
-            return loop.run_until_complete(_observe(config, directory))
+            return loop.run_until_complete(_observe(config, directory, entry))
         except InfrastructureError as error:
             error.info.fields.pop("log_path", None)  # It is about to be deleted.
             raise InfrastructureError.from_info(error.info) from None
 
 
-async def _observe(config: DriverConfig, directory: Path) -> dict[str, ObservedService]:
+async def _observe(config: DriverConfig, directory: Path, entry: str) -> dict[str, ObservedService]:
     cluster = TrialCluster(config, directory, config.driver_options(LiveOptions))
     try:
         await cluster.open()
-        return await _ProjectInspector(cluster).inspect()
+        inspector = _ProjectInspector(cluster)
+        await inspector.wait_for_entry(entry)
+        return await inspector.inspect()
     finally:
         await cluster.close()
 
@@ -87,6 +94,13 @@ class _ProjectInspector:
         for node, container in project.containers.items():
             if node in project.identities:
                 self._nodes.setdefault(container.service, node)
+
+    async def wait_for_entry(self, entry: str) -> None:
+        name, _, port = entry.partition(":")
+        group = self._cluster.system.services.get(name, ())
+        for service, node in self._nodes.items():
+            if service == name or node in group:
+                await self._cluster.wait_for_listener(node, int(port) if port.isdecimal() else None)
 
     async def inspect(self) -> dict[str, ObservedService]:
         found = await asyncio.gather(*map(self._inspect_service, self._nodes))

@@ -76,3 +76,5 @@ def _describe_missing_candidates(
         elif name in observed and not observed[name].port:
             event = "exited" if observed[name].has_exited else "does not listen at 0.0.0.0"
             yield f"{name} publishes a port, but {event}."
+            if not observed[name].has_exited:
+                yield f"If it only starts slowly, `--entry {name}` waits for it."

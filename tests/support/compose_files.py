@@ -25,7 +25,7 @@ def require_compose() -> None:
         pytest.skip("Compose is not installed; run .ci/install")
 
 
-def observe_declarations(plan: Plan) -> dict[str, ObservedService]:
+def observe_declarations(plan: Plan, entry: str = "") -> dict[str, ObservedService]:
     """Stand in for `observe_project`, as if each service did what the file declares."""
     system, observed = build_compose_system(**plan.system.options), {}
     for node in system.container_project.identities:

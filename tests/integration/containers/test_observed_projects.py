@@ -81,6 +81,16 @@ def test_init_asks_if_a_database_answers_http_too(engine: EngineSession) -> None
 
 
 @on_engines(DOCKER)
+def test_init_waits_for_an_entry_that_looks_idle(engine: EngineSession) -> None:
+    services = """
+      api: {image: busybox, command: sh -c "sleep 20 && httpd -f"}
+      cache: {image: "redis:7", ports: ["6379:6379"]}
+    """
+    engine.write_files({"compose.yaml": f"services:{services}"})
+    assert "to api" in engine.run("weaklink", "init", "compose.yaml", "--entry", "api").stdout
+
+
+@on_engines(DOCKER)
 def test_init_reports_all_failures_or_the_missing_engine(engine: EngineSession) -> None:
     service = "{image: busybox, command: 'false', expose: [80]}"
     engine.write_files({"compose.yaml": f"services: {{a: {service}, b: {service}}}"})

@@ -107,6 +107,26 @@ class TrialCluster(ContainerCluster):
     def is_running(self, node: NodeId) -> bool:
         return self._nodes[node].is_active()
 
+    async def wait_for_listener(self, node: NodeId, port: int | None) -> None:
+        """Wait until a node that looks idle opens `port`, or any port if that is None.
+
+        Raises:
+            InfrastructureError: If the node exits, or has no open port after its startup timeout.
+        """
+        member = self._nodes[node]
+        timeout_s = self.system.service_of(node).node_settings.startup_timeout_s
+        deadline = time.monotonic() + timeout_s
+        while member.is_active():
+            ports = await self.network.list_open_ports(node)
+            is_late = time.monotonic() > deadline
+            if port in ports or (ports and (port is None or is_late)):
+                return
+            if is_late:
+                event = f"is the entry, but did not listen at 0.0.0.0 within {timeout_s:g} s"
+                raise await member.make_error(ErrorCode.NODE_START_TIMEOUT, event)
+            await asyncio.sleep(POLL_INTERVAL_S)
+        raise await member.make_error(ErrorCode.NODE_START_FAILED, "is the entry, but has exited")
+
     async def record_node_failure(self, node: NodeId, error: InfrastructureError) -> None:
         """Ignore the exit, which a handshake may have caused."""
 
