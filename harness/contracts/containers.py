@@ -16,6 +16,7 @@ from weaklink.harness.history.node_state import NodeId
 
 FILE_ATTRIBUTES = "x-attributes"  # In the mount of a project's `files`: the mode, user and group.
 CONTAINER_TRUST_DIRECTORY = "/etc/weaklink"  # Has the certificate of the run's authority.
+COMMAND_CONTAINER = "scenario.command"  # Runs a scenario's command. No node's name has a dot.
 DATABASE_PROTOCOLS = ("postgres", "mysql", "mongodb", "redis")  # Those whose data can be compared.
 HTTP_PROTOCOLS = ("http", "https")
 # Selects the service that receives a project's requests. It is "SERVICE[:PORT]", or a function that
@@ -105,11 +106,13 @@ class ContainerProject(Struct, frozen=True, kw_only=True):
     """All containers of a system.
 
     Attributes:
-        containers: The container of each job, and of each node that is not a stub.
+        containers: The container of each job, and of each node that is not a stub. If the
+            scenario's command runs in the project, COMMAND_CONTAINER is its container.
         identities: The network identity of each node.
         ports: The named TCP ports of each node, inside its container.
         published_ports: The node and the named port behind each port that the file publishes.
             They exist only in the network of a workload's command.
+        command_ports: The same for the ports of localhost in COMMAND_CONTAINER.
         dependencies: For each node, job and setup task, what must happen before it starts.
         builds: Compose's `build` section of each image that must be built, by the image's name.
         build_secrets: Compose's definitions of the secrets that the builds use. A `file` may be a
@@ -130,6 +133,7 @@ class ContainerProject(Struct, frozen=True, kw_only=True):
     ports: Mapping[NodeId, Mapping[str, int]]
     dependencies: Mapping[str, Mapping[str, StartCondition]]
     published_ports: Mapping[int, tuple[NodeId, str]] = {}
+    command_ports: Mapping[int, tuple[NodeId, str]] = {}
     builds: Mapping[str, Mapping[str, Any]] = {}
     build_secrets: Mapping[str, Any] = {}
     files: Mapping[str, str] = {}

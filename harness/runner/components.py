@@ -47,7 +47,7 @@ from weaklink.harness.contracts.system import (
 )
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import DEFAULT_SERVICE, ComponentSpec, Plan
+from weaklink.harness.plan.schema import COMPOSE, DEFAULT_SERVICE, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import override_settings
 from weaklink.harness.properties.python_declarations import PythonOperation
 from weaklink.harness.runner.python_code import import_operations
@@ -185,6 +185,8 @@ def create_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
     has_bug = "bug" in spec.options and spec.name in SEEDED_BUG_MODULES
     options = {k: v for k, v in spec.options.items() if not (has_bug and k == "bug")}
     arguments = _factory_arguments(factory, options, ("nodes",))
+    if spec.name == COMPOSE:  # The scenario's command may be one of the project's containers.
+        arguments = {**arguments, "workload": spec.workload_options}
     with _factory_errors(spec.name):
         system: System = factory(nodes=spec.nodes, **arguments)
     if is_import_path(spec.name) and (problem := next(_contract_violations(system), None)):

@@ -8,12 +8,16 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from weaklink.harness.base.errors import InfrastructureError, PlanWarning, UserError
+from weaklink.harness.base.options import OptionError, OptionErrors
 from weaklink.harness.contracts.containers import EntryChoice
 from weaklink.harness.plan.parser import ParsedPlan, parse_plan
-from weaklink.harness.plan.schema import MAX_NAME_LENGTH, RESERVED_NAMES
+from weaklink.harness.plan.schema import COMMAND, MAX_NAME_LENGTH, RESERVED_NAMES, ComponentSpec
 from weaklink.harness.plan.yaml_source import FieldOverride, list_top_level_keys
 from weaklink.harness.runner.build import load_system
+from weaklink.harness.runner.components import create_system, system_spec
 
 if TYPE_CHECKING:
     from weaklink.harness.scaffold.container_plan import ContainerDraft
@@ -48,7 +52,7 @@ def derive_compose_plan(
     entry = dict(it.partition("=")[::2] for it in changes).get("workload.service") or entry
     # A sweep restarts the services that exit.
     changes = ["system.restart=always", *(it for it in changes if it.startswith("system."))]
-    draft = _observe_and_draft([str(path)], (), changes, entry)
+    draft = _observe_and_draft(_list_files(path, command), (), changes, entry, command)
     if notes := [*draft.notes, *draft.describe_variables()]:
         remedy = f"To change this, sweep the plan that `weaklink init {path}` writes."
         warnings.warn(" ".join([f"{path}:", *notes, remedy]), PlanWarning, stacklevel=2)
@@ -76,8 +80,25 @@ def draft_compose_plan(
     return StarterPlan("\n".join(lines), description, notes)
 
 
+def _list_files(path: Path, command: Sequence[str]) -> Sequence[str]:
+    """Return `path`, or all files of a `docker compose` command that names it among others."""
+    from weaklink.systems.compose.commands import parse_service_command
+
+    try:
+        parsed = parse_service_command(command)
+    except OptionError as error:
+        raise UserError(f"{path}: {error.message}") from None
+    if parsed and any(Path(file).resolve() == path.resolve() for file in parsed.files):
+        return parsed.files
+    return [str(path)]
+
+
 def _observe_and_draft(
-    files: Sequence[str], profiles: Sequence[str], overrides: Sequence[str], entry: EntryChoice
+    files: Sequence[str],
+    profiles: Sequence[str],
+    overrides: Sequence[str],
+    entry: EntryChoice,
+    command: Sequence[str] = (),
 ) -> ContainerDraft:
     from weaklink.harness.runner.compose_trial import observe_project
     from weaklink.harness.scaffold.compose_project import read_compose_project
@@ -86,8 +107,13 @@ def _observe_and_draft(
     draft = ContainerDraft(read_compose_project(files, profiles))
     text = "\n".join(["name: trial", *draft.format_system()])
     plan, _ = load_system(Path(files[0]), overrides, derived_text=text)
+    if command:  # It may enable services, or be one.
+        plan = replace(plan, workload=ComponentSpec(COMMAND, {COMMAND: list(command)}))
     try:
+        create_system(system_spec(plan))
         observed = observe_project(plan, entry if isinstance(entry, str) else "")
+    except OptionErrors as error:
+        raise UserError(f"{files[0]}: {error.errors[0].message}") from None
     except InfrastructureError as error:
         hints = filter(None, (error.info.fields.get("hint"), *draft.describe_variables()))
         context = f"cannot start {files[0]} to observe its services"

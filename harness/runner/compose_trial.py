@@ -58,7 +58,7 @@ def _observe_in_worker(entry: str, plan: Plan) -> dict[str, ObservedService]:
     spec = components.system_spec(plan)
     config = DriverConfig(
         spec=spec,
-        system=components.build_system(spec),
+        system=components.create_system(spec),
         nemesis=components.build_noop_nemesis(frozenset({HTTP_REQUESTS}), frozenset()),
         seed=plan.seed,
         concurrency=0,

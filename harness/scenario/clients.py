@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING
 
 from weaklink.harness.client.command_options import INTERACTIVE_COMMAND, CommandOptions
 from weaklink.harness.client.op_templates import parse_custom_operations
 from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.client.sql import SqlStatement
+from weaklink.harness.contracts.containers import COMMAND_CONTAINER, SupportsContainers
 from weaklink.harness.contracts.driver import DriverConfig, select_options
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
@@ -22,6 +24,9 @@ from weaklink.harness.scenario.operations import InvocationRecorder, WorkloadSce
 from weaklink.harness.scenario.ports import ScenarioClient
 from weaklink.workloads.application.assembly import ApplicationWorkload
 from weaklink.workloads.application.sampler import SampledOperation
+
+if TYPE_CHECKING:
+    from weaklink.harness.scenario.container_command import ContainerCommandScenario
 
 
 async def open_scenario(
@@ -38,7 +43,7 @@ async def open_scenario(
         options = select_options(CommandOptions, built_plan.workload.options)
         if options.command[0] == INTERACTIVE_COMMAND:
             return InteractiveScenario(options, cluster)
-        scenario = CommandScenario(options, config.command_directory, cluster)
+        scenario = _create_command_scenario(options, config.command_directory, cluster)
         await scenario.open()
         return scenario
     operations, read_only = _list_operations(built_plan, python)
@@ -46,6 +51,18 @@ async def open_scenario(
     addresses = {**cluster.network.routes[CLIENTS], **await gate.listen_for_programs()}
     recorder = InvocationRecorder(record, environment.get_next_index, config.concurrency)
     return WorkloadScenario(application, operations, read_only, gate, addresses, recorder)
+
+
+def _create_command_scenario(
+    options: CommandOptions, directory: str, cluster: ExternalCluster
+) -> CommandScenario | ContainerCommandScenario:
+    system = cluster.system
+    if isinstance(system, SupportsContainers):
+        if COMMAND_CONTAINER in system.container_project.containers:
+            from weaklink.harness.scenario.container_command import ContainerCommandScenario
+
+            return ContainerCommandScenario(options, cluster)
+    return CommandScenario(options, directory, cluster)
 
 
 def _list_operations(

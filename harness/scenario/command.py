@@ -178,7 +178,10 @@ class CommandOutput:
 
     def _read(self) -> None:
         with suppress(BlockingIOError):
-            self._data += os.read(self._read_fd, MAX_LOG_BYTES)
+            self.write(os.read(self._read_fd, MAX_LOG_BYTES))
+
+    def write(self, data: bytes) -> None:
+        self._data += data
         if (excess := len(self._data) - MAX_LOG_BYTES) > 0:  # Do not cut a secret in two.
             del self._data[: self._data.find(b"\n", excess) + 1 or excess]
 
@@ -216,6 +219,7 @@ class CommandExecution(RequestQueue):
         self._explain_isolation = explain_isolation
         self._describe_withheld = describe_withheld
         self.failure = ""
+        self.expected_address = "$BASE_URL"
         self._process: ProcessHandle | None = None
         self._watcher: asyncio.Task[None] | None = None
         self._group: RequestGroup | None = None
@@ -283,7 +287,7 @@ class CommandExecution(RequestQueue):
     def _describe_failure(self, status: int) -> str:
         event = f"exited with status {status}" if status > 0 else f"was killed by signal {-status}"
         if not status:
-            event = "sent no HTTP request to the system: have it use $BASE_URL"
+            event = f"sent no HTTP request to the system: have it use {self.expected_address}"
         if explanation := self._explain_isolation():
             event += f". {explanation}"
         if tail := self._output.read_tail():

@@ -29,7 +29,8 @@ REFUSAL = "Weaklink does not let a scenario's command use Docker or Podman"
 EXPLANATION = (
     "It tried to use Docker or Podman. Weaklink blocks that, because it could change your own "
     "containers and volumes. A private copy of the application is already running: run the test "
-    "directly on this machine, and have it send its requests to $BASE_URL"
+    "directly on this machine, and have it send its requests to $BASE_URL. For a Compose "
+    "project, the whole command may also be `docker compose run SERVICE`, without a script"
 )
 # These select another engine than the address variables do, or another protocol.
 _REMOVED_VARIABLES = (

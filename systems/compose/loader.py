@@ -79,13 +79,21 @@ def get_environment(service: ServiceConfig) -> dict[str, str]:
     return {name: unescape(value) for name, value in variables.items() if value is not None}
 
 
-def load_compose_model(options: ComposeOptions) -> ComposeModel:
+def load_compose_model(options: ComposeOptions, target: str = "") -> ComposeModel:
     """Resolve the files that `options` names, and replace MySQL's random root passwords.
+
+    Args:
+        options: The files, profiles and variables.
+        target: A service to enable with its dependencies, as `docker compose run` does, or "".
 
     Raises:
         OptionErrors: If a file is missing, Compose is not installed, or it rejects the files.
     """
     document = json.decode(_read_config(options, "--format=json"))
+    if target and target not in (document.get("services") or {}):
+        addition = json.decode(_read_config(options, "--format=json", "--", target))
+        for key in ("services", "volumes", "secrets", "configs"):
+            document[key] = (addition.get(key) or {}) | (document.get(key) or {})
     model = ComposeModel(
         document["name"],
         directory=str(_find_directory(options)),
@@ -121,9 +129,9 @@ def find_unset_variables(options: ComposeOptions) -> dict[str, bool]:
     return dict.fromkeys(optional, False) | dict.fromkeys(required, True)
 
 
-def _read_config(options: ComposeOptions, flag: str) -> bytes:
+def _read_config(options: ComposeOptions, *flags: str) -> bytes:
     """Return the output of `compose config`, or raise OptionError."""
-    result = _run_config(options, flag)
+    result = _run_config(options, *flags)
     if result.returncode:
         lines = result.stderr.decode(errors="replace").strip().splitlines()
         problem = truncate_middle(" ".join(it for it in lines if "level=warning" not in it), 600)
@@ -135,7 +143,7 @@ def _read_config(options: ComposeOptions, flag: str) -> bytes:
     return result.stdout
 
 
-def _run_config(options: ComposeOptions, flag: str) -> subprocess.CompletedProcess[bytes]:
+def _run_config(options: ComposeOptions, *flags: str) -> subprocess.CompletedProcess[bytes]:
     if not options.compose:
         raise OptionError(("compose",), "expected at least one file")
     files = {"compose": options.compose, "env_file": options.env_file}
@@ -160,7 +168,7 @@ def _run_config(options: ComposeOptions, flag: str) -> subprocess.CompletedProce
     directory = _find_directory(options)
     environment = tuple({**compose_environment(), "PWD": str(directory), **variables}.items())
     versions = _list_versions(directory, [*options.compose, *options.env_file])
-    return _run_compose((*command, *arguments, "config", flag), environment, versions)
+    return _run_compose((*command, *arguments, "config", *flags), environment, versions)
 
 
 def _find_directory(options: ComposeOptions) -> Path:

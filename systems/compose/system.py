@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -23,6 +24,7 @@ from weaklink.harness.client.request_rendering import check_placeholders, render
 from weaklink.harness.client.requests import ServiceRequest
 from weaklink.harness.client.services import RequestTarget
 from weaklink.harness.contracts.containers import (
+    COMMAND_CONTAINER,
     CONTAINER_TRUST_DIRECTORY,
     ContainerProject,
     ContainerSpec,
@@ -61,6 +63,12 @@ from weaklink.harness.contracts.stub_calls import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.compose import isolation
+from weaklink.systems.compose.commands import (
+    ServiceCommand,
+    make_command_error,
+    parse_service_command,
+)
+from weaklink.systems.compose.flush import flush_server
 from weaklink.systems.compose.loader import (
     ComposeModel,
     ServiceConfig,
@@ -115,6 +123,11 @@ class ContainerProgram(ProgramSystem):
         self.capabilities = replace(self.capabilities, simulation=SimulationSupport.NONE)
         self.node_settings = replace(self.node_settings, requirements=())
 
+    async def flush(self, node: NodeAddress) -> None:
+        """Have a database write the data that it keeps in memory to its files."""
+        if CLIENT_PORT in node.ports:
+            await flush_server(node_url(self, node), node)
+
 
 class EtcdContainers(ContainerProgram):
     """An etcd cluster in containers, with the clients and probes of the built-in adapter."""
@@ -166,14 +179,18 @@ class ComposeSystem(ServiceGroup):
     Args:
         nodes: Ignored, because each service has its own number of replicas.
         options: The file, and the plan's changes to it.
+        workload: The workload's options. A `docker compose run` or `exec` gets a container.
 
     Raises:
         OptionErrors: If the file is invalid, or cannot be isolated from the user's containers.
     """
 
-    def __init__(self, nodes: int, options: ComposeOptions) -> None:
+    def __init__(
+        self, nodes: int, options: ComposeOptions, workload: Mapping[str, Any] | None = None
+    ) -> None:
         """Resolve the Compose file, and derive the containers. This needs no engine."""
-        layout = _Layout(options, load_compose_model(options))
+        service_command = _find_service_command(workload or {})
+        layout = _Layout(options, _load_model(options, service_command), service_command)
         self.model = layout.model
         super().__init__(
             layout.build_adapters(),
@@ -218,6 +235,29 @@ class ComposeSystem(ServiceGroup):
         return isinstance(adapter, ContainerProgram) and adapter.is_database
 
 
+def _find_service_command(workload: Mapping[str, Any]) -> ServiceCommand | None:
+    words = workload.get("command")
+    command = parse_service_command(words) if isinstance(words, list | tuple) else None
+    if command and workload.get("environment"):
+        raise make_command_error("`workload.environment` does not reach it; use `-e NAME=VALUE`")
+    return command
+
+
+def _load_model(options: ComposeOptions, command: ServiceCommand | None) -> ComposeModel:
+    """Resolve the project with the services that the command needs. Raises OptionErrors."""
+    if command is None:
+        return load_compose_model(options)
+    for key, named, known in (
+        ("compose", command.files, options.compose),
+        ("env_file", command.env_files, options.env_file),
+    ):
+        for path in named:
+            if os.path.realpath(path) not in map(os.path.realpath, known):
+                raise make_command_error(f"it uses {path}; add that to `system.{key}` in the plan")
+    options = replace(options, profiles=(*options.profiles, *command.profiles))
+    return load_compose_model(options, command.service)
+
+
 class _Layout:
     """The services and nodes that result from a Compose model and a plan's options.
 
@@ -229,9 +269,12 @@ class _Layout:
         requests: The one-shot requests.
     """
 
-    def __init__(self, options: ComposeOptions, model: ComposeModel) -> None:
+    def __init__(
+        self, options: ComposeOptions, model: ComposeModel, command: ServiceCommand | None
+    ) -> None:
         """Select the services, and name their nodes. Raises OptionErrors."""
         self._options, self.model = options, model
+        self._command = command
         raise_errors(self._check_names())
         self._stubs = {k: v for k, v in options.services.items() if isinstance(v, StubService)}
         requests = {k: v for k, v in options.services.items() if isinstance(v, OneshotRequest)}
@@ -241,6 +284,7 @@ class _Layout:
             for name, config in model.services.items()
             if name not in (*options.exclude, *self._stubs, *requests)
             and (count_replicas(config) or name in options.services)
+            and not self._is_only_for_command(name)
         }
         self._service_of = group_services(self._configs, model)
         jobs = [*filter(self._is_job, self._configs), *requests]
@@ -259,6 +303,24 @@ class _Layout:
             raise OptionError(("compose",), message)
         raise_errors(self._check_services())
 
+    def _is_only_for_command(self, name: str) -> bool:
+        """Return whether a service is the scenario's test, and no part of the system."""
+        command = self._command
+        if command is None or command.service != name or command.is_exec:
+            return False
+        profiles = set(self.model.services[name].get("profiles", ()))
+        is_enabled = not profiles or not profiles.isdisjoint(self._options.profiles)
+        return command.is_whole_service or not is_enabled
+
+    def _list_container_configs(self) -> dict[str, ServiceConfig]:
+        """Return the services that get a container, including that of the command."""
+        configs = dict(self._configs)
+        if self._command:
+            name = self._command.service
+            # The command always gets the clients' network; see `_list_command_ports`.
+            configs.setdefault(name, {**self.model.services[name], "network_mode": "bridge"})
+        return configs
+
     def _check_names(self) -> Iterator[OptionError]:
         """Yield an error for each unknown service that the plan names."""
         known = {*self.model.services}
@@ -269,8 +331,9 @@ class _Layout:
     def _check_services(self) -> Iterator[OptionError]:
         """Yield the errors of the services that are selected."""
         options, known = self._options, {*self._service_of, *self._service_of.values()}
+        configs = self._list_container_configs()
         for name, service in options.services.items():
-            if name not in known and name not in options.exclude:
+            if name not in (*known, *configs, *options.exclude):
                 yield _unknown_service_error(("services", name), name, known)
             for other in self._list_plan_dependencies(service):
                 if other not in known:
@@ -289,7 +352,7 @@ class _Layout:
         yield from self._check_stub_hosts()
         hosts = isolation.list_host_names(self.model)
         hosts |= {host for stub in self._stubs.values() for host in stub.host_names}
-        for name, config in self._configs.items():
+        for name, config in configs.items():
             yield from isolation.check_isolation(name, config, self.model)
             allowed = [*options.allow_external, *self._get_additions(name).environment]
             yield from isolation.check_variables(
@@ -317,7 +380,7 @@ class _Layout:
 
     def _find_plan_key(self, member: str) -> str:
         """Return the key in the plan's `services` that applies to a member, if any does."""
-        return member if member in self._options.services else self._service_of[member]
+        return member if member in self._options.services else self._service_of.get(member, member)
 
     def _get_additions(self, member: str) -> ContainerService:
         additions = self._options.services.get(self._find_plan_key(member))
@@ -464,6 +527,22 @@ class _Layout:
                 if first.isdigit() and int(first) and entry["target"] in names:
                     yield int(first), (node, names[entry["target"]])
 
+    def _list_command_ports(
+        self, ports: Mapping[NodeId, Mapping[str, int]]
+    ) -> Iterator[tuple[int, tuple[NodeId, str]]]:
+        """Yield the ports that the command would find on localhost if Compose ran it."""
+        if self._command is None:
+            return
+        mode = self.model.services[self._command.service].get("network_mode", "")
+        if self._command.is_exec:
+            mode = f"service:{self._command.service}"
+        if mode == "host":
+            yield from self._list_published_ports(ports)
+        elif mode.startswith("service:"):
+            for node in self._nodes.get(mode.removeprefix("service:"), ())[:1]:
+                for name, port in ports.get(node, {}).items():
+                    yield port, (node, name)
+
     def derive_project(self, system: ServiceGroup) -> ContainerProject:
         """Return the containers of `system`, whose adapters came from this layout."""
         addresses = {
@@ -482,12 +561,15 @@ class _Layout:
                 if node in addresses:
                     identities[node] = self._derive_identity(member, node, replica)
                     ports[node] = _name_ports(self._find_endpoint(member).ports)
-        builds = isolation.derive_builds(self.model, self._configs)
+        if self._command:
+            containers[COMMAND_CONTAINER] = self._derive_command_container(self._command, urls)
+        builds = isolation.derive_builds(self.model, self._list_container_configs())
         return ContainerProject(
             containers=containers,
             identities=identities,
             ports=ports,
             published_ports=dict(self._list_published_ports(ports)),
+            command_ports=dict(self._list_command_ports(ports)),
             dependencies={
                 node: {
                     other: condition
@@ -524,6 +606,20 @@ class _Layout:
         templates = self._get_additions(member).environment
         variables = {name: render_text(template, urls) for name, template in templates.items()}
         return replace(container, config=_add_environment(container.config, variables))
+
+    def _derive_command_container(
+        self, command: ServiceCommand, urls: Mapping[str, str]
+    ) -> ContainerSpec:
+        """Return a separate container even for `exec`, so that a crash does not end the test."""
+        volume_owner = COMMAND_CONTAINER
+        if command.is_exec and command.service in self._nodes:
+            volume_owner = self._nodes[command.service][0]
+        container = self._derive_container(command.service, volume_owner, urls)
+        config = dict(_add_environment(container.config, command.environment))
+        for key, value in command.overrides.items():
+            config[key] = escape(value) if isinstance(value, str) else list(map(escape, value))
+        # Test runners wait for input if they have a terminal.
+        return replace(container, config=config | {"tty": False, "stdin_open": False})
 
     def _derive_identity(self, member: str, node: NodeId, replica: int) -> NetworkIdentity:
         if member in self.model.services:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import shlex
+
+import pytest
 
 from tests.support.container_engine_main import SOCKETS
 from tests.support.container_engines import (
@@ -10,6 +13,7 @@ from tests.support.container_engines import (
     DOCKER_GROUP,
     ENGINE_KINDS,
     PODMAN,
+    REMOTE_TCP,
     EngineSession,
     on_engines,
 )
@@ -55,3 +59,36 @@ def test_command_does_not_start_the_users_project(engine: EngineSession) -> None
     assert "exited with status" in output
     assert EXPLANATION in output
     assert output.count(REFUSAL) >= 2
+
+
+APP = """
+import http.server, sqlite3
+
+db = sqlite3.connect("/data/db", isolation_level=None)
+db.execute("create table if not exists orders (n)")
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        db.execute("insert into orders values (1)")
+        self.send_response(204)
+        self.end_headers()
+
+http.server.HTTPServer(("", 8000), Handler).serve_forever()
+"""
+
+
+@on_engines(DOCKER_GROUP, PODMAN, REMOTE_TCP)
+@pytest.mark.parametrize(("start", "host"), [("run --rm tests", "api"), ("exec api", "localhost")])
+def test_plain_command_runs_in_the_private_copy(
+    engine: EngineSession, start: str, host: str
+) -> None:
+    compose = COMPOSE.replace('-m, http.server, "8000"', f"-c, {json.dumps(APP)}")
+    engine.write_files({"compose.yaml": compose, "plan.yaml": "system: {compose: compose.yaml}"})
+    # The output is larger than a pipe's buffer.
+    test = f"import urllib.request as r; print(*range(99999)); r.urlopen('http://{host}:8000', b'')"
+    command = ("docker", "compose", *start.split(), "python", "-c", test)
+
+    result = engine.run("weaklink", "sweep", "plan.yaml", "--list", "--", *command)
+
+    assert "POST / normally: +1 " in result.stdout + result.stderr
+    assert not [resource for resource in engine.list_resources() if "shop" in resource]

@@ -73,3 +73,19 @@ def format_redirects(redirects: Mapping[SocketAddress, SocketAddress]) -> str:
         f"add element ip {TABLE} relayed {{ {address} . {port} }}\n"
         for (address, port), relay in redirects.items()
     )
+
+
+def format_gate(redirects: Mapping[SocketAddress, int]) -> str:
+    """Return the script that sends a command's connections to the gate's ports in its holder."""
+    rules = [
+        f"ip daddr {address} tcp dport {port} dnat to 127.0.0.1:{gate_port}"
+        for (address, port), gate_port in redirects.items()
+    ]
+    lines = [
+        f"table ip {TABLE} {{",
+        "chain gate { type nat hook output priority -100;",
+        f"meta mark {RELAY_MARK:#x} accept",
+        *rules,
+        "}\n}\n",
+    ]
+    return "\n".join(lines)

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.drivers.live.containers import helper_main
@@ -65,9 +66,12 @@ class ContainerProcess:
         self._follower = asyncio.create_task(self._follow(reader, log_path))
         self._follower.add_done_callback(lambda _: writer.close())
 
+    def _open_log(self, log_path: str) -> contextlib.AbstractContextManager[Any]:
+        return open(log_path, "ab", buffering=0)
+
     async def _follow(self, output: asyncio.StreamReader, log_path: str) -> None:
         """Copy the container's output to a file until it exits, and record its exit code."""
-        with contextlib.suppress(OSError, EOFError), open(log_path, "ab", buffering=0) as log:  # noqa: ASYNC230
+        with contextlib.suppress(OSError, EOFError), self._open_log(log_path) as log:
             while not output.at_eof():
                 if self._has_terminal:
                     log.write(await output.read(READ_BYTES))
