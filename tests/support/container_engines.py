@@ -265,9 +265,12 @@ class EngineSession:
     def wait_for_leftovers(self, expected: set[str]) -> set[str]:
         """Wait until only `expected` resources exist, and return the others at the timeout."""
         deadline = time.monotonic() + TIMEOUT_S
-        while (leftovers := self.list_resources() - expected) and time.monotonic() < deadline:
+        while time.monotonic() < deadline:
+            with suppress(OSError):  # Podman cannot list images while it removes one.
+                if self.list_resources() <= expected:
+                    return set()
             time.sleep(0.2)
-        return leftovers
+        return self.list_resources() - expected
 
     def close(self) -> None:
         """Kill the commands that are still running, and assert that nothing is left."""

@@ -735,6 +735,9 @@ class ExternalCluster(LiveCluster):
             raise CheckpointError("only live programs on a local Linux machine can be copied")
         if self._disks.backend:
             raise CheckpointError("disks that are prepared for faults cannot be copied")
+        await self._flush_nodes()
+
+    async def _flush_nodes(self) -> None:
         for node, adapter in self._checkpoint_adapters.items():
             try:
                 async with asyncio.timeout(FLUSH_TIMEOUT_S):

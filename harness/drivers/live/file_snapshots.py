@@ -11,8 +11,9 @@ import errno
 import hashlib
 import os
 import re
+import shutil
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
@@ -50,12 +51,21 @@ class _Entry(Struct, array_like=True):
     link_target: bytes = b""  # For a regular file, the earlier entry with the same inode.
     attributes: dict[str, bytes] = {}  # An overlay marks replaced directories with these.
     blocks: dict[int, _Block] = {}  # By their offset in the file.
+    is_untouched: bool = False  # A regular file that no program has changed, such as source code.
 
 
 class SnapshotWriter:
-    """Saves snapshots of one tree to directories that have the same parent."""
+    """Saves snapshots of one tree to directories that have the same parent.
 
-    def __init__(self, root: Path) -> None:
+    Args:
+        root: The tree.
+        unused_until_ns: The time until which no program used the tree. A file that has not changed
+            since then is read only once.
+    """
+
+    def __init__(self, root: Path, unused_until_ns: int = 0) -> None:
+        self._unused_until_ns = unused_until_ns
+        self._untouched: dict[tuple[bytes, int], _Entry] = {}  # By path and inode.
         self._root = root
         self._blocks: dict[bytes, _Block] = {}  # By digest.
 
@@ -70,21 +80,37 @@ class SnapshotWriter:
             OSError: If a file cannot be read or written.
         """
         with open(directory / _BLOCKS_FILE, "xb") as output, _open(self._root) as root:
-            scan = _TreeScan(directory.name, output, dict(self._blocks))
+            scan = _TreeScan(
+                directory.name,
+                output,
+                dict(self._blocks),
+                dict(self._untouched),
+                self._unused_until_ns,
+            )
             scan.add_contents(root, b"")
         (directory / _ENTRIES_FILE).write_bytes(msgpack.encode(scan.entries))
         self._blocks = scan.blocks
+        self._untouched = scan.untouched
 
 
 class _TreeScan:
     """Collects the entries of one snapshot, and writes its new blocks."""
 
-    def __init__(self, name: str, output: BinaryIO, blocks: dict[bytes, _Block]) -> None:
+    def __init__(
+        self,
+        name: str,
+        output: BinaryIO,
+        blocks: dict[bytes, _Block],
+        untouched: dict[tuple[bytes, int], _Entry],
+        unused_until_ns: int,
+    ) -> None:
         self._name = name
         self._output = output
         self._stored_bytes = sum(block.size for block in blocks.values())
         self._tree_bytes = 0
         self._paths_by_inode: dict[tuple[int, int], bytes] = {}
+        self._unused_until_ns = unused_until_ns
+        self.untouched = untouched
         self.blocks = blocks
         self.entries: list[_Entry] = []
 
@@ -95,6 +121,10 @@ class _TreeScan:
 
     def _add_entry(self, parent: int, name: str, path: bytes) -> None:
         status = os.lstat(name, dir_fd=parent)
+        is_untouched = status.st_ctime_ns < self._unused_until_ns and status.st_nlink == 1
+        if is_untouched and (known := self.untouched.get((path, status.st_ino))):
+            self.entries.append(known)
+            return
         mode = status.st_mode
         inode = (status.st_dev, status.st_ino)
         owner = (status.st_uid, status.st_gid)
@@ -119,6 +149,9 @@ class _TreeScan:
                     entry.blocks[offset] = self._store(data)
             if status.st_nlink > 1:
                 self._paths_by_inode[inode] = path
+            elif is_untouched:
+                entry.is_untouched = True
+                self.untouched[path, status.st_ino] = entry
         elif not (stat.S_ISFIFO(mode) or is_whiteout):
             return
         self.entries.append(entry)
@@ -151,22 +184,51 @@ class FileSnapshot:
         return sum(block.size for entry in self._entries for block in entry.blocks.values())
 
     def restore(self, root: Path) -> None:
-        """Recreate the tree in an empty directory.
+        """Make a directory that no program is using equal to the tree. No link is followed.
 
         Raises:
-            OSError: If a file cannot be written, or exists. No link is therefore followed.
+            OSError: If a file cannot be written.
         """
         prefix = os.fsencode(root) + b"/"
-        names = {block.snapshot for entry in self._entries for block in entry.blocks.values()}
+        wanted = {entry.path: entry for entry in self._entries}
+        kept = set(_remove_differences(prefix, b"", wanted))
+        missing = [entry for entry in self._entries if entry.path not in kept]
+        names = {block.snapshot for entry in missing for block in entry.blocks.values()}
         with ExitStack() as files:
             sources = {
                 name: files.enter_context(_open(self._parent / name / _BLOCKS_FILE))
                 for name in names
             }
-            for entry in self._entries:
+            for entry in missing:
                 _create_entry(entry, prefix, sources)
         for entry in reversed(self._entries):  # A directory may become inaccessible.
-            _set_metadata(entry, prefix + entry.path)
+            if stat.S_ISDIR(entry.mode) or entry.path not in kept:
+                _set_metadata(entry, prefix + entry.path)
+
+
+def _remove_differences(
+    prefix: bytes, parent: bytes, wanted: Mapping[bytes, _Entry]
+) -> Iterator[bytes]:
+    """Remove all but the wanted directories and untouched files, and yield their paths."""
+    for name in os.listdir(prefix + parent):
+        path = parent + name
+        status = os.lstat(prefix + path)
+        entry = wanted.get(path)
+        if entry and _can_keep(status, entry):
+            yield path
+            if stat.S_ISDIR(entry.mode):
+                yield from _remove_differences(prefix, path + b"/", wanted)
+        elif stat.S_ISDIR(status.st_mode):
+            shutil.rmtree(prefix + path)
+        else:
+            os.unlink(prefix + path)
+
+
+def _can_keep(status: os.stat_result, entry: _Entry) -> bool:
+    if stat.S_ISDIR(entry.mode):
+        return stat.S_ISDIR(status.st_mode)
+    found = (status.st_mode, (status.st_uid, status.st_gid), status.st_mtime_ns, status.st_size)
+    return entry.is_untouched and found == (entry.mode, entry.owner, entry.modified_ns, entry.size)
 
 
 def _create_entry(entry: _Entry, prefix: bytes, sources: dict[str, int]) -> None:
@@ -193,7 +255,7 @@ def _create_entry(entry: _Entry, prefix: bytes, sources: dict[str, int]) -> None
 def _set_metadata(entry: _Entry, path: bytes) -> None:
     for name, value in entry.attributes.items():
         os.setxattr(path, name, value)
-    if entry.owner != (0, 0) and os.geteuid() == 0:
+    if os.geteuid() == 0:
         os.lchown(path, *entry.owner)
     is_hard_link = stat.S_ISREG(entry.mode) and entry.link_target
     if not (stat.S_ISLNK(entry.mode) or is_hard_link):

@@ -20,6 +20,7 @@ from typing import Any
 from msgspec import json
 
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.drivers.live.checkpoints import STORE_PREFIX
 from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.engine import (
     NODE_LABEL,
@@ -37,6 +38,17 @@ MAX_ATTEMPTS = 10
 EXIT_TIMEOUT_S = 120.0
 
 
+def make_command(address: EngineAddress, directory: Path) -> list[str]:
+    """Return the command that runs `main`."""
+    return [sys.executable, "-P", "-m", __name__, json.encode(address).decode(), str(directory)]
+
+
+def make_environment() -> dict[str, str]:
+    """Return that command's variables. They lack the run's mark, so that it outlives the run."""
+    ssh = {name: os.environ[name] for name in SSH_VARIABLES if name in os.environ}
+    return {**ssh, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))}
+
+
 class ProjectReaper:
     """A process that removes a project and its directory when this process closes it or dies.
 
@@ -48,15 +60,13 @@ class ProjectReaper:
         """Start the process for the project that is named like its `directory`."""
         read_fd, self.pipe = os.pipe()
         self._lock, self._is_closed = threading.Lock(), False
-        ssh = {name: os.environ[name] for name in SSH_VARIABLES if name in os.environ}
         self._process = subprocess.Popen(
-            [sys.executable, "-P", "-m", __name__, json.encode(address), directory],
+            make_command(address, directory),
             stdin=read_fd,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             cwd="/",
-            # Without the run's mark, because the run's own reaper must not kill this one.
-            env={**ssh, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))},
+            env=make_environment(),
             start_new_session=True,
         )
         os.close(read_fd)
@@ -95,7 +105,7 @@ def remove_project(address: EngineAddress, project: str, directory: Path | None)
         images = api.images(filters=filters)
         if directory:
             shutil.rmtree(directory, ignore_errors=True)
-            if directory.exists() and images:
+            if directory.exists() and images and not project.startswith(STORE_PREFIX):
                 _remove_foreign_files(api, address, directory)
         for image in images:
             api.remove_image(image["Id"], force=True)

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 from collections import Counter
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.contracts.containers import RestartLimits
+from weaklink.harness.contracts.containers import COMMAND_CONTAINER, RestartLimits
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
@@ -30,6 +32,7 @@ from weaklink.harness.drivers.live.certificates import RunAuthority
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.ca_bundles import extend_bundles
+from weaklink.harness.drivers.live.containers.checkpoints import check_memory_mounts
 from weaklink.harness.drivers.live.containers.engine import run_in_thread
 from weaklink.harness.drivers.live.containers.hosts import ContainerHosts
 from weaklink.harness.drivers.live.containers.network import ContainerNetwork
@@ -88,10 +91,32 @@ class ContainerCluster(ExternalCluster):
 
     async def _open_hosts(self) -> None:
         """Open them first: under a command's overlay, the engine's files would seem to differ."""
-        await self.hosts.open()
+        await self.hosts.open(self._config.checkpoint_store, self._config.restored_checkpoint)
         self._working_directories.protect(self._list_working_directories(), self.hosts.kind)
         await self._outside.open()
-        await self._extend_ca_bundles(*self.hosts.model.containers)
+        if not self._restored_directory:
+            await self._extend_ca_bundles(*self.hosts.model.containers)
+        elif COMMAND_CONTAINER in self.hosts.model.containers:
+            await self._extend_ca_bundles(COMMAND_CONTAINER)
+
+    async def _prepare_checkpoint(self) -> None:
+        check_memory_mounts(self.hosts.model)
+        await self._flush_nodes()
+
+    @asynccontextmanager
+    async def _pause_nodes(self) -> AsyncIterator[None]:
+        """Pause the nodes in parallel, because each request to the engine takes a while."""
+        nodes = [node for node, member in self._nodes.items() if member.is_active()]
+        try:
+            for result in await asyncio.gather(*map(self.pause, nodes), return_exceptions=True):
+                if isinstance(result, BaseException):
+                    raise result
+            yield
+        finally:
+            await asyncio.gather(*(self.resume(node) for node in nodes if self._nodes[node].paused))
+
+    async def _save_files(self, directory: Path) -> None:
+        await run_in_thread(self.hosts.project.save_checkpoint, directory.name)
 
     async def _extend_ca_bundles(self, *nodes: NodeId) -> None:
         if self.hosts.model.stub_hosts:

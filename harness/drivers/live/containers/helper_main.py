@@ -15,6 +15,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 MAX_MESSAGE_BYTES = 1024
@@ -27,6 +28,7 @@ MAX_DATAGRAM_BYTES = 1 << 16
 
 _ballast: dict[str, threading.Event] = {}  # By directory. Setting the event releases the space.
 _sqlite_finders: dict[str, Any] = {}  # By their first root.
+_snapshot_writers: dict[str, Any] = {}  # By their root.
 _fillers: dict[str, threading.Thread] = {}
 
 
@@ -184,6 +186,32 @@ def _remove(path: str) -> None:
         shutil.rmtree(path)
     elif os.path.lexists(path):
         os.unlink(path)
+
+
+def track_tree(root: str) -> None:
+    """Prepare to save snapshots of a directory, which no program is using yet."""
+    from weaklink.harness.drivers.live.file_snapshots import SnapshotWriter
+
+    ensure_exists(root)
+    _snapshot_writers[root] = SnapshotWriter(Path(root), unused_until_ns=time.time_ns())
+
+
+def save_tree(root: str, snapshot: str) -> None:
+    """Save a tracked directory in the new directory `snapshot`."""
+    os.makedirs(snapshot, 0o700)
+    try:
+        _snapshot_writers[root].save(Path(snapshot))
+    except Exception:
+        _remove(snapshot)  # The nodes must not continue on a full disk.
+        raise
+
+
+def restore_tree(root: str, snapshot: str) -> None:
+    """Make a directory equal to a snapshot."""
+    from weaklink.harness.drivers.live.file_snapshots import FileSnapshot
+
+    ensure_exists(root)
+    FileSnapshot(Path(snapshot)).restore(Path(root))
 
 
 def extract(stream: socket.socket, directory: str, stale: list[bytes]) -> None:
@@ -444,7 +472,7 @@ FUNCTIONS: dict[str, Callable[..., Any]] = {
     for function in (
         *(serve_sockets, identify_files, read_page_size, list_ipv4_sysctls, list_sockets),
         *(run_command, run_with_control_pipe, signal_others, kill_sender, extract),
-        *(inspect_container, find_other_files),
+        *(inspect_container, find_other_files, track_tree, save_tree, restore_tree),
         *(mirror, ensure_exists, clear, fill, release, find_sqlite_files, send_sqlite_file),
         *(write_file, append_to_file, read_files_ending_with, watch_lookups, list_lookups),
     )

@@ -146,10 +146,20 @@ class ContainerHosts:
         assert self._project is not None
         return self._project
 
-    async def open(self) -> None:
-        """Create the containers without starting them, or raise InfrastructureError."""
+    async def open(self, checkpoint_store: Path | None = None, restored: str = "") -> None:
+        """Create the containers without starting them.
+
+        Args:
+            checkpoint_store: The store that the run saves to or starts from, if any.
+            restored: The checkpoint whose files the containers get, or "".
+
+        Raises:
+            InfrastructureError: If they cannot be created.
+        """
         self._project = project = await run_in_thread(acquire_project, self.model)
         await run_in_thread(project.open)
+        if checkpoint_store:
+            await run_in_thread(project.open_checkpoints, checkpoint_store, restored)
         create = partial(project.create_containers, limits_volumes=self.fills_disks)
         await run_in_thread(create, self._directory.parent, self.authority)
         loop = asyncio.get_running_loop()

@@ -18,13 +18,14 @@ from urllib.parse import unquote
 
 from msgspec import Struct
 
+from weaklink.harness.drivers.live.checkpoints import STORE_PREFIX
 from weaklink.harness.drivers.live.containers import engine
 from weaklink.harness.drivers.live.containers.cleanup import remove_project
 from weaklink.harness.drivers.live.containers.engine_address import find_engine_address
 from weaklink.harness.history.formatting import pluralize
 
 FIRST_HELPER_TIMEOUT_S = 600  # A project that is this new may be about to start its first helper.
-_PROJECT_NAME = re.compile(r"weaklink-[0-9a-f]{12}")
+_PROJECT_NAME = re.compile(rf"weaklink-[0-9a-f]{{12}}|{STORE_PREFIX}\w+")
 Resources = Mapping[str, Sequence[Mapping[str, Any]]]  # The engine's listings, by their kind.
 
 
@@ -59,7 +60,10 @@ def find_dead_projects() -> list[DeadProject]:
 
 
 def select_dead_projects(resources: Resources, now: float) -> list[DeadProject]:
-    """Return the projects that have no running helper, and are not about to start one."""
+    """Return the projects that have no running helper, and are not about to start one.
+
+    Checkpoints have no helper. Any living project may belong to the sweep that needs them.
+    """
     projects = defaultdict[str, list[tuple[str, Mapping[str, Any]]]](list)
     for kind, listing in sorted(resources.items()):
         for it in listing:
@@ -76,6 +80,9 @@ def select_dead_projects(resources: Resources, now: float) -> list[DeadProject]:
         if has_started or age_s > FIRST_HELPER_TIMEOUT_S:
             directory = unquote(labels[0].get(engine.DIRECTORY_LABEL, ""))
             dead.append(DeadProject(name, Counter(kind for kind, _ in projects[name]), directory))
+    living = set(filter(_PROJECT_NAME.fullmatch, projects)) - {project.name for project in dead}
+    if living:
+        return [project for project in dead if not project.name.startswith(STORE_PREFIX)]
     return dead
 
 

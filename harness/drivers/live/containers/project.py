@@ -44,6 +44,7 @@ from weaklink.harness.drivers.live.certificates import RunAuthority, add_trust_v
 from weaklink.harness.drivers.live.containers import helper_main
 from weaklink.harness.drivers.live.containers.build_context import exclude_results
 from weaklink.harness.drivers.live.containers.ca_bundles import extend_copied_bundles
+from weaklink.harness.drivers.live.containers.checkpoints import EngineCheckpoints
 from weaklink.harness.drivers.live.containers.cleanup import ProjectReaper
 from weaklink.harness.drivers.live.containers.compose_command import (
     compose_environment,
@@ -143,6 +144,15 @@ def _describe_shared_parts(address: EngineAddress, model: ContainerProject) -> o
     return address, model.identities, model.builds, _find_copy_roots(model), inodes
 
 
+def _keep_volumes_empty(spec: ContainerSpec) -> ContainerSpec:
+    """Return a container for which the engine does not fill empty volumes from the image."""
+    volumes = [
+        {**mount, "volume": {**(mount.get("volume") or {}), "nocopy": True}}
+        for mount in spec.volumes
+    ]
+    return replace(spec, volumes=tuple(volumes))
+
+
 class EngineProject:
     """One project on an engine. The creator must call `close` or `release_project`.
 
@@ -172,6 +182,8 @@ class EngineProject:
         self.containers: dict[NodeId, str] = {}
         self._specs: dict[NodeId, ContainerSpec] = {}
         self._storage_helper: HelperContainer | None = None
+        self._checkpoints: EngineCheckpoints | None = None
+        self._restored_images: dict[NodeId, str] = {}
 
     @property
     def workspace(self) -> SharedWorkspace | VolumeWorkspace:
@@ -350,6 +362,28 @@ class EngineProject:
 
     # Parts of one run
 
+    def open_checkpoints(self, store: Path, restored: str) -> None:
+        """Let the next run save to `store`, and start from the checkpoint `restored`, if not "".
+
+        Raises:
+            InfrastructureError: If the store or the checkpoint cannot be used.
+        """
+        self._checkpoints = EngineCheckpoints(self.api, store, restored, self._copy_directory)
+        with engine_errors("open the checkpoints"):
+            self._checkpoints.create_volume(self.address)
+            if restored:
+                self._restored_images = self._checkpoints.read_images()
+
+    def save_checkpoint(self, name: str) -> None:
+        """Save the files of the paused nodes; see `EngineCheckpoints.save`."""
+        assert self._checkpoints
+        writable = {
+            node: container
+            for node, container in self.containers.items()
+            if node in self._model.identities and not self._specs[node].config.get("read_only")
+        }
+        self._checkpoints.save(name, self.get_storage_helper(), writable)
+
     def create_containers(
         self, results: Path, authority: RunAuthority | None = None, *, limits_volumes: bool
     ) -> None:
@@ -368,12 +402,19 @@ class EngineProject:
             self.create_volume(name, is_limited=limits_volumes)
         if limits_volumes:  # A file system in memory exists only while a container uses it.
             self.get_storage_helper()
-        self._restore_copies(results)
-        if authority and self._model.stub_hosts:
-            copies = [*map(self._locate_copy, self._copy_roots)]
-            extend_copied_bundles(self.workspace.helper, copies, authority.pem)
+        excluded = self._update_sources(results)
+        if self._checkpoints and self._checkpoints.restored:
+            self._checkpoints.restore_files(self.get_storage_helper())
+            self._specs = {node: _keep_volumes_empty(spec) for node, spec in self._specs.items()}
+        else:
+            self._copy_sources(excluded)
+            if authority and self._model.stub_hosts:
+                extend_copied_bundles(self.workspace.helper, [self._copy_directory], authority.pem)
+        self._create_mounted_files()
         if self._specs:
             self._create()
+        if self._checkpoints:
+            self._checkpoints.track_files(self.get_storage_helper())
 
     def create_volume(self, name: str, *, is_limited: bool) -> None:
         """Create a volume, optionally as a small tmpfs, or raise InfrastructureError."""
@@ -381,6 +422,8 @@ class EngineProject:
         blocks = self._model.volume_size // self.workspace.helper.call(helper_main.read_page_size)
         options = {"type": "tmpfs", "device": "tmpfs", "o": f"nr_blocks={blocks},mode=755"}
         chosen = self._memory_volumes.get(name, options if is_limited else None)
+        if self._checkpoints and self._checkpoints.restored and self.is_podman:
+            chosen = {**(chosen or {}), "nocopy": ""}  # Podman ignores that option of a mount.
         with engine_errors("create a volume"):
             self.api.create_volume(name, driver_opts=chosen, labels=self._labels)
 
@@ -473,10 +516,16 @@ class EngineProject:
         paths, programs = self.helpers.call_once(inspect, mounts, age_s, **settings)
         return paths, programs
 
-    def start_volume_helper(self, volumes: Iterable[str]) -> HelperContainer:
+    def start_volume_helper(self, volumes: Sequence[str]) -> HelperContainer:
         """Start a helper that has each volume at /volumes/NAME, or raise InfrastructureError."""
         mounts = [make_volume_mount(name, f"/volumes/{name}") for name in volumes]
+        if self._checkpoints:
+            mounts += self._checkpoints.list_mounts(self.name, volumes)
         return self.helpers.start("project.storage", mounts)
+
+    @property
+    def _copy_directory(self) -> str:
+        return f"{self.workspace.path}/copies"
 
     def _locate_copy(self, source: str) -> str:
         """Return the path of the run's copy of a bind mount's source."""
@@ -484,22 +533,31 @@ class EngineProject:
         index, root = next(
             it for it in enumerate(self._copy_roots) if f"{path}/".startswith(f"{it[1]}/")
         )
-        return f"{self.workspace.path}/copy{index}{path.removeprefix(root)}"
+        return f"{self._copy_directory}/copy{index}{path.removeprefix(root)}"
 
-    def _restore_copies(self, results: Path) -> None:
-        helper, prefix = self.workspace.helper, self.workspace.source_prefix
+    def _update_sources(self, results: Path) -> set[str]:
+        """Give the engine the user's files, and return the paths that are left out."""
         sources = _list_sources(self._model, self._specs.values())
         results = results.resolve()
         if is_results_directory(results.parent):  # Those of all plans.
             results = results.parent
         excluded = {str(results), str(self.directory)} - {*sources}
         self.workspace.update(sources, excluded)
+        return excluded
+
+    def _copy_sources(self, excluded: Iterable[str]) -> None:
+        helper = self.workspace.helper
+        prefix = self.workspace.source_prefix
+        helper.call(helper_main.ensure_exists, self._copy_directory)
         for root in self._copy_roots:
             try:
                 skipped = [prefix + it for it in excluded]
                 helper.call(helper_main.mirror, prefix + root, self._locate_copy(root), skipped)
             except InfrastructureError as error:
                 raise error.with_context(f"cannot copy the bind mount {root}") from None
+
+    def _create_mounted_files(self) -> None:
+        helper = self.workspace.helper
         for spec in self._specs.values():
             for mount in spec.copies:
                 path = self._locate_mount(mount)
@@ -534,7 +592,7 @@ class EngineProject:
                 {
                     **spec.config,
                     **hostname,
-                    "image": spec.image,
+                    "image": self._restored_images.get(node, spec.image),
                     "pull_policy": "never",
                     "network_mode": f"container:{self.holders.get(node, self.holders[CLIENTS]).id}",
                     "healthcheck": {"disable": True},  # It would run during the whole test.
@@ -566,6 +624,7 @@ class EngineProject:
         for name in self.list_disks([node]):
             if name not in shared:
                 count += self.get_storage_helper().call(helper_main.clear, f"/volumes/{name}")
+        self._restored_images.pop(node, None)
         self._create(node)
         return count
 
@@ -578,4 +637,6 @@ class EngineProject:
             for name in self.list_volumes(self._specs):
                 self.api.remove_volume(name)
         self.containers, self._specs, self._storage_helper = {}, {}, None
+        self._checkpoints = None
+        self._restored_images = {}
         self._is_idle = True

@@ -11,11 +11,13 @@ from pathlib import Path
 
 # The path of a socket is limited to 103 bytes on macOS, and Chromium adds 46 to its TMPDIR.
 _MAX_SOCKET_PARENT_LENGTH = 35
+CLEANUP_HOOK = "_cleanup.sh"
 # Waits for the end of its input, which comes when the owner dies. The owner's other processes are
 # being killed at that time and may still write, so it pauses first and retries.
 _CLEANUP_SCRIPT = """
 trap '' HUP INT TERM
 read -r _
+[ -z "$1" ] || { sleep 1; /bin/sh "$1"; }
 for _ in 1 2 3 4 5 6 7 8 9 10; do
   sleep 1
   chmod -R u+rwx "$0"
@@ -27,12 +29,21 @@ done
 class ScratchDirectory:
     """A new temporary directory. Call `close`, or use it as a context manager."""
 
-    def __init__(self, prefix: str = "weaklink-", parent: str | None = None) -> None:
-        """Create the directory, and start a process that removes it if this process dies."""
+    def __init__(
+        self, prefix: str = "weaklink-", parent: str | None = None, *, has_hook: bool = False
+    ) -> None:
+        """Create the directory, and start a process that removes it if this process dies.
+
+        Args:
+            prefix: The start of its name.
+            parent: The directory that contains it, or None for that of temporary files.
+            has_hook: Whether a shell script named CLEANUP_HOOK in it runs before the removal.
+        """
         self.path = Path(tempfile.mkdtemp(prefix=prefix, dir=parent)).absolute()
+        self._hook = str(self.path / CLEANUP_HOOK) if has_hook else ""
         try:
             self._cleaner = subprocess.Popen(
-                ["/bin/sh", "-c", _CLEANUP_SCRIPT, self.path],
+                ["/bin/sh", "-c", _CLEANUP_SCRIPT, self.path, self._hook],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
@@ -52,6 +63,8 @@ class ScratchDirectory:
 
     def close(self) -> None:
         """Remove the directory and its contents."""
+        if os.path.exists(self._hook):
+            subprocess.run(["/bin/sh", self._hook], capture_output=True, start_new_session=True)
         remove_tree(self.path)
         with self._cleaner:
             self._cleaner.kill()

@@ -12,6 +12,8 @@ import yaml
 from tests.support.compose_files import build_compose_system, require_compose
 from tests.support.options import option_errors
 from weaklink.harness.contracts.containers import StartCondition
+from weaklink.harness.drivers.live.checkpoints import CheckpointError
+from weaklink.harness.drivers.live.containers.checkpoints import check_memory_mounts
 from weaklink.systems.compose.system import ComposeSystem
 
 FILE = Path("compose.yaml")
@@ -207,3 +209,9 @@ def test_random_root_password_is_replaced_with_a_known_one() -> None:
     variables = get_variables(system, "db1")
     assert not variables["MARIADB_RANDOM_ROOT_PASSWORD"] and variables["MYSQL_PASSWORD"] == "p"
     assert f"//root:{variables['MARIADB_ROOT_PASSWORD']}@" in get_variables(system, "api1")["URL"]
+
+
+def test_data_in_a_tmpfs_prevents_checkpoints() -> None:
+    system = build({"api": {"tmpfs": "/tmp"}, "db": {"tmpfs": ["/run/db", "/var/lib/db:size=1g"]}})
+    with pytest.raises(CheckpointError, match="db keeps /var/lib/db in a tmpfs"):
+        check_memory_mounts(system.container_project)

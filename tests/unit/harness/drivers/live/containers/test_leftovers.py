@@ -37,3 +37,10 @@ def test_project_is_dead_without_a_helper(
     volumes = [{"Labels": LABELS}, {"Labels": {"weaklink.project": "a label of the user's"}}]
     dead = select_dead_projects({"container": containers, "volume": volumes}, 1000 + age_s)
     assert [it.name for it in dead] == [LABELS["weaklink.project"]] * is_dead
+
+
+def test_checkpoints_are_kept_while_any_project_lives() -> None:
+    images = [{"Labels": {**LABELS, "weaklink.project": "weaklink-checkpoints-a_1"}}]
+    helper = {"Labels": LABELS, "State": "running"}
+    assert select_dead_projects({"image": images, "container": [helper]}, 10_000) == []
+    assert len(select_dead_projects({"image": images}, 10_000)) == 1
