@@ -58,6 +58,7 @@ IO_BOUNDARY = (
     "weaklink.harness.runner.web_browser",
     "weaklink.harness.search.campaign",
     "weaklink.harness.search.mutate",
+    "weaklink.harness.scenario.browser_prompt",
     "weaklink.harness.scenario.command",
     "weaklink.harness.scenario.command_engine",
     "weaklink.harness.scenario.command_network",

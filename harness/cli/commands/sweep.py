@@ -12,13 +12,13 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import LOGGER
 from weaklink.harness.cli import summary
-from weaklink.harness.cli.browser_prompt import prompt_for_browser
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.report.finding_text import format_bug, group_by_request
 from weaklink.harness.runner.compose_plan import TRIAL_NOTICE, is_compose_file
 from weaklink.harness.runner.repro_command import format_accept_command
+from weaklink.harness.scenario.browser_prompt import prompt_for_browser
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.events import (
     CampaignStarted,
@@ -44,7 +44,7 @@ def run_sweep(name: str, options: CampaignOptions, sweep: SweepOptions) -> int:
     if not sweep.is_interactive:
         return _run_and_print(name, options, sweep, print_event)
     _check_interactive_options(options, sweep)
-    with prompt_for_browser() as prompt:
+    with prompt_for_browser(partial(echo, err=True)) as prompt:
 
         def print_unless_prompting(event: SearchEvent) -> None:
             if not (isinstance(event, SweepProgress) and prompt.is_shown.is_set()):

@@ -14,7 +14,8 @@ import pytest
 
 from tests.support.scenario_runs import run_session, send_all
 from weaklink.harness.base.errors import InfrastructureError, UserError
-from weaklink.harness.cli import app, browser_prompt
+from weaklink.harness.cli import app
+from weaklink.harness.scenario import browser_prompt
 from weaklink.harness.scenario.interactive import BrowserPort, _request_listeners
 from weaklink.harness.scenario.ports import ScenarioClient
 
@@ -25,11 +26,8 @@ async def execute(scenario: ScenarioClient) -> list[str]:
     return await send_all(await scenario.start("command", 0))
 
 
-def test_enter_ends_the_recording_despite_open_connections(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_enter_ends_the_recording_despite_open_connections(tmp_path: Path) -> None:
     printed = queue.Queue[str]()
-    monkeypatch.setattr(browser_prompt, "echo", lambda text, err: printed.put(text))
     keyboard, stdin = socket.socketpair()
 
     def browse() -> None:
@@ -47,7 +45,7 @@ def test_enter_ends_the_recording_despite_open_connections(
                 idle.recv(1)
 
     (project := tmp_path / "project").mkdir()
-    with stdin, browser_prompt.prompt_for_browser(stdin.fileno()) as (command, _):
+    with stdin, browser_prompt.prompt_for_browser(printed.put, stdin.fileno()) as (command, _):
         with ThreadPoolExecutor(1) as pool:
             person = pool.submit(browse)
             workload = {"command": command, "cwd": str(project)}
@@ -67,7 +65,7 @@ def test_busy_port_is_replaced_and_the_end_of_input_ends_the_recording(
     with (
         socket.create_server(("127.0.0.1", 0)) as own_copy,
         open(os.devnull) as stdin,
-        browser_prompt.prompt_for_browser(stdin.fileno()) as ((_, path), _),
+        browser_prompt.prompt_for_browser(print, stdin.fileno()) as ((_, path), _),
     ):
         busy = own_copy.getsockname()[1]
         ports = [BrowserPort("api", "client", busy, uses_tls=False)]
@@ -77,7 +75,7 @@ def test_busy_port_is_replaced_and_the_end_of_input_ends_the_recording(
             assert terminal.recv(1) == b""
     with pytest.raises(InfrastructureError, match="by hand"):
         _request_listeners(path, ports)
-    output = capsys.readouterr().err
+    output = capsys.readouterr().out
     assert host == "127.0.0.1" and f"http://localhost:{port}/" in output
     assert f"warning: port {busy} of api" in output
 

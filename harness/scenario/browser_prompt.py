@@ -1,4 +1,4 @@
-"""The terminal's side of `weaklink sweep --interactive`. See harness/scenario/interactive.py."""
+"""The terminal's side of `weaklink sweep --interactive`. See interactive.py."""
 
 from __future__ import annotations
 
@@ -7,13 +7,12 @@ import select
 import socket
 import termios
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import NamedTuple
 
 import msgspec
 
-from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.client.command_options import INTERACTIVE_COMMAND
 from weaklink.harness.drivers.live.hosts.scratch_directory import create_socket_directory
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
@@ -39,10 +38,11 @@ class BrowserPrompt(NamedTuple):
 
 
 @contextmanager
-def prompt_for_browser(input_fd: int = 0) -> Iterator[BrowserPrompt]:
+def prompt_for_browser(show: Callable[[str], None], input_fd: int = 0) -> Iterator[BrowserPrompt]:
     """Show the application's URL once a run has started it, and tell the run about Enter.
 
     Args:
+        show: Prints a message for the person. It is called from another thread.
         input_fd: Where the person presses Enter. The end of the input has the same effect.
 
     Yields:
@@ -57,11 +57,14 @@ def prompt_for_browser(input_fd: int = 0) -> Iterator[BrowserPrompt]:
             # If the run dies, the sweep reports why.
             with server.accept()[0] as run, suppress(ConnectionError, msgspec.DecodeError):
                 is_shown.set()
-                _show_urls(run, instruction, input_fd)
+                urls = _provide_ports(run)
+                if os.isatty(input_fd):  # Discard an impatient Enter from the start-up.
+                    termios.tcflush(input_fd, termios.TCIFLUSH)
+                show(f"{urls}\n{instruction}")
                 if input_fd in select.select([input_fd, run.fileno(), stopped.fileno()], [], [])[0]:
                     os.read(input_fd, 4096)
                     run.shutdown(socket.SHUT_WR)
-                    echo_progress("The recording has ended. You can close the page.", err=True)
+                    show("The recording has ended. You can close the page.")
             is_shown.clear()
             instruction = _SECOND_INSTRUCTION
 
@@ -77,17 +80,15 @@ def prompt_for_browser(input_fd: int = 0) -> Iterator[BrowserPrompt]:
                 thread.join()
 
 
-def _show_urls(run: socket.socket, instruction: str, input_fd: int) -> None:
-    """Bind the ports that a run asks for, pass them to it, and print their URLs."""
+def _provide_ports(run: socket.socket) -> str:
+    """Bind the ports that a run asks for, pass them to it, and describe their URLs."""
     with run.makefile("rb") as lines:
         ports = msgspec.json.decode(lines.readline(), type=list[BrowserPort])
     with ExitStack() as stack:
         listeners = [stack.enter_context(_listen(port.number)) for port in ports]
         numbers = [listener.getsockname()[1] for listener in listeners]
         socket.send_fds(run, [b"\n"], [listener.fileno() for listener in listeners])
-    if os.isatty(input_fd):  # Discard an impatient Enter from the start-up.
-        termios.tcflush(input_fd, termios.TCIFLUSH)
-    echo(_format_prompt(ports, numbers, instruction), err=True)
+    return _describe_urls(ports, numbers)
 
 
 def _listen(preferred: int) -> socket.socket:
@@ -100,7 +101,7 @@ def _listen(preferred: int) -> socket.socket:
     return socket.create_server((LOOPBACK, 0))
 
 
-def _format_prompt(ports: list[BrowserPort], numbers: list[int], instruction: str) -> str:
+def _describe_urls(ports: list[BrowserPort], numbers: list[int]) -> str:
     lines = ["", "A private copy of the application is running:", ""]
     warnings = []
     for port, number in zip(ports, numbers, strict=True):
@@ -112,4 +113,4 @@ def _format_prompt(ports: list[BrowserPort], numbers: list[int], instruction: st
                 f"that names localhost:{port.number} is not recorded, and reaches whatever runs "
                 "there, which may be your own copy."
             )
-    return "\n".join([*lines, "", *warnings, instruction])
+    return "\n".join([*lines, "", *warnings])
