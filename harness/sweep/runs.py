@@ -115,7 +115,9 @@ class RunPlanner:
             options += ["--depth", "2"]
         if INTERACTIVE_COMMAND in self.plan.workload.options.get(COMMAND, ())[:1]:
             options.insert(0, "--interactive")
-        return format_sweep_command(self._save(self.plan, "plan").plan, options, self._results_dir)
+        return format_sweep_command(
+            self._save(self.plan, "scenario").plan, options, self._results_dir
+        )
 
     def _save_session(self, plan: Plan, spec: SessionSpec, stem: str) -> PlannedRun:
         """Save a plan that starts a new system, and return the run that uses the checkpoints."""
