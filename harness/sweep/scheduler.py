@@ -70,6 +70,7 @@ class _Suspect(Struct):
 
     Attributes:
         control: The control that it needs.
+        is_repeat: Whether an earlier run of the case has had the controls for its values.
         awaited: The controls in progress that were started for it.
         control_count: The number of those that have ended.
     """
@@ -78,6 +79,7 @@ class _Suspect(Struct):
     run: RunResult
     record: CaseRecord
     control: ControlSpec
+    is_repeat: bool
     awaited: set[SweepTask] = set()
     control_count: int = 0
 
@@ -119,7 +121,7 @@ class CaseScheduler:
         self._control_counts = Counter[RequestId]()
         self._confirmed: set[Hashable] = set()
         self._first_attempts: dict[SweepCase, CaseResult] = {}  # Errors and misses.
-        self._changed_values: dict[SweepCase, set[Hashable]] = {}  # These must recur.
+        self._changed_values: dict[SweepCase, list[Difference]] = {}  # These must recur.
         self._health_check: SweepTask | None = None  # A control after a case's error.
 
     def learn(self, requests: Iterable[RequestId]) -> None:
@@ -144,25 +146,24 @@ class CaseScheduler:
             for suspect in self._suspects.values()
             if not suspect.awaited
         }
-        return len(self._urgent) + len(self._pending) + len(self._running) + len(controls)
+        pending = [case for case in self._pending if case.request not in self._model.unswept]
+        return len(self._urgent) + len(pending) + len(self._running) + len(controls)
 
     def is_undecided(self, case: SweepCase) -> bool:
         """Return whether a case has run, and awaits a control."""
         return case in self._suspects
 
     def list_unconfirmed(self) -> dict[SweepCase, CaseResult]:
-        """Return the results of the cases that await a control, for a sweep that ends early."""
-        results = {}
+        """Return the results of the cases that await another run, if the sweep ends early."""
+        results = {
+            case: _describe_unconfirmed(case, differences)
+            for case, differences in self._changed_values.items()
+            if case not in self.results
+        }
         for case, suspect in self._suspects.items():
             result = describe_run(case, suspect.run)
             if result.status is not SweepStatus.FAILED:
-                seen = [describe_difference(found) for found in self._classify(suspect)]
-                result = CaseResult(
-                    str(case),
-                    SweepStatus.UNKNOWN,
-                    summary=": ".join(["the sweep ended before its control", *seen[:1]]),
-                    remedy="Continue the sweep with `--resume`.",
-                )
+                result = _describe_unconfirmed(case, self._classify(suspect))
             results[case] = result
         return results
 
@@ -326,10 +327,8 @@ class CaseScheduler:
         if record is None or record.problem:
             self._finish_with_error(case, run)
             return
-        suspect = _Suspect(name, run, record, plan_control(self._model.profiles[name], record))
-        if case in self._changed_values:  # Its first run has had the other controls.
-            suspect.control_count = VALUE_CONTROLS - 1
-        self._suspects[case] = suspect
+        control = plan_control(self._model.profiles[name], record)
+        self._suspects[case] = _Suspect(name, run, record, control, case in self._changed_values)
 
     def _record_miss(
         self, case: SweepCase, events: Sequence[StepEvent], *, may_retry: bool
@@ -363,7 +362,7 @@ class CaseScheduler:
 
     def _count_missing_controls(self, suspect: _Suspect) -> int:
         new = self._list_new(suspect)
-        if _has_only_changed_values(new):
+        if _has_only_changed_values(new) and not suspect.is_repeat:
             needed = VALUE_CONTROLS
         elif new or self._may_have_expired(suspect):
             needed = 1
@@ -400,10 +399,10 @@ class CaseScheduler:
         new = self._list_new(suspect)
         if _has_only_changed_values(new) and not describe_run(case, suspect.run).failures:
             if case not in self._changed_values:
-                self._changed_values[case] = _list_facts(new)
+                self._changed_values[case] = new
                 self._pending.insert(0, case)
                 return
-            if self._changed_values[case].isdisjoint(_list_facts(new)):
+            if _list_facts(self._changed_values[case]).isdisjoint(_list_facts(new)):
                 differences = tuple(found for found in differences if found not in new)
         self._confirmed |= _list_facts(differences)
         result = describe_run(case, suspect.run, differences)
@@ -420,6 +419,16 @@ class CaseScheduler:
         for sample in self._model.samples[suspect.request]:
             normal += sample.steps
         return tuple(list_recovery_cases(case, suspect.record, normal, self._targets))
+
+
+def _describe_unconfirmed(case: SweepCase, differences: Sequence[Difference]) -> CaseResult:
+    seen = [describe_difference(found) for found in differences[:1]]
+    return CaseResult(
+        str(case),
+        SweepStatus.UNKNOWN,
+        summary=": ".join(["the sweep ended before its control", *seen]),
+        remedy="Continue the sweep with `--resume`.",
+    )
 
 
 def _list_facts(differences: Iterable[Difference]) -> set[Hashable]:
