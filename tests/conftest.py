@@ -145,6 +145,7 @@ def in_process_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     ) -> Iterator[Any]:
         return ((index, item, fn(item)) for index, item in enumerate(items))
 
-    for module in ("runner.execution", "search.shrink", "runner.subprocess_run"):
+    monkeypatch.setattr("weaklink.harness.runner.execution.poll_unordered", run_sequentially)
+    for module in ("search.shrink", "runner.subprocess_run"):
         monkeypatch.setattr(f"weaklink.harness.{module}.imap_unordered", run_sequentially)
     monkeypatch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])

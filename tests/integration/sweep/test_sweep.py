@@ -23,10 +23,11 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.search import request_cases, sweep_cases
+from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import load_triage
+from weaklink.harness.sweep import request_cases
 
 pytestmark = pytest.mark.usefixtures("skip_plots")
 

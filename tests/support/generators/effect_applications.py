@@ -10,7 +10,6 @@ from random import Random
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.effects.forms import trace_origins
 from weaklink.harness.contracts.effects import (
     CURRENT_TIME,
     ChangeKind,
@@ -23,17 +22,8 @@ from weaklink.harness.contracts.effects import (
 
 Row = dict[str, ColumnValue]
 Rows = dict[tuple[str, str], Row]  # By table and primary key.
-WRONG_VALUES: Row = {
-    "amount": 999,
-    "owner": "user0x",
-    "code": "None",
-    "note": "Ticket T1 was declined",
-    "score": 0,
-}
-
-
-def _get_owner(request: int) -> str:
-    return f"user{request}x"
+WRONG_VALUES: Row = {"amount": 999, "code": "", "note": "Ticket T1 was declined"}
+RECORDED_REQUEST = 1  # The number of the request that each run sends first.
 
 
 class Verb(Enum):
@@ -122,21 +112,17 @@ def _list_background_writes(writes: list[Write]) -> Iterable[Write]:
 
 
 class ModelApplication:
-    """The tables and stubs of an application, with its background jobs."""
+    """The tables, stubs and background jobs of one run. All runs start with the same data."""
 
-    def __init__(self, rng: Random, writes: list[Write]) -> None:
-        self.has_id_gaps = False
-        self.request = 0  # The number of the current one.
+    def __init__(self, rng: Random, writes: list[Write], *, has_id_gaps: bool = False) -> None:
         self.alterations = set[str]()
+        self._has_id_gaps = has_id_gaps
         self._rng = rng
         self._jobs = list(_list_background_writes(writes))
         self._rows: Rows = {}
         self._snapshot: Rows = {}
-        self._sequences: dict[str, int] = defaultdict(int)
+        self._sequences: dict[str, int] = defaultdict(lambda: 5000)
         self._clock = 1_700_000_000
-        # A counter that starts at 0 can always equal the latest ID, and look like a pointer.
-        self._initial_count = rng.choice([10, 100, 10**6, 10**9])
-        self._recognizes_time = rng.random() < 0.5
 
     def take_snapshot(self) -> None:
         self._snapshot = dict(self._rows)
@@ -147,13 +133,14 @@ class ModelApplication:
             self._apply(applied)
         for job in self._jobs:
             for _ in range(self._rng.randint(is_idle, 2)):
-                self._apply(AppliedWrite(job, self._rng.getrandbits(40)))
-        known = {_get_owner(self.request): ["the request's owner"]}
-        return trace_origins(_compare_snapshots(self._snapshot, self._rows), known)
+                is_same = job.traffic is Traffic.SAME_VALUES
+                request = RECORDED_REQUEST if is_same else self._rng.getrandbits(40)
+                self._apply(AppliedWrite(job, request))
+        return _compare_snapshots(self._snapshot, self._rows)
 
     def _apply(self, applied: AppliedWrite) -> None:
         write = applied.write
-        self._clock += self._rng.randint(1, 10**5)
+        self._clock += self._rng.randint(1, 10**8)
         if write.verb in (Verb.ADD, Verb.ASSIGN, Verb.TOUCH):
             self._update(applied)
             return
@@ -167,25 +154,23 @@ class ModelApplication:
 
     def _create_row(self, applied: AppliedWrite) -> Row:
         write, rng = applied.write, self._rng
-        self._sequences[write.table] += rng.randint(1, 33) if self.has_id_gaps else 1
+        self._sequences[write.table] += rng.randint(33, 999) if self._has_id_gaps else 1
         serial = self._sequences[write.table]
-        self._sequences["gapless " + write.table] += 1
         row: Row = {
             "id": rng.randbytes(8).hex() if write.has_random_id else serial,
             "label": write.label,
             "amount": write.amount,
-            "number": self._sequences["gapless " + write.table],
-            "owner": _get_owner(self.request),
             "code": f"ch_{rng.getrandbits(60)}",
             "note": f"Ticket T{rng.getrandbits(60)} was approved",
             "score": rng.randint(10**6, 10**9),
-            "created_at": CURRENT_TIME if self._recognizes_time else self._clock,
+            "created_at": CURRENT_TIME,
+            "tick": self._clock,
             "deleted_at": None,
         }
         if applied.is_altered:
             # Among the rows of a background job, only a constant identifies that of the request.
             column = rng.choice([*WRONG_VALUES]) if write.traffic is Traffic.NONE else "amount"
-            self.alterations.add("wrong constant" if column == "amount" else "wrong form")
+            self.alterations.add(f"wrong {column}")
             row[column] = WRONG_VALUES[column]
         return row
 
@@ -196,7 +181,7 @@ class ModelApplication:
     def _update(self, applied: AppliedWrite) -> None:
         write = applied.write
         key = write.table, write.label + ("" if write.has_fixed_row else f"-{applied.request}")
-        start = "new" if write.verb is Verb.ASSIGN else self._initial_count
+        start = "new" if write.verb is Verb.ASSIGN else 100
         row = dict(self._load_row(key, {"value": start, "polled": start, "updated_at": 0}))
         old = row[write.column]
         if write.verb is Verb.ADD:

@@ -7,27 +7,33 @@ from random import Random
 from msgspec.structs import replace
 
 from tests.support.generators.effect_applications import (
+    RECORDED_REQUEST,
     AppliedWrite,
     ModelApplication,
+    Traffic,
     Verb,
     Write,
     generate_writes,
 )
 from tests.support.oracles import effect_outcomes as model
-from tests.support.oracles.effect_outcomes import Reply
-from weaklink.harness.contracts.effects import EffectOutcome, Effects
+from tests.support.oracles.effect_outcomes import Reply, SecondRequest
+from weaklink.harness.contracts.effects import EffectOutcome
 from weaklink.harness.contracts.scenarios import (
+    CaseKind,
     CaseRecord,
     ClientReply,
+    ControlSpec,
     RequestId,
     RequestObservation,
 )
 
 REQUEST = RequestId("script", "POST /orders")
+_START_UP_WRITE = AppliedWrite(Write(Verb.INSERT, "starts"), 0)
+_LOGIN_REDIRECT = 302
 
 
 class GeneratedEffectCase:
-    """A survey and one case of a random application.
+    """The reference runs and one case of a random application.
 
     Attributes:
         outcome: The model's outcome for the faulted request, like `probe_outcome` for the probes.
@@ -37,20 +43,59 @@ class GeneratedEffectCase:
     def __init__(self, seed: int) -> None:
         self._rng = rng = Random(seed)
         self._writes = generate_writes(rng)
-        self._application = ModelApplication(rng, self._writes)
-        self._request = 0
         self._is_repeatable = rng.random() < 0.4
+        self._second = rng.choice(list(SecondRequest))
+        self._second_status = 409 if self._second is SecondRequest.REFUSED else 201
         self._log: list[AppliedWrite] = []  # The writes since the snapshot.
         self._delayed: list[AppliedWrite] = []
-        self.ingredients = _list_ingredients(self._writes)
-        self.samples = [self._sample(logged_rows) for logged_rows in range(rng.randint(3, 4))]
-        self._application.take_snapshot()
+        [kind] = rng.choices(list(CaseKind), [8, 3, 1])
+        self.ingredients = {*_list_ingredients(self._writes), str(self._second)}
+        self._has_probes = all(map(_is_recognized_in_probe, self._writes)) and rng.random() < 0.8
+        self._has_restart = kind is CaseKind.SINGLE and self._draw("restart", 0.3)
+        self._loses_session = self._has_restart and self._draw("lost session", 0.2)
+        self.references = [self._run_reference(number) for number in range(3)]
+        self._start_run()
         self.background = [self._application.execute([], is_idle=True)]
-        self._application.has_id_gaps = self._draw("ID gaps", 0.5)
+
         self.outcome: EffectOutcome | None = None
         self.probe_outcome: EffectOutcome | None = None
-        self.record = self._run_probes(self._run_faulted_request())
+        normal = self._start_run(has_id_gaps=self._draw("ID gaps", 0.5))
+        if kind is CaseKind.DOUBLE_SUBMIT:
+            self.record = self._run_double_submit(normal)
+        elif kind is CaseKind.BACKLOG:
+            self.record = self._run_backlog(normal)
+        else:
+            self.record = self._run_probes(self._run_faulted_request(normal))
         self.ingredients |= self._application.alterations
+
+    def run_control(self, spec: ControlSpec) -> CaseRecord:
+        """Return the record of a run without a fault in the request."""
+        normal = self._start_run()
+        if spec.restarted:
+            self._application.execute([_START_UP_WRITE])
+        first = self._send(normal, 201) if spec.sends_first else self._send([], 0)
+        if spec.restarted and self._loses_session:
+            second = self._send([], _LOGIN_REDIRECT)
+        elif spec.sends_first:
+            second = self._send(self._list_second_writes(normal), self._second_status)
+        else:
+            second = self._send(normal, 201)
+        return CaseRecord("no fault", first, retry=second)
+
+    def _run_reference(self, number: int) -> CaseRecord:
+        normal = self._start_run(has_id_gaps=number == 2)
+        first = self._send(normal, 201, number)
+        second = self._send(self._list_second_writes(normal), self._second_status, number)
+        probe = self._send(self._start_request(), 201) if self._has_probes else None
+        return CaseRecord("no fault", first, retry=second, probe=probe)
+
+    def _list_second_writes(self, normal: list[AppliedWrite]) -> list[AppliedWrite]:
+        return normal if self._second is SecondRequest.APPLIED else []
+
+    def _start_run(self, *, has_id_gaps: bool = False) -> list[AppliedWrite]:
+        self._application = ModelApplication(self._rng, self._writes, has_id_gaps=has_id_gaps)
+        self._request = RECORDED_REQUEST - 1
+        return self._start_request()
 
     def _draw(self, ingredient: str, probability: float) -> bool:
         occurs = self._rng.random() < probability
@@ -60,22 +105,21 @@ class GeneratedEffectCase:
 
     def _start_request(self) -> list[AppliedWrite]:
         self._application.take_snapshot()
-        self._application.request = self._request = self._request + 1
+        self._request += 1
         self._log = []
         return [AppliedWrite(write, self._request) for write in self._writes]
 
-    def _execute(self, writes: list[AppliedWrite], logged_rows: int) -> Effects:
+    def _send(
+        self, writes: list[AppliedWrite], status: int, logged_rows: int = 1
+    ) -> RequestObservation:
         self._log += writes
         noise = [AppliedWrite(Write(Verb.INSERT, "log"), self._request)] * logged_rows
-        return self._application.execute(writes + noise)
-
-    def _sample(self, logged_rows: int) -> Effects:
-        return self._execute(self._start_request(), logged_rows)
+        effects = self._application.execute(writes + noise)
+        reply = ClientReply(status)
+        return RequestObservation(REQUEST, reply, effects, is_repeatable=self._is_repeatable)
 
     def _observe(self, writes: list[AppliedWrite], reply: Reply) -> RequestObservation:
-        effects = self._execute(writes, self._rng.randrange(5))
-        response = ClientReply(self._rng.choice(reply.value))
-        return RequestObservation(REQUEST, response, effects, is_repeatable=self._is_repeatable)
+        return self._send(writes, self._rng.choice(reply.value), self._rng.randrange(5))
 
     def _summarize(self) -> model.Truth:
         return model.summarize_writes(self._writes, self._log)
@@ -106,29 +150,80 @@ class GeneratedEffectCase:
         writes, self._delayed = self._delayed, []
         return writes
 
-    def _run_faulted_request(self) -> CaseRecord:
-        rng, normal, retry = self._rng, self._start_request(), None
+    def _drop_or_add_write(self, writes: list[AppliedWrite]) -> list[AppliedWrite]:
+        extra = AppliedWrite(self._rng.choice(self._writes), self._request)
+        return self._rng.choice([writes, writes[1:], [*writes, extra]])
+
+    def _run_faulted_request(self, normal: list[AppliedWrite]) -> CaseRecord:
+        rng = self._rng
+        if self._has_restart:
+            self._application.execute([_START_UP_WRITE])
         [reply] = rng.choices(list(Reply), [6, 10, 3, 1])
         faulted = self._observe(self._inject_fault(normal), reply)
+        record = CaseRecord("a fault", faulted, restarted=("api1",) if self._has_restart else ())
         first = self._summarize()
         self.outcome = model.predict_attempt(first, reply)
-        outstanding = self._list_outstanding(normal)
         # A queue delivers the rest of the request later, or else one of its writes again.
-        self._delayed = outstanding or rng.sample(normal, rng.randint(0, 1))
-        is_observable = any(map(model.is_visible, self._writes))
-        if is_observable and model.is_retried(first, reply, is_repeatable=self._is_repeatable):
-            [reply] = rng.choices(list(Reply), [6, 1, 2, 1])
-            writes = rng.choice([normal, outstanding, outstanding, [], self._inject_fault(normal)])
-            retry = self._observe(self._deliver_delayed("late in retry") + writes, reply)
-            if reply is not Reply.DENIED:
-                self.outcome = model.predict_retry(
-                    first, self._summarize(), reply, is_repeatable=self._is_repeatable
-                )
-            self.ingredients.add("retry with a difference" if self.outcome else "retry passes")
-        return CaseRecord("case", "a fault", faulted, retry=retry)
+        self._delayed = self._list_outstanding(normal) or rng.sample(normal, rng.randint(0, 1))
+        if self.outcome not in (None, EffectOutcome.PARTIAL, EffectOutcome.EXTRA):
+            return record
+        if self._loses_session:
+            return replace(record, retry=self._send([], _LOGIN_REDIRECT))
+        if model.is_complete(first):
+            return replace(record, retry=self._send_second_request(normal))
+        return replace(record, retry=self._retry(normal))
+
+    def _retry(self, normal: list[AppliedWrite]) -> RequestObservation:
+        outstanding = self._list_outstanding(normal)
+        [reply] = self._rng.choices(list(Reply), [6, 1, 2, 1])
+        writes = self._rng.choice(
+            [normal, outstanding, outstanding, [], self._inject_fault(normal)]
+        )
+        retry = self._observe(self._deliver_delayed("late in retry") + writes, reply)
+        self.outcome = model.predict_retry(
+            self.outcome, self._summarize(), reply, is_repeatable=self._is_repeatable
+        )
+        self.ingredients.add(f"retry {self.outcome or 'pass'}")
+        return retry
+
+    def _send_second_request(self, normal: list[AppliedWrite]) -> RequestObservation:
+        if self._draw("second request fails", 0.1):
+            self.outcome = EffectOutcome.NOT_RECOVERED
+            return self._observe([], Reply.ERROR)
+        writes = self._drop_or_add_write(self._list_second_writes(normal))
+        second = self._send(writes, self._second_status)
+        outcome = model.compare_with_two_in_turn(self._writes, self._log, self._second)
+        self.outcome = outcome or self.outcome
+        self.ingredients.add(f"second request {outcome or 'pass'}")
+        return second
+
+    def _run_double_submit(self, normal: list[AppliedWrite]) -> CaseRecord:
+        statuses = self._rng.choices([201, 201, 409, 500], k=2)
+        writes = self._drop_or_add_write(normal * self._rng.choice([0, 1, 1, 2, 2]))
+        record = self._send_all(CaseKind.DOUBLE_SUBMIT, writes, statuses)
+        successes = statuses.count(201)
+        self.outcome = model.predict_double_submit(self._writes, self._log, self._second, successes)
+        return record
+
+    def _run_backlog(self, normal: list[AppliedWrite]) -> CaseRecord:
+        statuses = [201, *self._rng.choices([201, 201, 503], k=4)]
+        successes = statuses.count(201)
+        writes = self._drop_or_add_write(normal * (successes + self._rng.randint(-1, 1)))
+        record = self._send_all(CaseKind.BACKLOG, writes, statuses)
+        if self._has_probes or self._second is SecondRequest.APPLIED:
+            self.outcome = model.predict_backlog(self._writes, self._log, successes)
+        return record
+
+    def _send_all(
+        self, kind: CaseKind, writes: list[AppliedWrite], statuses: list[int]
+    ) -> CaseRecord:
+        others = tuple(map(ClientReply, statuses[1:]))
+        return CaseRecord(kind, self._send(writes, statuses[0]), kind=kind, other_replies=others)
 
     def _run_probes(self, record: CaseRecord) -> CaseRecord:
-        was_incomplete = model.Truth.SKIPPED in self._summarize()
+        if not self._has_probes:
+            return record
+        may_catch_up = bool(self.outcome) or not model.is_complete(self._summarize())
         # Setting a status again has no effect.
         assigned = {entry.write for entry in self._log if entry.write.verb is Verb.ASSIGN}
         self._delayed = [entry for entry in self._delayed if entry.write not in assigned]
@@ -143,13 +238,20 @@ class GeneratedEffectCase:
             probe, truth = self._observe(writes, reply), self._summarize()
             if reply is Reply.SUCCESS:
                 if not model.predict_probe(truth, may_catch_up=False):
-                    record = replace(record, probe_effects=probe.effects)
                     return replace(record, failed_probes=tuple(failed), has_recovered=True)
-                outcome = model.predict_probe(truth, may_catch_up=was_incomplete or bool(failed))
+                outcome = model.predict_probe(truth, may_catch_up=may_catch_up)
                 self.probe_outcome = self.probe_outcome or outcome
+            else:
+                may_catch_up = True
             failed.append(probe)
         self.probe_outcome = EffectOutcome.NOT_RECOVERED
         return replace(record, failed_probes=tuple(failed), has_recovered=False)
+
+
+def _is_recognized_in_probe(write: Write) -> bool:
+    """Return False if each probe updates another row, as a background job does."""
+    is_update = write.verb in (Verb.ADD, Verb.ASSIGN, Verb.TOUCH)
+    return not is_update or write.has_fixed_row or write.traffic is not Traffic.OTHER_ROWS
 
 
 def _list_ingredients(writes: list[Write]) -> set[str]:

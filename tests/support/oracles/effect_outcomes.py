@@ -20,11 +20,18 @@ class Reply(Enum):
     DENIED = (401, 403)
 
 
+class SecondRequest(Enum):
+    """What an application without faults does when it gets the same request again."""
+
+    APPLIED = auto()
+    IGNORED = auto()
+    REFUSED = auto()
+
+
 class Truth(Flag):
     """What became of a request's writes."""
 
     STARTED = auto()
-    LASTING = auto()  # More than an insert.
     SKIPPED = auto()
     REPEATED = auto()
     REPEATED_LASTING = auto()
@@ -34,8 +41,6 @@ class Truth(Flag):
 
 def is_visible(write: Write) -> bool:
     """Return whether a write can be told apart from those of the background jobs."""
-    if write.traffic is Traffic.OTHER_ROWS and write.verb in (Verb.ADD, Verb.ASSIGN, Verb.TOUCH):
-        return write.has_fixed_row
     return write.traffic is not Traffic.SAME_VALUES
 
 
@@ -73,12 +78,13 @@ def _summarize_write(write: Write, log: list[AppliedWrite]) -> Truth:
         return Truth.SKIPPED
     if write.verb in (Verb.ASSIGN, Verb.TOUCH):  # The last write to each row wins.
         log = list({0 if write.has_fixed_row else entry.request: entry for entry in log}.values())
-    truth = Truth.STARTED if write.verb is Verb.INSERT else Truth.STARTED | Truth.LASTING
+    truth = Truth.STARTED
     if len(log) > 1:
         truth |= Truth.REPEATED
     if all(entry.is_altered for entry in log):
         # Among the rows of a background job, a row is recognized only by its values.
-        truth |= Truth.SKIPPED if write.traffic is Traffic.OTHER_ROWS else Truth.ALTERED
+        is_lost = write.traffic is Traffic.OTHER_ROWS and write.verb is not Verb.ASSIGN
+        truth |= Truth.SKIPPED if is_lost else Truth.ALTERED
     return truth
 
 
@@ -98,25 +104,72 @@ def predict_attempt(truth: Truth, reply: Reply) -> EffectOutcome | None:
     )
 
 
-def is_retried(truth: Truth, reply: Reply, *, is_repeatable: bool) -> bool:
-    if is_repeatable and reply is Reply.ERROR:
-        return Truth.REPEATED not in truth
-    return predict_attempt(truth, reply) is EffectOutcome.PARTIAL
+def is_complete(truth: Truth) -> bool:
+    return not truth & (Truth.SKIPPED | Truth.ALTERED)
 
 
 def predict_retry(
-    first: Truth, both: Truth, reply: Reply, *, is_repeatable: bool
+    first: EffectOutcome | None, both: Truth, reply: Reply, *, is_repeatable: bool
 ) -> EffectOutcome | None:
+    """Return the outcome of an incomplete attempt, whose own outcome is `first`, and its retry."""
+    if reply is Reply.DENIED:
+        return first
     return _select(
+        (Truth.STARTED not in both and reply is Reply.ERROR, EffectOutcome.NOT_RECOVERED),
         (Truth.REPEATED in both and is_repeatable, EffectOutcome.DOUBLED),
         (Truth.SKIPPED in both, EffectOutcome.STUCK),
         (Truth.ALTERED in both and reply is not Reply.SUCCESS, EffectOutcome.STUCK),
         (Truth.REPEATED_LASTING in both, EffectOutcome.DOUBLED_BY_RETRY),
         (Truth.REPEATED in both, EffectOutcome.LEFTOVERS),
         (Truth.ALTERED in both, EffectOutcome.CHANGED),
-        (Truth.LASTING in first and not is_repeatable, EffectOutcome.PARTIAL),
+        # Only a retry that the plan declares excuses partial effects.
+        (first is EffectOutcome.PARTIAL and not is_repeatable, EffectOutcome.PARTIAL),
         (Truth.FOREIGN in both, EffectOutcome.EXTRA),
     )
+
+
+def _count_executions(write: Write, log: list[AppliedWrite]) -> int:
+    return [entry.write for entry in log].count(write)
+
+
+def compare_with_two_in_turn(
+    writes: list[Write], log: list[AppliedWrite], second: SecondRequest
+) -> EffectOutcome | None:
+    """Return the outcome of a log that has either too many or too few writes, if any."""
+    normal = 2 if second is SecondRequest.APPLIED else 1
+    for write in filter(is_visible, writes):
+        count = _count_executions(write, log)
+        is_overwritten = count > 0 and write.verb in (Verb.ASSIGN, Verb.TOUCH)
+        if count != normal and not is_overwritten:
+            return EffectOutcome.LOST if count < normal else EffectOutcome.DOUBLED
+    return None
+
+
+def predict_double_submit(
+    writes: list[Write], log: list[AppliedWrite], second: SecondRequest, successes: int
+) -> EffectOutcome | None:
+    outcome = compare_with_two_in_turn(writes, log, second)
+    if outcome is None or successes == 2:
+        return outcome
+    truth = summarize_writes(writes, log)
+    return _select(
+        (Truth.REPEATED_LASTING in truth, EffectOutcome.DOUBLED),
+        (Truth.REPEATED in truth, EffectOutcome.LEFTOVERS),
+        (Truth.SKIPPED in truth and (successes or Truth.STARTED in truth), EffectOutcome.LOST),
+    )
+
+
+def predict_backlog(
+    writes: list[Write], log: list[AppliedWrite], successes: int
+) -> EffectOutcome | None:
+    """Return LOST if a table that only requests add to has fewer rows than their successes need."""
+    verbs = (Verb.INSERT, Verb.CALL, Verb.LINK)
+    counted = [write for write in writes if write.verb in verbs and write.traffic is Traffic.NONE]
+    for table in {write.table for write in counted}:
+        counts = [_count_executions(write, log) for write in counted if write.table == table]
+        if sum(counts) < successes * len(counts):
+            return EffectOutcome.LOST
+    return None
 
 
 def predict_probe(truth: Truth, *, may_catch_up: bool) -> EffectOutcome | None:

@@ -8,9 +8,7 @@ import pytest
 
 from weaklink.checker.effects.reference import (
     find_deviations,
-    find_varying_amounts,
     learn_reference,
-    merge_references,
 )
 from weaklink.harness.contracts.effects import (
     MAX_RECORDED_ROWS,
@@ -45,13 +43,6 @@ def test_doubled_counter_that_happens_to_equal_a_new_key_is_a_surplus() -> None:
     assert find_kinds(reference, insert(5), update((3, 5))) == {DeviationKind.SURPLUS}
 
 
-def test_number_that_always_equaled_the_new_key_may_be_a_counter_or_a_pointer() -> None:
-    reference = learn_reference([(insert(n + 1), update((n, n + 1))) for n in range(3)])
-    assert not find_kinds(reference, insert(36), update((3, 4)))
-    assert not find_kinds(reference, insert(36), update((3, 36)))
-    assert find_kinds(reference, insert(36), update((3, 5))) == {DeviationKind.SURPLUS}
-
-
 def test_transfer_of_a_random_amount_must_keep_its_sum() -> None:
     reference = learn_reference([(update((50, 50 - n), (50, 50 + n)),) for n in (3, 8)])
     assert not find_kinds(reference, update((50, 45), (50, 55)))
@@ -72,12 +63,6 @@ def test_column_of_a_large_update_is_not_unexpected_in_a_small_one(
     assert not find_deviations(reference, update_many(5))
 
 
-def test_merging_masks_a_table_that_only_one_reference_has() -> None:
-    first, second = learn_reference([()]), learn_reference([(insert(1),)])
-    assert merge_references(first, second) == merge_references(second, first)
-    assert not find_kinds(merge_references(first, second), insert(2))
-
-
 @pytest.mark.parametrize("kind", [ChangeKind.INSERT, ChangeKind.UPDATE])
 def test_text_that_varies_must_not_become_empty(kind: ChangeKind) -> None:
     def write(code: str) -> TableChange:
@@ -86,12 +71,6 @@ def test_text_that_varies_must_not_become_empty(kind: ChangeKind) -> None:
     reference = learn_reference([(write(code),) for code in "abc"])
     assert not find_kinds(reference, write("d"))
     assert find_kinds(reference, write("")) == {DeviationKind.CHANGED}
-
-
-@pytest.mark.parametrize(("amounts", "masked"), [((5, 5, 5), []), ((5, 7, 2), ["totals.n"])])
-def test_debit_of_a_random_amount_is_named(amounts: tuple[int, ...], masked: list[str]) -> None:
-    samples = [(update((100 * i, 100 * i - amount)),) for i, amount in enumerate(amounts)]
-    assert find_varying_amounts(learn_reference(samples), samples) == masked
 
 
 @pytest.mark.parametrize(
@@ -114,3 +93,36 @@ def test_accepted_deviation_covers_no_other_value_or_row(
     reference = learn_reference([send(normal)])
     (first,), (second,) = (find_deviations(reference, send(it)) for it in (accepted, new))
     assert AcceptedDeviation.from_deviation(first).covers(second) == is_covered
+
+
+def send_mail(row: RowChange) -> Effects:
+    return (TableChange(TableKey("mail", "mails", ChangeKind.CALL), 1, (row,)),)
+
+
+def test_word_beyond_the_recorded_beginning_of_a_text_is_compared() -> None:
+    def send(number: int, verdict: str) -> Effects:
+        words = {"body": {"Dear": 1, f"t{number}": 1, verdict: 1}}
+        return send_mail(RowChange({"body": f"Dear ... #{number}"}, words=words))
+
+    reference = learn_reference([send(number, "approved") for number in range(3)])
+    assert not find_deviations(reference, send(4, "approved"))
+    (deviation,) = find_deviations(reference, send(4, "declined"))
+    assert deviation.expected == 'has "approved"'
+
+
+def test_time_of_day_that_all_reference_runs_share_is_not_compared() -> None:
+    def send(number: int, time: str) -> Effects:
+        return send_mail(RowChange({"body": f"Ticket t{number} was sold at {time}"}))
+
+    reference = learn_reference([send(number, "9:41") for number in range(3)])
+    assert not find_deviations(reference, send(4, "9:43"))
+
+
+def test_key_that_a_failed_attempt_uses_up_is_masked_also_in_text() -> None:
+    def order(key: int, verdict: str = "approved") -> Effects:
+        return insert(key), *send_mail(RowChange({"body": f"Order {key} was {verdict}"}))
+
+    assert find_deviations(learn_reference([order(7)]), order(8))
+    retried = learn_reference([order(7)], masks_keys=True)
+    assert not find_deviations(retried, order(8))
+    assert find_deviations(retried, order(8, "declined"))

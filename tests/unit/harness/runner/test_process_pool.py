@@ -5,13 +5,15 @@ from __future__ import annotations
 import os
 import signal
 import time
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from weaklink.harness.base.errors import InfrastructureError, PlanError, SourceLocation, UserError
 from weaklink.harness.runner.execution import ExecutorConfig
-from weaklink.harness.runner.process_pool import imap_unordered
+from weaklink.harness.runner.process_pool import imap_unordered, poll_unordered
+from weaklink.harness.search.case_source import PollingIterator
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -73,3 +75,12 @@ def test_shards_partition_the_tasks() -> None:
     assert shards == [[0, 3, 6], [1, 4], [2, 5]]
     with pytest.raises(UserError, match="--shard: expected K/N, such as 2/4, got '4/3'"):
         ExecutorConfig(shard="4/3").select_shard([])
+
+
+def test_polling_starts_a_task_that_appears_while_another_is_running() -> None:
+    tasks = ["hangs"]
+    supply = PollingIterator(lambda: tasks.pop() if tasks else None)
+    with closing(poll_unordered(run_task, supply, 2, lambda _: 600)) as results:
+        assert next(results) is None
+        tasks.append("late")
+        assert next(filter(None, results)) == (1, "late", "LATE")
