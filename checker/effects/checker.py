@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from weaklink.checker.effects.harm import describe_difference
 from weaklink.checker.effects.outcomes import classify_case
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
@@ -12,36 +13,52 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.scenarios import (
     EFFECTS_CHECK,
+    RequestObservation,
     SessionSpec,
     StoreCoverage,
     find_case_record,
     find_scenario_records,
 )
+from weaklink.harness.contracts.steps import StepKind
 from weaklink.harness.history.history import History
 
-_MAX_LISTED_DEVIATIONS = 2
+
+def list_unread_data(stores: StoreCoverage, service: str) -> list[Gap]:
+    """Return a gap for each part of a service's data that could not be read."""
+    gaps = [_make_unreadable_gap(reason) for name, reason in stores.failed if name == service]
+    tables = [table for table in stores.oversized if table.startswith(f"{service}.")]
+    return gaps + [_make_oversized_gap(table) for table in tables]
 
 
-def describe_difference(difference: Difference) -> str:
-    """Return one line with the first deviations, and what the client saw."""
-    texts = [*map(str, difference.deviations[:_MAX_LISTED_DEVIATIONS])]
-    if rest := len(difference.deviations) - len(texts):
-        texts.append(f"and {rest} more")
-    return "; ".join([*texts, difference.context])
-
-
-def find_store_gaps(stores: StoreCoverage) -> Iterator[Gap]:
-    """Yield a gap for each store that should have been observed."""
-    for reason in stores.failed:
-        remedy = "Make the store readable, or add it to the plan's `observe: {ignore: [...]}`."
-        yield Gap(GapCode.STORE_NOT_OBSERVED, reason, remedy)
+def find_store_gaps(stores: StoreCoverage, observed: RequestObservation) -> Iterator[Gap]:
+    """Yield a gap for the data that a request may have written, and that could not be read."""
+    kinds = (StepKind.WRITE, StepKind.UNCOMMITTED_WRITE)
+    writes = {event.step for event in observed.steps if event.kind in kinds}
+    # A program's writes to an embedded database are no steps.
+    active = {name for event in observed.steps for name in (event.step.sender, event.step.receiver)}
+    programs = active.intersection(stores.programs)
+    for service, reason in stores.failed:
+        if service in programs or any(step.receiver == service for step in writes):
+            yield _make_unreadable_gap(reason)
+    changed = {f"{change.key.store}.{change.key.table}" for change in observed.effects}
     for table in stores.oversized:
-        yield Gap(
-            GapCode.STORE_NOT_OBSERVED,
-            f"{table} is so large that its rows were only counted, so a wrong update would pass",
-            "Use less seed data. If the scenario does not write it, add "
-            f"`observe: {{ignore: [{table}]}}`.",
-        )
+        parts = table.split(".")
+        is_named = any(parts[-1].lower() in step.request.lower() for step in writes)
+        if is_named or table in changed or parts[0] in programs:
+            yield _make_oversized_gap(table)
+
+
+def _make_unreadable_gap(reason: str) -> Gap:
+    remedy = "Make the store readable, or add it to the plan's `observe: {ignore: [...]}`."
+    return Gap(GapCode.STORE_NOT_OBSERVED, reason, remedy)
+
+
+def _make_oversized_gap(table: str) -> Gap:
+    return Gap(
+        GapCode.STORE_NOT_OBSERVED,
+        f"{table} is so large that its rows were only counted, so a wrong update would pass",
+        f"Use less seed data, or add `observe: {{ignore: [{table}]}}`.",
+    )
 
 
 class EffectChecker:
@@ -76,7 +93,9 @@ class EffectChecker:
             return CheckResult.unknown(finding)
         if differences := classify_case(profile, case):
             return self._report(differences)
-        gaps = tuple(find_store_gaps(case.stores))
+        attempts = [attempt for attempt in (case.faulted, case.retry) if attempt]
+        unread = [gap for attempt in attempts for gap in find_store_gaps(case.stores, attempt)]
+        gaps = tuple(dict.fromkeys(unread))
         return CheckResult(
             Verdict.VALID, data={"evidence": "1 faulted request compared"}, gaps=gaps
         )

@@ -474,6 +474,9 @@ entry_option = click.option(
     metavar="PATTERN",
     help="Add a table, or 'SERVICE.*', to the plan's observe.ignore. Repeatable.",
 )
+@click.option(
+    "--strict-coverage", is_flag=True, help="Make a gap of all that is listed as not tested."
+)
 @click.option("--fail-fast", is_flag=True, help="Stop at the first new finding.")
 @click.option(
     "--isolated", is_flag=True, help="Use no checkpoints: start a new system for each case."
@@ -499,6 +502,7 @@ def sweep(
     command: tuple[str, ...],
     interactive: bool,
     thorough: bool,
+    strict_coverage: bool,
     depth: int,
     max_time: str,
     resume: bool,
@@ -557,6 +561,7 @@ def sweep(
         answer_or_prompt(entry),
         ignore,
         is_thorough=thorough,
+        has_strict_coverage=strict_coverage,
         is_interactive=interactive,
     )
     return run_sweep(plan, options, sweep_options)

@@ -208,3 +208,8 @@ class Difference(Struct, frozen=True):
     applied: tuple[TableKey, ...] = ()
     unfinished: tuple[Deviation, ...] = ()
     is_double_submit: bool = False
+
+    @property
+    def is_half_done(self) -> bool:
+        """Whether the main harm is that the first attempt had only some of its effects."""
+        return bool(self.applied and self.unfinished) and self.outcome is not EffectOutcome.DOUBLED

@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.effects import Difference, EffectReference, Effects, TableKey
+from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.steps import Step, StepEvent, StepFault
 from weaklink.harness.history.op import WATCH, Op, observation
 
@@ -181,7 +182,7 @@ class ScenarioFacts(Struct, frozen=True, omit_defaults=True):
     started_s: float = 0
 
 
-class SessionSpec(Struct, frozen=True, omit_defaults=True):
+class SessionSpec(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """The work of one run of a sweep.
 
     Without a `request`, it is the recording. Otherwise it is a `case`, a `control`, or else a
@@ -228,8 +229,8 @@ class StoreCoverage(Struct, frozen=True):
 
     Attributes:
         observed: The services whose data is compared, including stubs.
-        omitted: For data that is not compared by default, a note that says how to include it.
-        failed: For data that should have been compared but cannot be read, the reason.
+        omitted: Notes on what is not compared in any service, and on patterns that match nothing.
+        failed: Each service with data that cannot be read, and the reason.
         embedded: The services whose commits are no requests to a server, as with SQLite.
         oversized: Each "service.table" of which only the number of rows is compared.
         durable: The Redis servers in containers that sync each write before they acknowledge it.
@@ -241,7 +242,7 @@ class StoreCoverage(Struct, frozen=True):
 
     observed: tuple[str, ...] = ()
     omitted: tuple[str, ...] = ()
-    failed: tuple[str, ...] = ()
+    failed: tuple[tuple[str, str], ...] = ()
     embedded: tuple[str, ...] = ()
     oversized: tuple[str, ...] = ()
     durable: tuple[str, ...] = ()
@@ -351,8 +352,25 @@ class RequestSummary(Struct, frozen=True):
     is_complete: bool
 
 
+class ServiceCoverage(Struct, frozen=True):
+    """What a sweep has tested of one service, or of the clients' requests.
+
+    Attributes:
+        is_used: Whether a request caused a step that the service sent or received.
+        fault_count: The number of cases that injected a fault at such a step.
+        data: "compared", "messages", "not compared", "unreadable", "ignored", or "-" for none.
+        untested: What was not tested, and why. These are gaps only with strict coverage.
+    """
+
+    service: str
+    is_used: bool
+    fault_count: int
+    data: str
+    untested: tuple[Gap, ...] = ()
+
+
 class SweepFinding(Struct, frozen=True):
-    """The cases in which one request has the same kind of difference, or fails the same check.
+    """The cases in which one request suffers the same harm, or fails the same check.
 
     Attributes:
         request: The request's label, or "" for cases under the whole workload.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -16,6 +17,7 @@ from weaklink.harness.contracts.effects import (
     describe_count,
 )
 from weaklink.harness.contracts.scenarios import (
+    CaseKind,
     CaseRecord,
     RequestObservation,
     find_case_record,
@@ -27,6 +29,11 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report.request_diagram import RequestDiagram, build_diagram
 
 MAX_ROWS, MAX_COLUMNS, MAX_VALUE_CHARS = 5, 10, 48
+_TITLES = {
+    CaseKind.SINGLE: "With the fault",
+    CaseKind.DOUBLE_SUBMIT: "Two requests at once",
+    CaseKind.BACKLOG: "All requests during the fault",
+}
 
 
 class TableComparison(NamedTuple):
@@ -46,6 +53,7 @@ class ExecutionView(NamedTuple):
     normal: RequestObservation | None
     diagram: RequestDiagram
     tables: Sequence[TableComparison]
+    other_replies: str = ""
 
 
 def build_case_view(
@@ -60,17 +68,31 @@ def build_case_view(
         deviations = [d for it in differences if it.is_in_probe == is_probe for d in it.deviations]
         tables = _compare_tables(reference, observed, deviations)
         diagram = build_diagram(reference, observed)
-        views.append(ExecutionView(title, observed, reference, diagram, tables))
+        views.append(
+            ExecutionView(
+                title, observed, reference, diagram, tables, _describe_other_replies(case)
+            )
+        )
     return views
 
 
 def _list_executions(case: CaseRecord) -> Iterator[tuple[str, RequestObservation, bool]]:
     if case.faulted:
-        yield "With the fault", case.faulted, False
+        yield _TITLES[case.kind], case.faulted, False
     if case.retry:
         yield "The retry, with the effects of both attempts", case.retry, False
     for probe in case.failed_probes:
         yield f"A later {probe.request.label}, without a fault", probe, True
+
+
+def _describe_other_replies(case: CaseRecord) -> str:
+    """Return a sentence about the rest of a double submit or a backlog, or ""."""
+    if len(case.other_replies) == 1:
+        reply = case.other_replies[0]
+        return f"The other request got {reply}. {reply.excerpt}".rstrip()
+    counts = Counter(str(reply) for reply in case.other_replies)
+    listed = ", ".join(f"{count} got {reply}" for reply, count in counts.items())
+    return f"Of the other requests, {listed}." if listed else ""
 
 
 def _compare_tables(
@@ -111,7 +133,9 @@ def format_watch(duration: Nanos) -> str:
 
 def find_only_case(plan: Plan, history: History) -> CaseRecord | None:
     """Return the case of a run that a sweep has planned, or None for any other run."""
-    return find_case_record(find_scenario_records(history.ops)) if plan.sweep_session else None
+    if not (plan.session and plan.session.request):
+        return None
+    return find_case_record(find_scenario_records(history.ops))
 
 
 def describe_case(case: CaseRecord) -> str:
@@ -120,6 +144,8 @@ def describe_case(case: CaseRecord) -> str:
     for title, observed, _ in _list_executions(case):
         lines += ["", f"{title}:", *_describe_steps(observed)]
         lines.append(f"  The client got {observed.reply}. {observed.reply.excerpt}".rstrip())
+        if case.other_replies:
+            lines.append(f"  {_describe_other_replies(case)}")
         lines.append(
             f"  Effects, {format_watch(observed.watched)}:" + " none" * (not observed.effects)
         )

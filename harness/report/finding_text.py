@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
+from weaklink.checker.effects.harm import describe_harm
 from weaklink.harness.contracts.effects import ChangeKind, Deviation
 from weaklink.harness.contracts.scenarios import RequestSummary, SweepFinding
 from weaklink.harness.history.formatting import (
@@ -18,11 +20,12 @@ from weaklink.harness.report.case_view import format_watch
 UNDER_LOAD = "Under the whole workload"
 RACE_NOTE = "This is a race: nothing crashed or was lost, and the request was only late."
 LINE_WIDTH = 120
-MAX_DETAIL_LINES, MAX_HEADLINES = 18, 4  # For each request, so that it fits on one screen.
+MAX_DETAIL_LINES = 24  # For each request, so that it fits on one screen.
+MAX_HEADLINES = 4
 
 
 class ReportedBug(NamedTuple):
-    """A difference and the failures that it explains, or either alone. Failures come first."""
+    """The findings that have one cause. Failures come first."""
 
     findings: Sequence[SweepFinding]
 
@@ -37,12 +40,15 @@ class ReportedBug(NamedTuple):
         return ", ".join(dict.fromkeys(it.outcome for it in self.findings))
 
     @property
+    def harm(self) -> str:
+        """What went wrong in the example."""
+        return self.main.summary if self.main.check else describe_harm(self.main.differences[0])
+
+    @property
     def cases(self) -> list[str]:
         """The descriptions of all cases, starting with the example."""
         cases = dict.fromkeys(case for it in self.findings for case in it.cases)
-        own, *others = [it.removeprefix(f"{self.main.request}: ") for it in cases]
-        is_in_probe = not self.main.check and self.main.differences[0].is_in_probe
-        return [f"after a fault in {self.main.cases[0]}" if is_in_probe else own, *others]
+        return [case.removeprefix(f"{self.main.request}: ") for case in cases]
 
     @property
     def other_deviations(self) -> list[Deviation]:
@@ -62,8 +68,6 @@ class ReportedBug(NamedTuple):
     def context(self) -> str:
         """What the client of the example saw, and for how long the effects were watched."""
         parts = [it.context for it in self.main.differences[:1]]
-        if parts and (request := self.main.differences[0].request) != self.main.request:
-            parts[0] += f" ({request})"
         if parts and (case := self.main.example) and case.faulted:
             is_in_probe = self.main.differences[0].is_in_probe
             watched = sum(it.watched for it in (case.faulted, case.retry) if it)
@@ -97,11 +101,20 @@ def group_by_request(
 def _group_bugs(findings: Sequence[SweepFinding], request: str) -> list[ReportedBug]:
     groups: list[list[SweepFinding]] = []
     for finding in (it for it in findings if it.request == request):
-        if group := next((it for it in groups if _explains(finding, it[0])), None):
+        if group := next((it for it in groups if _has_same_cause(finding, it[0])), None):
             group.append(finding)
         else:
             groups.append([finding])
     return [*map(ReportedBug, groups)]
+
+
+def _has_same_cause(finding: SweepFinding, other: SweepFinding) -> bool:
+    """Return whether it explains a failure, or leaves the same data with other replies."""
+    if finding.check or other.check:
+        return _explains(finding, other)
+    own = finding.differences[0]
+    known = other.differences[0]
+    return own.is_half_done and known.is_half_done and own.unfinished == known.unfinished
 
 
 def _explains(finding: SweepFinding, failure: SweepFinding) -> bool:
@@ -148,10 +161,20 @@ def _format_heading(section: RequestSection) -> list[str]:
 
 
 def format_bug(bug: ReportedBug) -> list[str]:
-    """Return a few lines: the fault, its consequences, and the command that reproduces them."""
-    lines = [_format_headline(bug)]
+    """Return a few lines: the harm, its fault, and the command that reproduces them."""
+    first, *others = bug.cases
+    more = f", and {pluralize(len(others), 'more case')}" if others else ""
+    lines = textwrap.wrap(
+        _format_headline(bug),
+        LINE_WIDTH,
+        subsequent_indent="    ",
+        max_lines=3,
+        placeholder=" ...",
+        break_on_hyphens=False,
+    )
     failures = [sanitize_line(it.summary) for it in bug.findings if it.check]
-    lines += [truncate_end(f"  {it}", 2 * LINE_WIDTH) for it in failures[:2]]
+    lines += [truncate_end(f"  {it}", 2 * LINE_WIDTH) for it in failures[1:2]]
+    lines.append(f"  Fault: {sanitize_line(first)}{more}")
     for difference in bug.main.differences[:1]:
         parts = [_fit("", [*map(str, difference.deviations)], "; "), bug.context]
         joined = "; ".join(filter(None, parts))
@@ -165,9 +188,7 @@ def format_bug(bug: ReportedBug) -> list[str]:
 
 
 def _format_headline(bug: ReportedBug) -> str:
-    first, *others = bug.cases
-    more = f", and {pluralize(len(others), 'more case')}" * bool(others)
-    return f"{bug.outcome.upper()}  {sanitize_line(first)}{more}"
+    return f"{bug.outcome.upper()}  {sanitize_line(bug.harm)}"
 
 
 def _fit(prefix: str, phrases: Sequence[str], separator: str = ", ") -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -11,13 +12,14 @@ from markupsafe import Markup
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.gaps import Gap
-from weaklink.harness.contracts.scenarios import RequestSummary, SweepFinding
+from weaklink.harness.contracts.scenarios import RequestSummary, ServiceCoverage, SweepFinding
 from weaklink.harness.contracts.steps import Step, StepEffect, StepFault
-from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.report import finding_text
 from weaklink.harness.report.case_view import build_case_view
 from weaklink.harness.report.html.environment import create_jinja_env, read_stylesheet
 from weaklink.harness.report.junit import JUnitTest, make_gap_test
+from weaklink.harness.store.run_result import RunResult
 
 SYMBOLS = {
     "passed": "✓",
@@ -29,6 +31,8 @@ SYMBOLS = {
     "not reached": "-",
     "not run": "o",
 }
+START_FAILURE = "The sweep stopped, because the system failed to start or run without any fault"
+_MIN_REASON_WIDTH = 50
 _JUNIT_TAGS = {
     "passed": "",
     "failed": "failure",
@@ -84,6 +88,8 @@ class SweepReport(NamedTuple):
     gaps: Sequence[Gap] = ()
     notes: Sequence[str] = ()
     results_dir: Path = Path()
+    coverage: Sequence[ServiceCoverage] = ()
+    error: RunResult | None = None
 
     def mark_accepted(self) -> list[CaseReport]:
         """Return the cases, with the status "accepted" for those that have no new finding."""
@@ -137,7 +143,41 @@ def _format_totals(report: SweepReport) -> str:
     parts.append(count_cases(report.mark_accepted()))
     if open_gaps := sum(not gap.is_accepted for gap in report.gaps):
         parts.append(f"incomplete, with {pluralize(open_gaps, 'gap')}")
+    if untested := sum(len(service.untested) for service in report.coverage):
+        parts.append(f"{pluralize(untested, 'item')} not tested")
+    if report.error:
+        parts.append("stopped by an error")
     return "; ".join(parts)
+
+
+def _format_coverage(services: Sequence[ServiceCoverage]) -> list[str]:
+    """Return the coverage table, with a row for each thing that was not tested."""
+    rows = [("Service", "Used", "Faults", "Data", "Not tested")]
+    for entry in services:
+        reasons = [f"- {gap.message}. {gap.remedy}" for gap in entry.untested] or [""]
+        used = "yes" if entry.is_used else "no"
+        rows.append((entry.service, used, str(entry.fault_count), entry.data, reasons[0]))
+        rows += [("", "", "", "", reason) for reason in reasons[1:]]
+    widths = [max(len(row[column]) for row in rows) + 2 for column in range(4)]
+    reason_width = max(_MIN_REASON_WIDTH, finding_text.LINE_WIDTH - sum(widths))
+    wrapper = textwrap.TextWrapper(
+        reason_width, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False
+    )
+    lines = []
+    for *cells, reason in rows:
+        prefix = "".join(cell.ljust(width) for cell, width in zip(cells, widths, strict=True))
+        for line in wrapper.wrap(sanitize_line(reason)) or [""]:
+            lines.append(f"{prefix}{line}".rstrip())
+            prefix = " " * len(prefix)
+    return lines
+
+
+def _describe_error(run: RunResult) -> list[str]:
+    """Return why a run without faults failed, with the end of the node's log."""
+    lines = [sanitize_line(line) for line in str(run.error or run.summary).splitlines()]
+    if run.directory:
+        lines.append(f"Logs: {run.directory}")
+    return [*lines, f"Reproduce: {run.reproduce}"]
 
 
 def count_cases(reports: Sequence[CaseReport]) -> str:
@@ -151,7 +191,7 @@ def count_cases(reports: Sequence[CaseReport]) -> str:
 
 def format_text(report: SweepReport) -> str:
     """Return the report for a terminal. New findings and gaps come last, to stay on the screen."""
-    lines = [f"Note: {it}." for it in report.notes] + [""] * bool(report.notes)
+    lines = [*_format_coverage(report.coverage), ""] if report.coverage else []
     sections = finding_text.group_by_request(report.findings, report.requests)
     for section in sorted(sections, key=lambda it: bool(it.new)):
         lines += [*finding_text.format_section(section), ""]
@@ -161,10 +201,16 @@ def format_text(report: SweepReport) -> str:
         lines += [f"  {line}" for line in first.remedy.splitlines()]
         if first.directory:
             lines.append(f"  Directory: {report.results_dir / first.directory}")
-        lines += [f"  Reproduce: {first.reproduce}", ""]
-    has_failure = any(it.accepted_reason is None for it in report.findings)
+        if first.reproduce:
+            lines.append(f"  Reproduce: {first.reproduce}")
+        lines.append("")
+    has_failure = bool(report.error) or any(it.accepted_reason is None for it in report.findings)
     for gap in report.gaps:
         lines += [*gap.format_lines(has_failure=has_failure), ""]
+    if report.error:
+        details = [f"  {line}" for line in _describe_error(report.error)]
+        lines += [f"ERROR  {START_FAILURE}", *details, ""]
+    lines += [f"{note}." for note in report.notes]
     return "\n".join([*lines, _format_totals(report)])
 
 
@@ -180,6 +226,9 @@ def list_junit_tests(report: SweepReport) -> list[JUnitTest]:
         )
         for it in report.mark_accepted()
     ]
+    if report.error:
+        details = "\n".join(_describe_error(report.error))
+        tests.append(JUnitTest("the system starts", "error", "error", START_FAILURE, details))
     return [*tests, *map(make_gap_test, report.gaps)]
 
 
@@ -202,6 +251,9 @@ def render_page(name: str, report: SweepReport) -> str:
         totals=_format_totals(report),
         gaps=report.gaps,
         notes=report.notes,
+        coverage=report.coverage,
+        error_title=START_FAILURE,
+        error_lines=_describe_error(report.error) if report.error else [],
         cases=cases,
         sections=sections,
         bugs=bugs,

@@ -485,8 +485,8 @@ def _start_checks(run: _FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]
     suite = CheckSuite(checkers, run.history, time_limit=run.check_time_limit)
     gaps = [*run_gaps.find_unchecked_reads(run.plan, run.history)]
     if run.is_complete:
-        is_partial = (session := run.plan.session) and session.request  # Unlike the recording.
-        excused = GapCode.STUB_NOT_CALLED if is_partial else None
+        # A sweep lists an unused stub in its coverage table.
+        excused = GapCode.STUB_NOT_CALLED if run.plan.sweep_session else None
         gaps += (gap for gap in run.driver_result.gaps if gap.code is not excused)
         gaps += run_gaps.find_skipped_checks(run.plan, {*checkers, *check_results})
     elif run.driver_result.stop_reason:

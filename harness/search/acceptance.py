@@ -18,6 +18,7 @@ from weaklink.harness.contracts.effects import (
 )
 from weaklink.harness.contracts.scenarios import SweepFinding
 from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.scenario.traces import generalize_labels
 
 Reason = Annotated[str, Meta(pattern=r"\s*\S", title="a reason that is not empty")]
 SweepDepth = Annotated[int, Meta(ge=1, le=2)]
@@ -62,12 +63,14 @@ class AcceptedDifference(Options):
     Attributes:
         in_probe: Whether a probe showed it, so that a fault in any request may be its cause.
         depth: The depth of the sweep that found it. A shallower one cannot show that it is gone.
+        thorough: Whether it may take a thorough sweep to find it.
     """
 
     request: str
     outcome: EffectOutcome
     in_probe: bool = False
     depth: SweepDepth = 1
+    thorough: bool = True
     reason: Reason
     deviations: tuple[AcceptedDeviation, ...] = ()
 
@@ -95,6 +98,7 @@ class KnownFailure(Options):
     check: str
     code: str
     depth: SweepDepth = 1
+    thorough: bool = True
     reason: Reason
 
     def applies_to(self, it: SweepFinding) -> bool:
@@ -131,10 +135,13 @@ class SweepScope(Struct, frozen=True):
     has_all_requests: bool = True
     checks: Collection[str] = ()
     depth: int = 1
+    is_thorough: bool = True
 
     def includes(self, entry: AcceptedEntry) -> bool:
         """Return whether the sweep would have found an entry that still occurs."""
         if entry.request not in self.complete or entry.depth > self.depth:
+            return False
+        if entry.thorough and not self.is_thorough:
             return False
         if isinstance(entry, KnownFailure):
             return entry.check in self.checks
@@ -167,6 +174,19 @@ class AcceptedFindings(Options):
             failures=tuple(it for it in entries if isinstance(it, KnownFailure)),
         )
 
+    def match_labels(self, labels: Collection[str]) -> AcceptedFindings:
+        """Return a copy whose entries name the requests as a recording with these labels does.
+
+        A path segment may be `*` in one recording and a name in another. An entry whose request
+        was not recorded applies to the request that differs only in this way, if there is just one.
+        """
+        entries: list[AcceptedEntry] = []
+        for entry in self.entries:
+            own = entry.request
+            similar = {label for label in labels if generalize_labels(own, label) in (own, label)}
+            entries.append(replace(entry, request=similar.pop()) if len(similar) == 1 else entry)
+        return self.with_entries(entries)
+
     def covers(self, difference: Difference) -> bool:
         """Return whether the entries together accept all of a difference."""
         is_listed = any(it.applies_to(difference) for it in self.differences)
@@ -194,12 +214,22 @@ class AcceptedFindings(Options):
         )
 
     def draft_entries(
-        self, findings: Sequence[SweepFinding], reason: str, depth: SweepDepth = 1
+        self,
+        findings: Sequence[SweepFinding],
+        reason: str,
+        depth: SweepDepth = 1,
+        *,
+        is_thorough: bool = True,
     ) -> list[AcceptedEntry]:
         """Return the entries to add so that all `findings` are accepted."""
         failures = dict.fromkeys(
             KnownFailure(
-                request=it.request, check=it.check, code=it.code, depth=depth, reason=reason
+                request=it.request,
+                check=it.check,
+                code=it.code,
+                depth=depth,
+                thorough=is_thorough,
+                reason=reason,
             )
             for it in findings
             if it.check and not self._find_entries(it)
@@ -212,6 +242,7 @@ class AcceptedFindings(Options):
                     outcome=it.outcome,
                     in_probe=it.is_in_probe,
                     depth=depth,
+                    thorough=is_thorough,
                     reason=reason,
                 )
                 new = self._list_new_deviations(it)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
@@ -18,8 +17,7 @@ from weaklink.harness.runner.plan_loader import find_plan_files, relative_to_cwd
 from weaklink.harness.search.acceptance import AcceptedEntry, CampaignFailure
 from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted, save_accepted
 from weaklink.harness.store.campaign_stats import group_into_sessions, load_tallies
-from weaklink.harness.store.run_directory import safe_read_json
-from weaklink.harness.sweep.result import STATE_FILE, SWEEPS_DIRECTORY, SweepState
+from weaklink.harness.sweep.result import STATE_FILE, SWEEPS_DIRECTORY, SweepState, load_sweep_state
 
 _OUTCOMES = ("failed", *map(str, EffectOutcome))
 
@@ -145,13 +143,19 @@ def _accept_sweep_findings(
     findings = [it for state in states for it in state.findings]
     selected = selection.select(findings, [it.label for state in states for it in state.requests])
     removed = [it for it in accepted.entries if all(it in s.obsolete.entries for s in states)]
-    if not (reason or removed) and any(not accepted.mark(it).accepted_reason for it in selected):
-        raise UserError("--reason: say why the findings are acceptable")
-    added = accepted.draft_entries(selected, reason, states[0].depth) if reason else []
-    accepted = accepted.with_entries([it for it in accepted.entries if it not in removed] + added)
+    last = states[0]
+    matched = accepted.match_labels(last.labels)
+    added = matched.draft_entries(selected, reason, last.depth, is_thorough=last.is_thorough)
+    if added and not reason:
+        if not removed:
+            raise UserError("--reason: say why the findings are acceptable")
+        added = []
+    kept = [entry for entry in accepted.entries if entry not in removed]
+    accepted = accepted.with_entries([*kept, *added])
     if added or removed:
         save_accepted(path, accepted)
-    remaining = [it for it in findings if not accepted.mark(it).accepted_reason]
+    matched = accepted.match_labels(last.labels)
+    remaining = [finding for finding in findings if not matched.mark(finding).accepted_reason]
     return AcceptanceUpdate(path, added, removed, _describe(remaining))
 
 
@@ -164,10 +168,13 @@ def _load_sweep_states(swept: Path, results_dir: Path) -> dict[Path, SweepState]
     paths = (results_dir / SWEEPS_DIRECTORY).glob(f"*/{STATE_FILE}")
     states: dict[Path, SweepState] = {}
     for path in sorted(paths, key=lambda it: -it.lstat().st_mtime_ns):
-        with suppress(UserError):  # It may belong to another plan, or to another version.
-            state = safe_read_json(path, SweepState)
-            if Path(state.source).resolve() == swept.resolve():
-                states[path] = state
+        try:
+            state = load_sweep_state(path)
+        except UserError as error:  # It may belong to another plan.
+            log_warning(f"{error}; it is ignored")
+            continue
+        if Path(state.source).resolve() == swept.resolve():
+            states[path] = state
     return states
 
 

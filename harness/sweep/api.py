@@ -25,6 +25,7 @@ def sweep(
     effects: Sequence[str] = (),
     skip_effects: Sequence[str] = (),
     isolated: bool = False,
+    strict_coverage: bool = False,
     list_only: bool = False,
     fail_fast: bool = False,
     max_time: str = "1h",
@@ -51,6 +52,7 @@ def sweep(
         effects: Try only these effects or errors, such as "crash-after" or "429".
         skip_effects: Do not try these effects or errors.
         isolated: Use no checkpoints: start a new system and run the scenario for each case.
+        strict_coverage: Make a gap of all that the coverage table lists as not tested.
         list_only: Return the cases without running them. Such a result does not pass.
         fail_fast: Stop at the first new finding. The cases in progress count as not run.
         max_time: When to stop. A sweep that is cut short has a gap.
@@ -79,6 +81,7 @@ def sweep(
         command=[*map(str, command)],
         is_isolated=isolated,
         is_thorough=thorough,
+        has_strict_coverage=strict_coverage,
     )
     search = sweep_search(to_plan_name(plan), options, sweep_options)
     return run_search(search, on_event or ignore_event)

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
 from weaklink.harness.contracts.containers import DATABASE_PROTOCOLS
-from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.contracts.steps import StepEvent, StepKind
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.compose_trial import observe_project
@@ -61,16 +60,6 @@ def add_databases(plan: Plan, names: Collection[str]) -> Plan:
                 }
     options = {**plan.system.options, "services": services}
     return replace(plan, system=replace(plan.system, options=options))
-
-
-def make_database_gaps(unknown: Mapping[str, str]) -> Iterator[Gap]:
-    for name, protocol in unknown.items():
-        yield Gap(
-            GapCode.STORE_NOT_OBSERVED,
-            f"{name} answers {protocol} requests, but its data was not compared",
-            f"Add `services: {{{name}: {{protocol: {protocol}, port: PORT}}}}` to the plan's "
-            f'`system`, or `observe: {{ignore: ["{name}.*"]}}` to the plan.',
-        )
 
 
 def find_volatile_databases(

@@ -44,6 +44,11 @@ _UNOBSERVED_TRAFFIC = Gap(
     "That needs network namespaces and nftables, which `weaklink doctor` checks, and a plan "
     "without `network_backend: proxy` or `base_port`. Python programs can use `--driver sim`.",
 )
+ENDED_WHILE_LEARNING = Gap(
+    GapCode.NO_FAULT_INJECTED,
+    "the sweep ended before it had learned the requests, and injected no fault",
+    "Allow more time with `--max-time`. Such a sweep never passes, even if this gap is accepted.",
+)
 _SINGLE_CLIENT = Gap(
     GapCode.RACE_WITH_ONE_CLIENT,
     "requests were held to find races, but there was no second client to race with",
@@ -113,18 +118,21 @@ def find_sweep_gaps(coverage: SweepCoverage, accepted: Collection[GapCode]) -> t
     gaps += coverage.scenario_gaps
     unfailed = (it for it in coverage.cases if it.status is not SweepStatus.FAILED)
     of_runs = [*coverage.recording_gaps, *(gap for it in unfailed for gap in it.gaps)]
+    of_runs = [gap for gap in of_runs if gap.code is not GapCode.STUB_NOT_CALLED]
     known = {(it.code, it.message) for it in gaps}
     gaps += {it.code: it for it in of_runs if (it.code, it.message) not in known}.values()
     return mark_accepted(gaps, accepted)
 
 
-def describe_housekeeping(coverage: SweepCoverage) -> list[str]:
-    """Return a note for each untested flow that is no gap, because clients do not cause it."""
-    return [
-        f"{_fill_in(_FLOW_DESCRIPTIONS[flow.kind], flow)}, but they also occur without clients"
-        for flow in _list_untested_flows(coverage)
-        if _is_housekeeping(flow, coverage)
-    ]
+def list_housekeeping_traffic(coverage: SweepCoverage, sender: str) -> list[Gap]:
+    """Return the untested flows of a service that are no gaps, because no client causes them."""
+    untested = []
+    for flow in _list_untested_flows(coverage):
+        if flow.sender == sender and _is_housekeeping(flow, coverage):
+            gap = _make_flow_gap(flow)
+            message = f"{gap.message}, but they also occur without clients"
+            untested.append(Gap(gap.code, message, "Test that link with `weaklink fuzz`."))
+    return untested
 
 
 def needs_idle_run(coverage: SweepCoverage) -> bool:
@@ -155,7 +163,10 @@ def _find_case_gaps(coverage: SweepCoverage) -> Iterator[Gap]:
         )
     is_empty_shard = coverage.has_other_shards and not statuses
     if {*statuses} <= {SweepStatus.NOT_RUN, SweepStatus.NOT_REACHED} and not is_empty_shard:
-        remedy = "Pass each address to the programs with a placeholder, so that steps are found."
+        remedy = (
+            "Have the scenario send a write, or name a GET with `--request`. Pass each address to "
+            "the programs with a placeholder, so that steps are found."
+        )
         if statuses:
             remedy = "Give the cases more time with `--max-time` and `--time-limit`."
         elif coverage.has_deselected_cases:

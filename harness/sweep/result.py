@@ -1,14 +1,15 @@
-"""The results of a sweep's cases, their grouping into findings, and the files that show them."""
+"""The results of a sweep's cases, and the files that show them."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.effects.checker import describe_difference
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import (
     EXIT_ERROR,
     EXIT_FAILED,
@@ -16,13 +17,12 @@ from weaklink.harness.base.exit_codes import (
     EXIT_UNKNOWN,
     combine_exit_codes,
 )
-from weaklink.harness.contracts.effects import ChangeKind, Difference
+from weaklink.harness.contracts.effects import Difference
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.contracts.scenarios import (
     CaseRecord,
-    RequestId,
-    RequestObservation,
     RequestSummary,
+    ServiceCoverage,
     SweepFinding,
 )
 from weaklink.harness.contracts.steps import Step
@@ -31,11 +31,11 @@ from weaklink.harness.report import junit, sweep_report
 from weaklink.harness.report.sweep_report import CaseReport, SweepReport
 from weaklink.harness.search.acceptance import AcceptedFindings
 from weaklink.harness.search.sweep_cases import SweepCase, SweepStatus
-from weaklink.harness.store.run_directory import write_atomic, write_json
+from weaklink.harness.store.run_directory import safe_read_json, write_atomic, write_json
 from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.store.signature import get_finding_code
 
 SWEEPS_DIRECTORY, STATE_FILE, PAGE_FILE = "sweeps", "sweep.json", "coverage.html"
+_STATE_VERSION = 2  # Version 1 had verdicts from shared clusters.
 STATUS_BY_EXIT_CODE = {
     EXIT_OK: SweepStatus.PASSED,
     EXIT_FAILED: SweepStatus.FAILED,
@@ -89,6 +89,8 @@ class SweepState(Struct, frozen=True):
         source: The plan or Compose file that was swept.
         shard: "K/N", or "" for a whole sweep.
         obsolete: The accepted entries that no longer occur.
+        is_thorough: Whether its cases were selected from those of a thorough sweep.
+        labels: The labels of all recorded requests.
     """
 
     plan: str
@@ -102,6 +104,25 @@ class SweepState(Struct, frozen=True):
     shard: str = ""
     depth: int = 1
     obsolete: AcceptedFindings = AcceptedFindings()
+    is_thorough: bool = True
+    labels: Sequence[str] = ()
+    coverage: Sequence[ServiceCoverage] = ()
+    version: int = _STATE_VERSION
+
+
+class _StateHeader(Struct):
+    version: int = 1
+
+
+def load_sweep_state(path: Path) -> SweepState:
+    """Read a sweep.json.
+
+    Raises:
+        UserError: If the file is unreadable or damaged, or has another version.
+    """
+    if safe_read_json(path, _StateHeader).version != _STATE_VERSION:
+        raise UserError(f"{path}: written by another version of Weaklink")
+    return safe_read_json(path, SweepState)
 
 
 class SweepResult(Struct, frozen=True):
@@ -111,12 +132,14 @@ class SweepResult(Struct, frozen=True):
         recording: The run without faults, or None if it was interrupted.
         cases: All cases, including those that did not run and those of a resumed sweep.
         gaps: What the sweep should have tried, but did not. It passes only if all are accepted.
-        notes: What else the sweep did not try.
+        notes: Which sweep ran, what its options left out, and the obsolete accepted entries.
         results_dir: The directory in which the runs are saved.
         page: The HTML page that shows the coverage, or None if there are no cases.
         findings: The failures, and then the differences, the most harmful first.
         requests: What each swept request normally does.
         error: A later run without a fault that failed to start, and so ended the sweep.
+        coverage: What was tested of each service.
+        has_listed_cases: False if the sweep ended while it recorded or learned. It cannot pass.
     """
 
     recording: RunResult | None
@@ -128,6 +151,13 @@ class SweepResult(Struct, frozen=True):
     findings: Sequence[SweepFinding] = ()
     requests: Sequence[RequestSummary] = ()
     error: RunResult | None = None
+    coverage: Sequence[ServiceCoverage] = ()
+    has_listed_cases: bool = True
+
+    @property
+    def untested(self) -> list[Gap]:
+        """The rows of the coverage table that say what was not tested."""
+        return [gap for service in self.coverage for gap in service.untested]
 
     @property
     def exit_code(self) -> int:
@@ -142,7 +172,9 @@ class SweepResult(Struct, frozen=True):
         codes += [EXIT_UNKNOWN for gap in self.gaps if not gap.is_accepted]
         codes += [EXIT_FAILED for it in self.findings if it.accepted_reason is None]
         if self.error:
-            codes.append(self.error.exit_code)
+            codes.append(self.error.exit_code or EXIT_ERROR)
+        if not self.has_listed_cases:
+            codes.append(EXIT_UNKNOWN)
         return combine_exit_codes(codes)
 
     @property
@@ -154,7 +186,8 @@ class SweepResult(Struct, frozen=True):
     def summary(self) -> str:
         """The findings of each request, the commands that reproduce them, and the gaps."""
         if (run := self.recording) and run.exit_code != EXIT_OK:
-            return f"The run without faults did not pass: {run.summary}\nReproduce: {run.reproduce}"
+            reason = run.error or run.summary
+            return f"The run without faults did not pass: {reason}\nReproduce: {run.reproduce}"
         return sweep_report.format_text(_make_report(self))
 
     def __bool__(self) -> bool:
@@ -164,8 +197,17 @@ class SweepResult(Struct, frozen=True):
         return f"<SweepResult: exit code {self.exit_code}, {pluralize(len(self.cases), 'case')}>"
 
 
-def _make_report(it: SweepResult) -> SweepReport:
-    return SweepReport(it.cases, it.findings, it.requests, it.gaps, it.notes, it.results_dir)
+def _make_report(result: SweepResult) -> SweepReport:
+    return SweepReport(
+        result.cases,
+        result.findings,
+        result.requests,
+        result.gaps,
+        result.notes,
+        result.results_dir,
+        result.coverage,
+        result.error,
+    )
 
 
 def report_case(case: SweepCase, result: CaseResult) -> CaseReport:
@@ -188,107 +230,23 @@ def report_case(case: SweepCase, result: CaseResult) -> CaseReport:
     )
 
 
-def group_findings(
-    results: Mapping[SweepCase, CaseResult],
-    normal: Mapping[RequestId, RequestObservation],
-    accepted: AcceptedFindings,
-) -> list[SweepFinding]:
-    """Return the failures, and then the differences by rank.
-
-    Args:
-        results: The cases, the most promising first.
-        normal: An execution of each request without a fault.
-        accepted: The cases that it covers form separate findings, so a new one has a new example.
-    """
-    failures: dict[tuple[str, str, str], list[SweepCase]] = {}
-    differences: dict[tuple[str, str, bool], list[tuple[SweepCase, Difference]]] = {}
-    # Any fault can expose a race by changing the timing, so a held request explains it best.
-    for case in sorted(
-        results,
-        key=lambda it: (
-            not report_case(it, results[it]).shows_race,
-            not results[it].directory,
-        ),
-    ):
-        for check, signature in results[case].failures:
-            label = case.request.label if case.request else ""
-            failures.setdefault((label, check, signature), []).append(case)
-        for found in results[case].differences:
-            key = found.request, found.outcome, accepted.covers(found)
-            differences.setdefault(key, []).append((case, found))
-
-    def make_finding(label: str, check: str, cases: Sequence[SweepCase]) -> SweepFinding:
-        request, first = cases[0].request, results[cases[0]]
-        return SweepFinding(
-            label,
-            first.differences,
-            check,
-            (*dict.fromkeys(results[it].signature for it in cases),),
-            first.summary,
-            (*dict.fromkeys(map(str, cases)),),
-            first.reproduce,
-            first.directory,
-            first.record,
-            normal.get(request) if request else None,
-            is_race=report_case(cases[0], first).shows_race,
-        )
-
-    ranked = []
-    for (label, *_), members in differences.items():
-        members.sort(key=lambda it: _rank_example(it[1], results[it[0]], [*normal.values()]))
-        shown = (*dict.fromkeys(found for _, found in members),)
-        finding = make_finding(label, "", [case for case, _ in members])
-        ranked.append(replace(finding, differences=shown, summary=describe_difference(shown[0])))
-    ranked.sort(key=lambda it: it.differences[0].rank)
-    failed = [
-        replace(
-            make_finding(label, check, cases),
-            code=get_finding_code(check, signature),
-            summary=results[cases[0]].messages.get(signature, signature),
-        )
-        for (label, check, signature), cases in failures.items()
-    ]
-    return [*map(accepted.mark, [*failed, *ranked])]
-
-
-def _rank_example(
-    found: Difference, result: CaseResult, normal: Sequence[RequestObservation]
-) -> tuple[int, ...]:
-    """Prefer calls, then deletions and updates of numbers, and then more tables."""
-    faulted = [result.record.faulted] if result.record and result.record.faulted else []
-    numbers = {
-        (change.key, name)
-        for seen in (*normal, *faulted)
-        for change in seen.effects
-        for row in change.rows
-        for column, value in row.before.items()
-        if type(value) in (int, float)
-        for name in ("", column)
-    }
-    keys = {it.key for it in found.deviations}
-    kinds = {it.kind for it in keys}
-    has_number = any((it.key, it.column) in numbers for it in found.deviations)
-    return (
-        found.rank,
-        ChangeKind.CALL not in kinds,
-        not (ChangeKind.DELETE in kinds or has_number),
-        -len({(it.store, it.table) for it in keys}),
-    )
-
-
 def write_sweep_reports(
     name: str, result: SweepResult, state: SweepState, directory: Path, junit_path: Path | None
 ) -> SweepResult:
     """Write the page, sweep.json and the JUnit file, and return the result with its page."""
-    report, gaps, notes = _make_report(result), result.gaps, result.notes
-    if result.cases:
+    report = _make_report(result)
+    if result.cases or result.error:
         page = directory / PAGE_FILE
         write_atomic(page, sweep_report.render_page(name, report))
         result = replace(result, page=page)
-    state = replace(state, exit_code=result.exit_code, gaps=gaps, notes=notes)
-    write_json(
-        directory / STATE_FILE, replace(state, findings=result.findings, requests=result.requests)
+    state = replace(
+        state, findings=result.findings, requests=result.requests, coverage=result.coverage
     )
+    if not result.has_listed_cases:
+        with suppress(UserError):  # Keep the verdicts of the last sweep, if there was one.
+            state = replace(load_sweep_state(directory / STATE_FILE), obsolete=AcceptedFindings())
+    state = replace(state, exit_code=result.exit_code, gaps=result.gaps, notes=result.notes)
+    write_json(directory / STATE_FILE, state)
     if junit_path and result.recording:
         tests = sweep_report.list_junit_tests(report)
         junit.write_junit_xml(junit_path, [result.recording], extra_tests=tests)

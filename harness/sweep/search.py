@@ -8,7 +8,6 @@ from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 
-import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -26,11 +25,12 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.containers import EntryChoice
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.gaps import Gap, GapCode, mark_accepted
 from weaklink.harness.contracts.scenarios import (
     EFFECTS_CHECK,
     RequestId,
     ScenarioRecording,
+    ServiceCoverage,
     SessionSpec,
     StartMode,
     SweepFinding,
@@ -44,9 +44,9 @@ from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run_options import Retention
+from weaklink.harness.scenario.stores.ignored import IgnoreRules
 from weaklink.harness.scenario.timing import choose_periods
 from weaklink.harness.search import sweep_cases
-from weaklink.harness.search.acceptance import SweepScope
 from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_result import CampaignResult
@@ -69,13 +69,15 @@ from weaklink.harness.store.run_directory import write_json
 from weaklink.harness.store.run_result import EVIDENCE_CHECK, RunResult
 from weaklink.harness.sweep import databases, gaps, request_cases
 from weaklink.harness.sweep.admission import RunAdmission
-from weaklink.harness.sweep.coverage import find_scenario_gaps
+from weaklink.harness.sweep.coverage import CoverageTable
 from weaklink.harness.sweep.events import (
     CaseFinished,
     FindingsConfirmed,
     StepsRecorded,
     SweepProgress,
 )
+from weaklink.harness.sweep.extent import UNDECIDED_STATUSES, SweepExtent
+from weaklink.harness.sweep.findings import find_routine_tables, group_findings
 from weaklink.harness.sweep.gaps import CaseCoverage, ObservedActivity, SweepCoverage
 from weaklink.harness.sweep.idle_run import observe_idle_run
 from weaklink.harness.sweep.model import ScenarioModel
@@ -86,17 +88,17 @@ from weaklink.harness.sweep.result import (
     CaseResult,
     SweepResult,
     SweepState,
-    group_findings,
+    load_sweep_state,
     report_case,
     write_sweep_reports,
 )
 from weaklink.harness.sweep.runs import RunPlanner
+from weaklink.harness.sweep.scenario_gaps import find_scenario_gaps
 from weaklink.harness.sweep.scheduler import CaseScheduler, SweepTask
 from weaklink.harness.sweep.selection import CaseSelection
 
 PROGRESS_INTERVAL_S = 20.0
 _UNLIMITED_TIME = 365 * 86_400 * SECOND
-_UNDECIDED_STATUSES = (SweepStatus.NOT_RUN, SweepStatus.UNKNOWN, SweepStatus.ERROR)
 
 
 class SweepOptions(Struct, frozen=True):
@@ -113,6 +115,7 @@ class SweepOptions(Struct, frozen=True):
         ignore: Patterns to add to the plan's `observe.ignore`.
         is_thorough: Whether to try every fault at every step. A `depth` of 2 implies it.
         is_interactive: As in `SessionSpec`.
+        has_strict_coverage: Whether all that the coverage table lists as not tested is a gap.
     """
 
     depth: int = 1
@@ -126,6 +129,7 @@ class SweepOptions(Struct, frozen=True):
     ignore: Sequence[str] = ()
     is_thorough: bool = False
     is_interactive: bool = False
+    has_strict_coverage: bool = False
 
     @property
     def has_all_cases(self) -> bool:
@@ -215,10 +219,14 @@ class _SweepSource(CaseSource[SweepResult]):
         self._accepted = load_accepted(get_accepted_path(plan.path))
         ignored = (*plan.observe.ignore, *self._accepted.ignore, *sweep.ignore)
         plan = replace(plan, observe=replace(plan.observe, ignore=ignored))
+        self._accepted_gaps = plan.accept_gaps
+        if not plan.has_command:  # An unused stub must not make the runs under load unknown.
+            plan = replace(plan, accept_gaps=(*plan.accept_gaps, GapCode.STUB_NOT_CALLED))
         system = ResolvedPlan(plan).system
         if not isinstance(system, ExternalSystem):
             raise UserError(f"{plan.name}: only programs can be swept: use `weaklink fuzz`")
-        sweep.selection.check_names(system.services or system.nodes)
+        self._services = system.services or {node: (node,) for node in system.nodes}
+        sweep.selection.check_names(self._services)
         assigned = {assignment.partition("=")[0] for assignment in overrides.set_options}
         make_recording = partial(
             sweep_cases.make_recording_plan, plan, keeps_rate="rate" in assigned
@@ -255,33 +263,33 @@ class _SweepSource(CaseSource[SweepResult]):
             source=source,
             shard=executor.shard,
             depth=sweep.depth,
+            is_thorough=sweep.has_all_cases,
         )
         if sweep.resume:
             self._load_state()
         self._recorded: RunResult | None = None
         self._cases: dict[str, SweepCase] = {}
-        self._has_other_shards = self._has_load_checks = self._has_data_checks = False
-        self._deselected, self._unmatched = set[SweepCase](), list[str]()
+        self._has_load_checks = False
+        self._has_data_checks = False
+        self._extent: SweepExtent | None = None  # None until the cases are known.
         self._idle = ObservedActivity()
         self._junit_path = options.junit_path
         self._scenario_run: RunResult | None = None
         self._model = ScenarioModel(ScenarioRecording(), ())
         self._scheduler = CaseScheduler(self._model, self._targets)
-        self._thorough_cases: set[SweepCase] = set()  # Those that a default sweep leaves out.
         self._running: dict[Path | None, _ActiveRun] = {}  # By the plan's file.
         self._deferred: dict[SweepCase, tuple[Plan, RunResult]] = {}
-        self._database_gaps: list[Gap] = []
         self._blocked_calls: list[Gap] = []
-        self._announced = set[tuple[str, str, str]]()
+        self._announced: set[str] = set()  # The cases of the new findings.
 
     def _load_state(self) -> None:
         path = self._directory / STATE_FILE
         if not path.exists():
             return
         try:
-            saved = msgspec.json.decode(path.read_bytes(), type=SweepState)
-        except (OSError, msgspec.DecodeError) as error:
-            raise UserError(f"{path}: {error}; omit --resume to start again") from None
+            saved = load_sweep_state(path)
+        except UserError as error:
+            raise UserError(f"{error}; omit --resume to start again") from None
         if saved.plan != self._state.plan:
             raise UserError(f"{path}: the plan has changed; omit --resume to start again")
         self._state = replace(self._state, results=saved.results)
@@ -305,7 +313,7 @@ class _SweepSource(CaseSource[SweepResult]):
         if self._options.list_only:
             return
         for gap in self._get_coverage().scenario_gaps:  # The user may prefer to start again now.
-            if gap.code not in self._runs.plan.accept_gaps:
+            if gap.code not in self._accepted_gaps:
                 yield SearchNotice(f"gap: {gap.message} [{gap.code}]\n  {gap.remedy}")
         yield from self._generate_case_batches(cases)
         if gaps.needs_idle_run(self._get_coverage()) and not self.is_stopped:
@@ -375,7 +383,6 @@ class _SweepSource(CaseSource[SweepResult]):
                 self._runs.plan = databases.add_databases(plan, unknown)
                 self._long_recording = replace(self._long_recording, system=self._runs.plan.system)
             remaining = databases.find_unknown_databases(self._runs.plan, steps)
-            self._database_gaps = [*databases.make_database_gaps(remaining)]
             if remaining != unknown:
                 yield from self._run_without_faults()
         volatile = databases.find_volatile_databases(steps, self._model.recording.stores.durable)
@@ -386,15 +393,21 @@ class _SweepSource(CaseSource[SweepResult]):
         selection = self._options.selection
         has_all = self._options.has_all_cases
         cases = self._list_cases(selection, has_all=has_all)
-        self._unmatched = [
+        unmatched = [
             option
             for option, part in selection.split_by_value()
             if not (part.cases or self._list_cases(part, has_all=has_all))
         ]
         unselected = set(self._list_cases(CaseSelection(), has_all=True)) - set(cases)
-        self._deselected = {case for case in unselected if has_all or case.is_default}
-        self._thorough_cases = unselected - self._deselected
-        self._has_other_shards = not all(map(self._is_in_shard, cases))
+        deselected = {case for case in unselected if has_all or case.is_default}
+        self._extent = SweepExtent(
+            depth=self._options.depth,
+            deselected=deselected,
+            deselected_requests=len(self._model.titles) - len(self._list_selected_requests()),
+            thorough_cases=len(unselected - deselected),
+            unmatched_options=tuple(unmatched),
+            has_other_shards=not all(map(self._is_in_shard, cases)),
+        )
         saved = self._state.results.values()
         self._add_cases(result.failed_case for result in saved if result.failed_case)
         return self._add_cases(filter(self._is_in_shard, cases))
@@ -433,7 +446,7 @@ class _SweepSource(CaseSource[SweepResult]):
 
     def _schedule(self, cases: Sequence[SweepCase]) -> RunBatch:
         self._scheduler.add(
-            case for case in cases if self._get_result(case).status in _UNDECIDED_STATUSES
+            case for case in cases if self._get_result(case).status in UNDECIDED_STATUSES
         )
         return PollingIterator(self._prepare_next_run)
 
@@ -569,7 +582,7 @@ class _SweepSource(CaseSource[SweepResult]):
         self._state.results[case.key] = replace(result, gaps=(*result.gaps, *self._blocked_calls))
         write_json(self._directory / STATE_FILE, self._state)
         finished = CaseFinished(report_case(case, result), self._count_decided(), len(self._cases))
-        return [finished, *self._announce([case])]
+        return [finished, *self._announce(case)]
 
     def _note_blocked_calls(self, run: RunResult) -> None:
         """Keep a gap for the first outside call that only a fault causes, as with a fallback."""
@@ -580,80 +593,91 @@ class _SweepSource(CaseSource[SweepResult]):
         ]
         for note in run.notes:
             if note.code is NoteCode.SERVICE_UNREACHABLE and note not in usual:
-                remedy = f"{note.message} If only faults cause calls, accept `stub-not-called`."
                 message = "a call to an outside server occurred only under faults, and was blocked"
-                self._blocked_calls = [Gap(GapCode.CALL_BLOCKED, message, remedy)]
+                self._blocked_calls = [Gap(GapCode.CALL_BLOCKED, message, note.message)]
 
-    def _announce(self, decided: Iterable[SweepCase]) -> list[SearchEvent]:
-        new = {
-            key: it
-            for it in self._group_findings(decided)
-            if it.accepted_reason is None
-            and (key := (it.request, it.check, it.code or it.outcome)) not in self._announced
-        }
-        self._announced.update(new)
-        return [FindingsConfirmed([*new.values()])] if new else []
+    def _announce(self, case: SweepCase) -> list[SearchEvent]:
+        """Report the findings of which a case is the first."""
+        if not self._get_result(case).failed_case:
+            return []
+        new = [
+            finding
+            for finding in self._group_findings()
+            if finding.accepted_reason is None
+            and str(case) in finding.cases
+            and self._announced.isdisjoint(finding.cases)
+        ]
+        if not new:
+            return []
+        self._announced.add(str(case))
+        return [FindingsConfirmed(new)]
 
-    def _group_findings(self, cases: Iterable[SweepCase]) -> list[SweepFinding]:
-        normal = {name: it[0] for name, it in self._model.samples.items()}
-        return group_findings({it: self._get_result(it) for it in cases}, normal, self._accepted)
+    def _get_results(self) -> dict[SweepCase, CaseResult]:
+        return {case: self._get_result(case) for case in self._cases.values()}
+
+    def _group_findings(self) -> list[SweepFinding]:
+        recording = self._model.recording
+        return group_findings(
+            self._get_results(),
+            {name: samples[0] for name, samples in self._model.samples.items()},
+            self._accepted.match_labels(recording.facts.labels),
+            find_routine_tables(recording.requests),
+        )
 
     def get_accepted_reasons(self) -> Mapping[str, str]:
-        findings = self._group_findings(self._cases.values())
-        return map_accepted_reasons(findings, lambda it: it.signatures)
+        return map_accepted_reasons(self._group_findings(), lambda finding: finding.signatures)
+
+    def _list_ignored_services(self) -> list[str]:
+        rules = IgnoreRules(self._runs.plan.observe.ignore)
+        return [name for name in self._services if rules.is_ignored(name, "*")]
 
     def _get_coverage(self) -> SweepCoverage:
-        assert self._recorded is not None
-        results = {case: self._get_result(case) for case in self._cases.values()}
+        assert self._recorded and self._extent
+        scenario_gaps = []
+        if self._scenario_run:
+            scenario_gaps = find_scenario_gaps(
+                self._model,
+                self._scenario_run,
+                self._services,
+                self._list_ignored_services(),
+                has_checks=self._runs.has_checks,
+            )
         return SweepCoverage(
             recording=ObservedActivity(self._recorded.steps, self._recorded.traffic),
-            recording_gaps=[*self._recorded.gaps, *self._database_gaps],
+            recording_gaps=self._recorded.gaps,
             idle=self._idle,
             cases=[
-                CaseCoverage(case, it.status, it.gaps, it.missed_attempts)
-                for case, it in results.items()
+                CaseCoverage(case, result.status, result.gaps, result.missed_attempts)
+                for case, result in self._get_results().items()
             ],
-            has_other_shards=self._has_other_shards,
-            has_deselected_cases=bool(self._deselected or self._thorough_cases),
-            unmatched_options=self._unmatched,
-            is_stopped=self._has_failed_fast,
+            has_other_shards=self._extent.has_other_shards,
+            has_deselected_cases=self._extent.is_narrowed,
+            unmatched_options=self._extent.unmatched_options,
+            is_stopped=self._has_failed_fast or self._scheduler.error is not None,
             client_count=self._runs.plan.concurrency,
-            scenario_gaps=find_scenario_gaps(self._model, has_checks=self._runs.has_checks),
+            scenario_gaps=scenario_gaps,
         )
+
+    def _tabulate_coverage(self) -> list[ServiceCoverage]:
+        return CoverageTable(
+            self._model,
+            self._get_coverage(),
+            self._services,
+            self._targets.spared,
+            self._list_ignored_services(),
+            has_checks=self._runs.has_checks,
+        ).list_services()
 
     def list_gaps(self) -> Sequence[Gap]:
         if self._recorded is None or self._recorded.exit_code != EXIT_OK or self._options.list_only:
             return ()
-        return gaps.find_sweep_gaps(self._get_coverage(), self._runs.plan.accept_gaps)
-
-    def _list_notes(self) -> list[str]:
-        notes = [
-            f"{name} is not crashed: {why}" for name, why in self._targets.spared.items() if why
-        ]
-        if self._deselected:
-            notes.insert(0, f"the selection leaves out {pluralize(len(self._deselected), 'case')}")
-        if not self._has_load_checks:
-            notes.append("races between clients need a workload, properties and --depth 2")
-        elif self._options.depth == 1:
-            notes.append("races and second faults were not tried: add --depth 2")
-        coverage = self._get_coverage()
-        return notes + gaps.describe_housekeeping(coverage)
-
-    def _get_scope(self) -> SweepScope:
-        assert self._recorded is not None
-        labels, incomplete = set[str](), set[str]()
-        for case in (*self._cases.values(), *self._deselected):
-            labels.add(label := case.request.label if case.request else "")
-            status = self._get_result(case).status
-            is_missed = status is SweepStatus.NOT_REACHED and case.is_required
-            if status in _UNDECIDED_STATUSES or is_missed or case in self._deselected:
-                incomplete.add(label)
-        return SweepScope(
-            complete=() if self._has_other_shards else labels - incomplete,
-            has_all_requests=incomplete <= {""},
-            checks={EFFECTS_CHECK, *self._recorded.results},
-            depth=self._options.depth,
-        )
+        if self._extent is None:
+            return () if self._scheduler.error else (gaps.ENDED_WHILE_LEARNING,)
+        found = gaps.find_sweep_gaps(self._get_coverage(), self._accepted_gaps)
+        if self._options.has_strict_coverage:
+            for service in self._tabulate_coverage():
+                found += mark_accepted(service.untested, self._accepted_gaps)
+        return found
 
     def finish(self, campaign: CampaignResult) -> SweepResult:
         """Write the coverage page, sweep.json and the JUnit file, and return the result."""
@@ -664,32 +688,44 @@ class _SweepSource(CaseSource[SweepResult]):
                 self._state.results[case.key] = unconfirmed
         if self._recorded is None:
             return SweepResult(None, [], [], [], self._results_dir, None)
-        results = {case: self._get_result(case) for case in self._cases.values()}
-        scope = self._get_scope()
         result = SweepResult(
             self._recorded,
-            [report_case(*it) for it in results.items()],
+            [report_case(case, result) for case, result in self._get_results().items()],
             self.list_gaps(),
-            self._list_notes() if results else [],
-            self._results_dir,
-            None,
-            self._group_findings(results),
-            [
-                replace(it, is_complete=it.label in scope.complete)
-                for it in self._model.summarize_requests()
-            ],
-            self._scheduler.error,
+            notes=[],
+            results_dir=self._results_dir,
+            page=None,
+            findings=self._group_findings(),
+            error=self._scheduler.error,
+            has_listed_cases=self._extent is not None,
         )
+        if self._extent:
+            result = self._add_coverage(result, self._extent)
         if self._options.list_only:
-            return replace(result, gaps=gaps.find_sweep_gaps(self._get_coverage(), ()))
-        obsolete = self._accepted.find_obsolete(result.findings, scope)
-        notes = [
-            f"no longer occurs, so `weaklink accept` removes it: {it}" for it in obsolete.entries
-        ]
+            return result
         return write_sweep_reports(
-            self._plan_name,
-            replace(result, notes=[*result.notes, *notes]),
-            replace(self._state, obsolete=obsolete),
-            self._directory,
-            self._junit_path,
+            self._plan_name, result, self._state, self._directory, self._junit_path
         )
+
+    def _add_coverage(self, result: SweepResult, extent: SweepExtent) -> SweepResult:
+        """Add what was tested, and note the accepted entries that are therefore obsolete."""
+        assert result.recording is not None
+        recording = self._model.recording
+        checks = {EFFECTS_CHECK, *result.recording.results}
+        scope = extent.find_scope(self._model, self._get_results(), checks)
+        obsolete = self._accepted.find_obsolete(result.findings, scope)
+        self._state = replace(self._state, obsolete=obsolete, labels=recording.facts.labels)
+        notes = list(recording.stores.omitted)
+        if result.cases or extent.thorough_cases:
+            notes += extent.describe()
+        notes += [
+            f"This no longer occurs, so `weaklink accept` removes it: {entry}"
+            for entry in obsolete.entries
+        ]
+        requests = [
+            replace(request, is_complete=request.label in scope.complete)
+            for request in self._model.summarize_requests()
+        ]
+        if self._options.list_only:
+            result = replace(result, gaps=gaps.find_sweep_gaps(self._get_coverage(), ()))
+        return replace(result, notes=notes, requests=requests, coverage=self._tabulate_coverage())

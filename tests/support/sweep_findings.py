@@ -15,7 +15,8 @@ from weaklink.harness.contracts.steps import Step, StepEffect, StepFault
 from weaklink.harness.report.sweep_report import SweepReport
 from weaklink.harness.search.acceptance import AcceptedFindings
 from weaklink.harness.search.sweep_cases import PlacedFault, SweepCase, SweepStatus
-from weaklink.harness.sweep.result import CaseResult, group_findings, report_case
+from weaklink.harness.sweep.findings import group_findings
+from weaklink.harness.sweep.result import CaseResult, report_case
 
 REQUEST = RequestId("order", "POST /orders")
 

@@ -104,7 +104,9 @@ def _print_event(event: SearchEvent, *, list_only: bool) -> None:
                 for bug in section.new:
                     place = f" in {section.label}" * bool(section.label)
                     echo_progress(f"found{place}: " + "\n".join(format_bug(bug)), err=True)
-        case FailureFound(plan, run) if not (plan.nemesis or (plan.session and plan.session.case)):
+        case FailureFound(plan, run) if not (
+            plan.nemesis or (plan.session and plan.session.request)
+        ):
             summary.print_run_summary(run, plan, more_follows=True)
         case SearchFinished(result) if list_only and result.cases:
             for case in result.cases:
@@ -114,6 +116,8 @@ def _print_event(event: SearchEvent, *, list_only: bool) -> None:
                 echo_progress(f"{request.label} normally: {effects}", err=True)
             for note in result.notes:
                 echo_progress(f"note: {note}", err=True)
+            for gap in result.untested:
+                echo_progress(f"not tested: {gap.message}", err=True)
             for gap in result.gaps:
                 if gap.code not in (GapCode.CASES_NOT_RUN, GapCode.NO_FAULT_INJECTED):
                     echo(f"possible gap: {gap.message} [{gap.code}]\n  {gap.remedy}", err=True)
@@ -141,7 +145,5 @@ def _print_result(result: SweepResult) -> None:
         echo("No fault was tried, because the plan does not pass without faults.")
     else:
         echo(f"\n{result.summary}")
-    if result.error:
-        echo(f"The sweep stopped, because a run without faults failed: {result.error.summary}")
     if result.page:
         echo(f"Report: {result.page}")

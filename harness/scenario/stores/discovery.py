@@ -31,11 +31,12 @@ class StoreInventory(Struct):
     readers: dict[str, StoreReader] = {}
     redis_patterns: Sequence[str] = ()
     omitted: list[str] = []
-    failed: list[str] = []
+    failed: dict[str, str] = {}
     unnamed_redis: dict[str, str] = {}  # The service of each URL, without `observe.redis`.
     http_services: list[str] = []  # Those that the plan does not ignore, and that may serve HTTP.
     programs: dict[str, Sequence[NodeId]] = {}
     private_servers: set[str] = set()  # The stores whose data belongs to the run.
+    services: dict[str, str] = {}  # The service of each server, which may be named after its node.
 
 
 def find_stores(
@@ -60,6 +61,7 @@ def find_stores(
                         _get_direct_url(cluster, node),
                         partial(rules.is_ignored, store),
                     )
+                    inventory.services[store] = name
                     _add_server(inventory, store, url, is_ignored)
                     if _is_private_server(cluster, node, url):
                         inventory.private_servers.add(store)
@@ -112,7 +114,8 @@ async def inspect_containers(
             durable.append(name)
         if name in stores.programs:
             for node in (it for it in nodes if it in cluster.view().up):
-                missed += await describe_hidden_databases(cluster.hosts, node, survey_time_s)
+                reasons = await describe_hidden_databases(cluster.hosts, node, survey_time_s)
+                missed += [(name, reason) for reason in reasons]
     unnamed = (
         it
         for it in durable
@@ -141,22 +144,17 @@ def _add_server(inventory: StoreInventory, name: str, url: str, is_ignored: Tabl
     scheme, _, rest = url.partition("://")
     scheme = scheme.partition("+")[0]  # SQLAlchemy appends the name of a driver.
     if scheme == "redis" and not inventory.redis_patterns:
-        inventory.omitted.append(
-            f"the keys of {name} are compared only if `observe.redis` names them"
-        )
         return
     try:
         reader = create_server_reader(f"{scheme}://{rest}", inventory.redis_patterns, is_ignored)
     except ImportError as error:
         library = str(error.name).partition(".")[0]
-        inventory.failed.append(
+        inventory.failed[name] = (
             f"{name} cannot be read without {library}: {pip_install_command(library)}"
         )
         return
     if reader:
         inventory.readers[name] = reader
-    else:
-        inventory.omitted.append(f"the data of {name} is not compared; a property can check it")
 
 
 def create_server_reader(
@@ -189,9 +187,6 @@ def _list_sqlite_sources(
     elif cluster.hosts.kind == "containers":
         from weaklink.harness.scenario.stores.volumes import list_volume_sources
 
-        inventory.omitted.append(
-            "a container's files are compared only if they are SQLite databases in a volume"
-        )
         yield from list_volume_sources(cluster.hosts, programs)
     else:
         yield from _list_local_sources(cluster, programs)

@@ -67,14 +67,16 @@ class StoreObserver:
             if name not in self._refusals
             and (self._latest.get(name) or not isinstance(reader, SqliteReader))
         )
-        failed = [*self._inventory.failed, *self._refusals.values()]
+        failed = [*self._inventory.failed.items(), *self._refusals.items()]
         for name, reader in readers.items():
-            failed += (f"a part of {name} cannot be read: {it}" for it in sorted(reader.problems))
+            problems = sorted(reader.problems)
+            failed += [(name, f"a part of {name} cannot be read: {text}") for text in problems]
+        services = self._inventory.services
         embedded = (name for name, it in readers.items() if isinstance(it, SqliteReader))
         return StoreCoverage(
             observed,
             (*self._list_omissions(),),
-            (*map(redact, failed),),
+            tuple((services.get(name, name), redact(reason)) for name, reason in failed),
             (*embedded,),
             (*sorted(self._oversized),),
             opaque=tuple(it for it in self._inventory.http_services if it not in observed),

@@ -58,7 +58,7 @@ def watch(url: str, *, is_private: bool = True) -> Iterator[Watcher]:
 def assert_login_is_refused(url: str) -> None:
     with watch(url) as watcher:
         assert not watcher.observer.coverage.observed
-        assert "valid login" in watcher.observer.coverage.failed[0]
+        assert "valid login" in watcher.observer.coverage.failed[0][1]
 
 
 @pytest.mark.parametrize("is_postgres", [True, False], ids=["postgres", "mariadb"])

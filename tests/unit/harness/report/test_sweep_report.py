@@ -14,14 +14,17 @@ from tests.support.sweep_findings import (
 )
 from weaklink.harness.contracts.effects import (
     ChangeKind,
+    Deviation,
     EffectOutcome,
     RowChange,
     TableChange,
     TableKey,
 )
 from weaklink.harness.contracts.scenarios import (
+    CaseKind,
     CaseRecord,
     ClientReply,
+    RecordedRequest,
     RequestObservation,
     RequestSummary,
 )
@@ -35,7 +38,8 @@ from weaklink.harness.report.sweep_report import (
     render_page,
 )
 from weaklink.harness.search.acceptance import AcceptedFindings
-from weaklink.harness.sweep.result import group_findings
+from weaklink.harness.sweep.findings import find_routine_tables, group_findings
+from weaklink.harness.sweep.result import CaseResult
 
 
 def exchange(label: str, kind: StepKind = StepKind.WRITE, status: str = "") -> list[StepEvent]:
@@ -53,37 +57,80 @@ def test_race_is_reported_at_the_held_request_instead_of_an_earlier_crash() -> N
     results = {make_case(0): failure, make_case(1, StepEffect.HOLD): failure}
 
     text = format_text(SweepReport([], group_findings(results, {}, AcceptedFindings())))
-    assert "FAILED  hold UPDATE t1" in text and RACE_NOTE in text
+    assert "Fault: hold UPDATE t1" in text and RACE_NOTE in text
     assert RACE_NOTE not in format_text(make_report(failure))
 
 
 def test_failure_and_its_difference_read_as_one_bug() -> None:
     lost = missing("orders")
     text = format_text(make_report(make_result(lost), make_result(lost, code="unpaid")))
-    assert "FAILED, LOST  crash api after it sends UPDATE t1 to db, and 1 more case" in text
+    assert "FAILED, LOST  paid: unpaid" in text
+    assert "Fault: crash api after it sends UPDATE t1 to db, and 1 more case" in text
     assert text.count("Reproduce") == 1 and str(lost) in text and "1 new finding;" in text
 
 
-def test_example_is_the_most_harmful_case_and_other_tables_are_named() -> None:
-    call = replace(missing(""), key=TableKey("pay", "POST /charges", ChangeKind.CALL))
-    stock = replace(missing(""), key=TableKey("db", "stock", ChangeKind.UPDATE))
-    update = TableChange(stock.key, 1, (RowChange({"count": 4}, {"count": 5}),))
-    normal = {REQUEST: RequestObservation(REQUEST, ClientReply(201), (update,))}
-    by_harm = [(missing("audit"),), (missing("audit"), missing("feed")), (stock,), (call,)]
-
-    results = {}
-    for index, deviations in enumerate(by_harm):
-        results[make_case(index)] = make_result(*deviations)
-        (finding,) = group_findings(results, normal, AcceptedFindings())
-        assert finding.differences[0].deviations == deviations
-    assert "also differ in: audit, feed, stock\n" in format_text(SweepReport([], [finding]))
+MAIL = replace(missing(""), key=TableKey("smtp", "MAIL", ChangeKind.CALL))
 
 
-def test_difference_in_a_probe_names_the_faulted_request() -> None:
-    result = make_result(outcome="not-recovered", request="GET /cart")
-    result = replace(result, differences=(replace(result.differences[0], is_in_probe=True),))
-    text = format_text(make_report(result))
-    assert "GET /cart:\n\nNOT-RECOVERED  after a fault in POST /orders: crash api" in text
+def make_half_done(done: Deviation, *undone: Deviation, outcome: str = "stuck") -> CaseResult:
+    result = make_result(*undone, outcome=outcome)
+    found = replace(result.differences[0], applied=(done.key,), unfinished=undone)
+    return replace(result, differences=(found,))
+
+
+def list_headlines(*results: CaseResult) -> list[str]:
+    return [
+        line for line in format_text(make_report(*results)).splitlines()[1:] if line[:1].isupper()
+    ]
+
+
+def test_faults_in_one_sequence_of_writes_are_one_finding_that_leads_with_the_harm() -> None:
+    orders = missing("orders")
+    assert list_headlines(
+        make_half_done(orders, MAIL),
+        make_half_done(orders, missing("lines"), MAIL),
+        make_half_done(orders, missing("lines"), MAIL, outcome="partial"),
+    ) == ["STUCK, PARTIAL  stored orders, but never sent mail and never stored lines"]
+
+
+def test_different_causes_with_one_outcome_are_separate_findings() -> None:
+    assert list_headlines(
+        make_half_done(MAIL, missing("orders"), missing("lines")),
+        make_half_done(missing("orders"), missing("lines")),
+        make_half_done(missing("orders"), missing("feed")),
+    ) == [
+        "STUCK  sent mail, but never stored orders and never stored lines",
+        "STUCK  stored orders, but never stored lines",
+        "STUCK  stored orders, but never stored feed",
+    ]
+
+
+def test_double_submit_is_a_separate_finding_with_both_replies() -> None:
+    crash = make_result(MAIL)
+    found = replace(crash.differences[0], is_double_submit=True)
+    record = CaseRecord(
+        "", observe(), kind=CaseKind.DOUBLE_SUBMIT, other_replies=(ClientReply(409),)
+    )
+    report = make_report(crash, replace(crash, differences=(found,), record=record))
+    assert len(report.findings) == 2
+    assert "<b>201</b>. The other request got 409." in render_page("shop", report)
+
+
+def test_table_that_nearly_every_request_writes_ranks_last() -> None:
+    requests = [
+        RecordedRequest(
+            replace(REQUEST, label=tables),
+            ClientReply(),
+            tuple(missing(table).key for table in tables),
+        )
+        for tables in ("ab", "ac", "ad", "b")
+    ]
+    results = {
+        make_case(0): make_result(missing("a")),
+        make_case(1): make_result(missing("b"), outcome="partial"),
+    }
+    findings = group_findings(results, {}, AcceptedFindings(), find_routine_tables(requests))
+    assert [finding.outcome for finding in findings] == ["partial", "lost"]
 
 
 def test_findings_of_a_large_request_fit_on_one_screen() -> None:
@@ -94,7 +141,7 @@ def test_findings_of_a_large_request_fit_on_one_screen() -> None:
     report = report._replace(requests=[RequestSummary(REQUEST.label, tables, tables, tables, True)])
 
     lines = format_text(report).splitlines()
-    assert len(lines) <= 28 and max(map(len, lines)) <= LINE_WIDTH
+    assert len(lines) <= 34 and max(map(len, lines)) <= LINE_WIDTH
     assert lines[3].startswith("DOUBLED")
     page = render_page("shop", report)
     assert all(it.description in page for it in report.cases) and str(missing(tables[-1])) in page
@@ -131,7 +178,7 @@ def test_page_escapes_everything_that_the_system_wrote() -> None:
     event = StepEvent(Step(text, text, text), StepKind.READ, 1, site=text)
     steps = event, replace(event, status=text)
     seen = RequestObservation(REQUEST, ClientReply(500, text), (change,), steps=steps)
-    record = CaseRecord("", text, seen, retry=seen, failed_probes=(seen,))
+    record = CaseRecord(text, seen, retry=seen, failed_probes=(seen,))
     result = replace(make_result(missing(text), request=text), record=record, directory=text)
 
     page = render_page(text, make_report(result, accepted=accept_results(result, reason=text)))

@@ -59,6 +59,30 @@ def test_entry_is_obsolete_only_if_the_sweep_would_have_found_it() -> None:
     assert not accepted.find_obsolete(worse, scope).differences
 
 
+def test_default_sweep_makes_only_its_own_entries_obsolete() -> None:
+    scope = SweepScope({REQUEST.label}, checks={"paid"}, is_thorough=False)
+    assert not accept_results(KNOWN).find_obsolete([], scope).entries
+    empty = AcceptedFindings()
+    entries = empty.draft_entries(make_report(KNOWN).findings, "harmless", is_thorough=False)
+    assert empty.with_entries(entries).find_obsolete([], scope).entries == entries
+
+
+@pytest.mark.parametrize(
+    ("written", "recorded", "is_covered"),
+    [
+        ("PUT /users/ann", ["PUT /users/*"], True),
+        ("PUT /users/*", ["PUT /users/ann"], True),
+        ("PUT /users/*", ["PUT /users/all", "PUT /users/*"], False),
+        ("PUT /users/ann", ["PUT /users/bob"], False),
+    ],
+)
+def test_entry_follows_a_label_whose_mask_has_changed(
+    written: str, recorded: list[str], is_covered: bool
+) -> None:
+    accepted = accept_results(make_result(AUDIT, request=written)).match_labels(recorded)
+    assert accepted.covers(make_result(AUDIT, request=recorded[0]).differences[0]) == is_covered
+
+
 def test_file_survives_a_round_trip_and_is_not_a_plan(tmp_path: Path) -> None:
     path, odd = (
         tmp_path / "shop.accepted.yaml",

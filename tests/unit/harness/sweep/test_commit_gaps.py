@@ -9,8 +9,8 @@ from weaklink.harness.contracts.scenarios import (
     CommitSample,
     RequestId,
     RequestObservation,
+    ScenarioRecording,
     StoreCoverage,
-    SurveyRecord,
 )
 from weaklink.harness.sweep.commit_gaps import find_commit_gaps
 
@@ -40,5 +40,5 @@ def test_only_the_commits_of_the_request_count(
         for count in counts
     ]
     idle = (CommitSample({"app": idle_count}, 10 * SECOND),)
-    survey = SurveyRecord({}, (), (), (), (), 0, 0, StoreCoverage(embedded=("app",)), {}, idle)
-    assert any(find_commit_gaps(samples, survey)) == has_gap
+    recording = ScenarioRecording(stores=StoreCoverage(embedded=("app",)), idle_commits=idle)
+    assert any(find_commit_gaps(samples, recording)) == has_gap
