@@ -117,7 +117,9 @@ FLUSH_TIMEOUT_S = 60.0
 FINAL_DUMP_TIMEOUT_S = 20.0
 FINAL_DUMP_RETRY_DELAY_S = 0.5
 CRASH_LOOP_TIMEOUT_S = 60.0  # How long to watch nodes that keep exiting at the end of a run.
-SESSION_ROLE_INTERVAL_S = 30.0  # A simulated sweep waits for minutes, and aims at no role.
+# The runs of a sweep mostly wait, in simulation for minutes, and aim at no role.
+SESSION_ROLE_INTERVAL_S = 3.0
+SIMULATED_SESSION_ROLE_INTERVAL_S = 30.0
 CRASH_LOOP_POLL_INTERVAL_S = 0.25
 
 RESTART_HINT = "If a service manager restarts it in production, set `restart: always`"
@@ -243,6 +245,8 @@ class ExternalCluster(LiveCluster):
         self.origin = time.monotonic_ns()
         role_interval_s = self.hosts.capabilities.role_poll_interval_s
         if config.session and config.hosts == SIMULATED_BACKEND:
+            role_interval_s = SIMULATED_SESSION_ROLE_INTERVAL_S
+        elif config.session:
             role_interval_s = SESSION_ROLE_INTERVAL_S
         for member in self._nodes.values():
             self._crash_loops.record_start(member.name, time.monotonic())
