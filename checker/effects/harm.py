@@ -55,6 +55,8 @@ def _describe_action(key: TableKey) -> str:
 
 def _describe_deviation(deviation: Deviation) -> str:
     action = _describe_action(deviation.key)
+    if deviation.column and deviation.actual == "unchanged":
+        return f"never {action}.{deviation.column}"
     if deviation.column:
         return (
             f"{action} with {deviation.column} {deviation.actual} instead of {deviation.expected}"

@@ -28,6 +28,7 @@ from weaklink.harness.store.signature import get_finding_code
 from weaklink.harness.sweep.result import CaseResult, report_case
 
 StoreTable: TypeAlias = tuple[str, str]
+_KIND_ORDER = (ChangeKind.CALL, ChangeKind.INSERT, ChangeKind.DELETE, ChangeKind.UPDATE)
 _ROUTINE_SHARE = 0.75
 _MIN_ROUTINE_REQUESTS = 3
 
@@ -71,6 +72,7 @@ def group_findings(
         # Any fault can expose a race by changing the timing, so a held request explains it best.
         return not report_case(case, results[case]).shows_race, not results[case].directory
 
+    widths = _count_columns(normal.values())
     failures = defaultdict[tuple[str, str, str], list[SweepCase]](list)
     similar = defaultdict[Hashable, list[_CaseDifference]](list)
     for case in sorted(results, key=rank_example):
@@ -79,7 +81,7 @@ def group_findings(
             failures[label, check, signature].append(case)
         for found in results[case].differences:
             member = _CaseDifference(
-                case, _sort_tables(found, routine), _list_harmed(found, routine)
+                case, _sort_tables(found, routine, widths), _list_harmed(found, routine)
             )
             similar[_get_symptom(found, routine), accepted.covers(found)].append(member)
 
@@ -140,7 +142,7 @@ def _split_by_cause(members: Sequence[_CaseDifference]) -> list[list[_CaseDiffer
 def _rank_harm(member: _CaseDifference, routine: Collection[StoreTable]) -> tuple[int, ...]:
     found = member.difference
     keys = {deviation.key for deviation in (*_list_harm(found), *found.deviations)}
-    is_routine = _are_routine(keys, routine)
+    is_routine = _are_routine(keys or found.applied, routine)
     if found.is_half_done and found.outcome not in (EffectOutcome.LOST, EffectOutcome.STUCK):
         # The client knows of the failure, and can retry. A row in a log is then all that remains.
         is_routine = is_routine or _are_routine(found.applied, routine)
@@ -152,14 +154,26 @@ def _are_routine(keys: Collection[TableKey], routine: Collection[StoreTable]) ->
     return bool(keys) and all(_get_table(key) in routine for key in keys)
 
 
-def _sort_tables(found: Difference, routine: Collection[StoreTable]) -> Difference:
-    """Put routine tables last, so that a short description omits them."""
+def _count_columns(requests: Iterable[RequestObservation]) -> dict[TableKey, int]:
+    """Return how many columns the requests fill or update in a row of each table."""
+    return {
+        change.key: len([value for value in change.rows[0].values.values() if value])
+        for request in requests
+        for change in request.effects
+        if change.rows
+    }
+
+
+def _sort_tables(
+    found: Difference, routine: Collection[StoreTable], widths: Mapping[TableKey, int]
+) -> Difference:
+    """Order the tables for a description that names only the first. A wide row says the most."""
 
     def is_routine(key: TableKey) -> bool:
         return _get_table(key) in routine
 
-    def rank(key: TableKey) -> tuple[bool, bool]:
-        return is_routine(key), key.kind is not ChangeKind.CALL
+    def rank(key: TableKey) -> tuple[bool, int, int]:
+        return is_routine(key), _KIND_ORDER.index(key.kind), -widths.get(key, 0)
 
     return replace(
         found,
