@@ -88,7 +88,7 @@ class SweepCoverage(Struct, frozen=True, kw_only=True):
         has_other_shards: Whether some cases belong to other shards.
         has_deselected_cases: Whether the user's selection leaves out some cases.
         unmatched_options: The options of that selection that match no case.
-        is_stopped: Whether the user had the sweep stop at a failure.
+        is_stopped: Whether an error, or a finding with `--fail-fast`, has stopped the sweep.
         client_count: The plan's `concurrency`.
         scenario_gaps: The gaps in the comparison of effects.
     """
@@ -167,7 +167,9 @@ def _find_case_gaps(coverage: SweepCoverage) -> Iterator[Gap]:
             "Have the scenario send a write, or name a GET with `--request`. Pass each address to "
             "the programs with a placeholder, so that steps are found."
         )
-        if statuses:
+        if coverage.is_stopped:
+            remedy = "Correct the error that stopped the sweep."
+        elif statuses:
             remedy = "Give the cases more time with `--max-time` and `--time-limit`."
         elif coverage.has_deselected_cases:
             remedy = "No case matches the selection. `--list` without it shows all cases."
