@@ -18,7 +18,8 @@ from typing import TextIO
 import psutil
 from msgspec import Struct
 
-FINDING_PREFIX = "found in"
+from weaklink.harness.cli.commands.sweep import FINDING_PREFIX
+
 POLL_INTERVAL_S = 0.2
 STOP_TIMEOUT_S = 60
 

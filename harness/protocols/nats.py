@@ -28,6 +28,7 @@ from weaklink.harness.protocols.labels import mask_identifiers
 
 T = TypeVar("T")
 
+REPLY_PREFIX = "reply to "  # In a label, it replaces the inbox of a delivered request.
 MAX_INBOXES = 1 << 13  # Many requests never get a reply, so the oldest are forgotten.
 _MAX_SUBJECT_BYTES = 4096  # The server's default limit for a whole control line.
 _MALFORMED = "a NATS message is malformed, or is not part of the client protocol"
@@ -118,7 +119,7 @@ class NatsDecoder(Decoder):
             label = _label_ack(message.subject, self.client.buffer[message.payload_start : end])
             request = Request(label, StepKind.WRITE)
         elif subject := self._received_subjects.pop(message.subject, ""):
-            request = Request(f"PUB reply to {subject}", StepKind.WRITE)
+            request = Request(f"PUB {REPLY_PREFIX}{subject}", StepKind.WRITE)
         else:
             request = Request(f"PUB {_mask_subject(message.subject)}", _classify(message.subject))
         if message.inbox:

@@ -16,13 +16,14 @@ from collections.abc import Collection, Iterable, Iterator
 
 from weaklink.harness.contracts.effects import ChangeKind, Effects, RowChange, TableChange, TableKey
 from weaklink.harness.contracts.steps import CLIENTS, Step, StepEffect, StepEvent, StepKind
+from weaklink.harness.protocols.nats import REPLY_PREFIX
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
 
 # The labels that publish, by protocol. They exclude replies to a caller, and JetStream's API.
 _PUBLICATIONS = {
     "redis": re.compile(r"(S?PUBLISH|XADD) "),
     "amqp": re.compile(r"publish (?!amq\.gen-|amq\.rabbitmq\.reply-to|\*$)"),
-    "nats": re.compile(r"PUB (?!reply to |_INBOX|\$)"),
+    "nats": re.compile(rf"PUB (?!{REPLY_PREFIX}|_INBOX|\$)"),
 }
 # What a producer does to a destination that it does not read.
 _MAINTENANCE = re.compile(r"(XTRIM|XLEN|P?EXPIRE(AT)?|EXISTS|TYPE) ")

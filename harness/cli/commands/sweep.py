@@ -37,6 +37,8 @@ from weaklink.harness.sweep.events import (
 from weaklink.harness.sweep.result import SweepResult
 from weaklink.harness.sweep.search import SweepOptions, sweep_search
 
+FINDING_PREFIX = "found in"  # Starts the line that announces a finding in a request.
+
 
 def run_sweep(name: str, options: CampaignOptions, sweep: SweepOptions) -> int:
     """Sweep the plan `name`, print its findings, and return the exit code."""
@@ -102,8 +104,8 @@ def _print_event(event: SearchEvent, *, list_only: bool) -> None:
         case FindingsConfirmed(findings):
             for section in group_by_request(findings, ()):
                 for bug in section.new:
-                    place = f" in {section.label}" * bool(section.label)
-                    echo_progress(f"found{place}: " + "\n".join(format_bug(bug)), err=True)
+                    title = f"{FINDING_PREFIX} {section.label}" if section.label else "found"
+                    echo_progress(f"{title}: " + "\n".join(format_bug(bug)), err=True)
         case FailureFound(plan, run) if not (
             plan.nemesis or (plan.session and plan.session.request)
         ):

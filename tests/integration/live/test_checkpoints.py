@@ -240,6 +240,7 @@ REDIS_COUNTER = "import redis; print(redis.from_url(url).incr('n'))"
 TABLE = {"setup": ["create table t (id serial primary key)"]}
 DATABASES = {
     "postgres": (TABLE, POSTGRES_COUNTER),
+    "mariadb": (TABLE, MARIADB_COUNTER),
     "galera": (TABLE, MARIADB_COUNTER),
     "mariadb": (TABLE, MARIADB_COUNTER),
     "mongodb": ({}, MONGODB_COUNTER),
