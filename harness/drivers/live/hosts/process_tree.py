@@ -39,17 +39,25 @@ class ProcessTableEntry:
     """A row of the operating system's process table.
 
     `state` is its one-letter state in /proc, where "T" and "t" mean stopped. `ps_command` is the
-    command line and the environment, if the row is from `ps`.
+    command line and the environment, if the row is from `ps`. `start_time` is in clock ticks since
+    the boot, or 0 if it is unknown.
     """
 
-    __slots__ = ("is_stopped", "parent", "pid", "ps_command", "session")
+    __slots__ = ("is_stopped", "parent", "pid", "ps_command", "session", "start_time")
 
     def __init__(
-        self, pid: int, parent: int, session: int, state: str, ps_command: bytes = b""
+        self,
+        pid: int,
+        parent: int,
+        session: int,
+        state: str,
+        ps_command: bytes = b"",
+        start_time: int = 0,
     ) -> None:
         self.pid, self.parent, self.session = pid, parent, session
         self.is_stopped = state in "Tt"
         self.ps_command = ps_command
+        self.start_time = start_time
 
 
 def stop_trees(roots: Collection[TreeRoot]) -> None:
@@ -210,6 +218,7 @@ class _TreeScanner:
     def __init__(self, roots: Collection[TreeRoot], excluded_session: int | None = None) -> None:
         self._excluded_session = excluded_session
         self._marks = [f"{MARK_VARIABLE}={mark}".encode() for _, mark in roots if mark]
+        self._root_pids = [pid for pid, _ in roots]
         self._member_ids = {pid for pid, _ in roots}  # Both pids and session IDs.
         self._unrelated_pids = {os.getpid()}
 
@@ -219,8 +228,13 @@ class _TreeScanner:
         table = {
             pid: entry for pid, entry in table.items() if entry.session != self._excluded_session
         }
+        earliest = self._find_earliest_start(table)
         self._member_ids.update(
-            pid for pid in table if pid not in self._member_ids and self.is_marked(table[pid])
+            pid
+            for pid, entry in table.items()
+            if pid not in self._member_ids
+            and entry.start_time >= earliest
+            and self.is_marked(entry)
         )
         members: dict[int, ProcessTableEntry] = {}
         while relatives := [
@@ -233,6 +247,12 @@ class _TreeScanner:
                 self._member_ids |= {process.pid, process.session}
         self._unrelated_pids |= table.keys()
         return members
+
+    def _find_earliest_start(self, table: dict[int, ProcessTableEntry]) -> int:
+        """Return a time before which no member started. Looking for a mark is slow."""
+        if not all(pid in table and self.is_marked(table[pid]) for pid in self._root_pids):
+            return 0  # A root has exited, and another process may have its pid.
+        return min((table[pid].start_time for pid in self._root_pids), default=0)
 
     def is_marked(self, process: ProcessTableEntry) -> bool:
         """Return whether a process has inherited the unique marker of one of the root processes.
@@ -273,7 +293,9 @@ def _read_process_entry(pid: int) -> ProcessTableEntry | None:
     fields = _read_proc_file(f"/proc/{pid}/stat").rpartition(b") ")[2].decode().split()
     if not fields or fields[0] in "ZX":
         return None
-    return ProcessTableEntry(pid, int(fields[1]), int(fields[3]), fields[0])
+    return ProcessTableEntry(
+        pid, int(fields[1]), int(fields[3]), fields[0], start_time=int(fields[19])
+    )
 
 
 def _read_table_from_ps() -> dict[int, ProcessTableEntry]:
