@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from weaklink.checker.effects.harm import describe_difference
 from weaklink.checker.effects.outcomes import classify_case
+from weaklink.harness.analysis.harm import describe_difference
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.effects import Difference, EffectOutcome

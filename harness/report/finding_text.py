@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from weaklink.checker.effects.harm import describe_harm
+from weaklink.harness.analysis.harm import describe_harm
 from weaklink.harness.contracts.effects import ChangeKind, Deviation
 from weaklink.harness.contracts.scenarios import RequestSummary, SweepFinding
 from weaklink.harness.history.formatting import (

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from weaklink.checker.effects.harm import describe_difference
+from weaklink.harness.analysis.harm import describe_difference
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.effects import Difference, EffectOutcome

@@ -8,7 +8,7 @@ from typing import NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
-from weaklink.checker.effects.harm import describe_difference
+from weaklink.harness.analysis.harm import describe_difference
 from weaklink.harness.contracts.effects import (
     ChangeKind,
     Deviation,

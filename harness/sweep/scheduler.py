@@ -12,8 +12,8 @@ from collections.abc import Hashable, Iterable, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.effects.harm import describe_difference
 from weaklink.checker.effects.profiles import classify_with_controls, has_worked, plan_control
+from weaklink.harness.analysis.harm import describe_difference
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.contracts.effects import DeviationKind, Difference
 from weaklink.harness.contracts.findings import FindingCode
