@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.effects import ChangeKind, Effects, TableKey
+from weaklink.harness.contracts.effects import ChangeKind, Effects, RowChange, TableKey
 from weaklink.harness.contracts.scenarios import (
     FIRST_CHECKPOINT,
     ClientReply,
@@ -262,7 +262,7 @@ class ScenarioRecorder:
                 if self._written_at:
                     self._delays[key] = max(self._delays.get(key, 0), now - self._written_at)
                 if key.kind is ChangeKind.INSERT:
-                    self._new_keys.update(row.key for row in change.rows if row.key)
+                    self._new_keys.update(_list_identifiers(change.rows))
             self._take_steps()
 
     def _take_steps(self) -> None:
@@ -272,8 +272,22 @@ class ScenarioRecorder:
             self._period.steps.setdefault(get_step_key(event), event)
 
 
+def _list_identifiers(rows: Iterable[RowChange]) -> Iterator[str]:
+    """Yield the keys of rows, and their texts other than the lower-case words that routes have.
+
+    >>> list(_list_identifiers([RowChange({"code": "DURLEV", "kind": "talks"}, key="7")]))
+    ['7', 'DURLEV']
+    """
+    for row in rows:
+        if row.key:
+            yield row.key
+        for value in row.values.values():
+            if isinstance(value, str) and value != value.lower():
+                yield value
+
+
 def _mask_keys(label: str, keys: Collection[str]) -> str:
-    """Mask the keys of new rows in a path, so that the next recording has the same label.
+    """Mask the IDs of new rows in a path, so that the next recording has the same label.
 
     >>> _mask_keys("PUT /users/xKqz", {"xKqz"})
     'PUT /users/*'

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from functools import partial
@@ -9,7 +10,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver import DriverConfig
@@ -49,13 +50,14 @@ def add_session(config: DriverConfig, plan: Plan, python: PythonDeclarations) ->
         monitors_bypasses=plan.has_command and not spec.request,  # A workload has another run.
         checkpoint_store=Path(spec.checkpoint_store) if spec.checkpoint_store else None,
         restored_checkpoint=spec.checkpoint,
-        session=partial(_run_session, plan, python),
+        session=partial(_run_session, plan, python, time.monotonic_ns()),
     )
 
 
 async def _run_session(
     plan: Plan,
     python: PythonDeclarations,
+    planned_at: Nanos,
     config: DriverConfig,
     environment: LiveEnvironment,
     record: Callable[[Op], None],
@@ -63,6 +65,9 @@ async def _run_session(
     spec, is_simulated = plan.session, config.hosts == SimulatedHosts.kind
     assert spec is not None
     periods = choose_periods(plan, config.properties, is_simulated=is_simulated)
+    if spec.checkpoint:  # A system that was slow to start will also be slow at its first jobs.
+        start_up = min(time.monotonic_ns() - planned_at, periods.settle)
+        spec = replace(spec, facts=replace(spec.facts, window=max(spec.facts.window, start_up)))
     async with AsyncExitStack() as cleanup:
         cluster, rules = environment.cluster, IgnoreRules(plan.observe.ignore)
         assert isinstance(cluster, ExternalCluster)

@@ -8,6 +8,7 @@ from collections.abc import Hashable, Sequence
 from weaklink.checker.effects.outcomes import is_like
 from weaklink.checker.effects.profiles import learn_profile
 from weaklink.checker.effects.reference import describe_masks, describe_reference
+from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.effects import TableKey
 from weaklink.harness.contracts.scenarios import (
     CaseRecord,
@@ -74,21 +75,41 @@ class ScenarioModel:
             return f"it got {run.faulted.reply}, but {recorded.reply} in the recording"
         if self.modes[name] is StartMode.FRESH:  # No state can have been lost.
             return ""
-        missing = set(recorded.tables) - {change.key for change in run.faulted.effects}
-        if missing := missing - self._list_earlier_work(name):
-            tables = join_truncated(sorted({key.table for key in missing}))
-            return f"it did not change {tables}, as it did in the recording"
+        changed = {change.key for change in run.faulted.effects}
+        missing = {key.table for key in recorded.tables if key not in changed}
+        if changed - set(self.recording.facts.busy_tables):
+            missing -= self._list_earlier_work(name)
+        if missing:
+            return (
+                f"it did not change {join_truncated(sorted(missing))}, as it did in the recording"
+            )
         return ""
 
-    def _list_earlier_work(self, name: RequestId) -> set[TableKey]:
-        """Return what the jobs of earlier requests may have changed during a recorded one."""
-        tables: set[TableKey] = set()
+    def _list_earlier_work(self, name: RequestId) -> set[str]:
+        """Return the tables that earlier requests' jobs may have changed during a recorded one."""
+        tables: set[str] = set()
         for earlier, recorded in self.recorded.items():
             if earlier == name:
                 break
-            for sample in self.samples.get(earlier, ()):
-                tables |= {change.key for change in sample.effects} - set(recorded.tables)
+            if earlier not in self.samples:  # It is not selected, so its jobs are unknown.
+                tables |= {key.table for key in (*recorded.tables, *recorded.late_tables)}
+                continue
+            keys = {change.key for sample in self.samples[earlier] for change in sample.effects}
+            if keys - set(recorded.tables) or self.has_later_work(earlier):
+                tables |= {key.table for key in keys}
         return tables
+
+    def has_later_work(self, name: RequestId) -> bool:
+        """Return whether a request has writes or effects after its reply."""
+        for sample in self.samples[name]:
+            has_replied = False
+            for event in sample.steps:
+                if has_replied and event.kind is StepKind.WRITE:
+                    return True
+                has_replied |= event.step.sender == CLIENTS and event.is_reply
+            if sample.latency > MS:
+                return True
+        return False
 
     def learn(self, name: RequestId, runs: Sequence[CaseRecord]) -> None:
         """Derive a request's profile from reference runs that have no mismatch."""

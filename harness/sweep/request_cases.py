@@ -129,7 +129,7 @@ def _is_default(model: ScenarioModel, site: _FaultSite, fault: StepFault) -> boo
     if event.step.sender == CLIENTS:
         if fault.effect.is_repeat:
             return sample.is_repeatable
-        return fault.effect is StepEffect.CRASH_AFTER_REPLY and _has_later_work(model, site.request)
+        return fault.effect is StepEffect.CRASH_AFTER_REPLY and model.has_later_work(site.request)
     if site.is_housekeeping or event.kind is StepKind.SETUP:
         return False
     if fault.effect is StepEffect.CRASH_BEFORE:
@@ -144,19 +144,6 @@ def _is_default(model: ScenarioModel, site: _FaultSite, fault: StepFault) -> boo
     if _DEFAULT_ERROR in event.errors:
         return (fault.effect, fault.error) == (StepEffect.ERROR, _DEFAULT_ERROR)
     return fault.effect in _DEFAULT_EFFECTS
-
-
-def _has_later_work(model: ScenarioModel, name: RequestId) -> bool:
-    """Return whether a request has writes or effects after its reply."""
-    for sample in model.samples[name]:
-        has_replied = False
-        for event in sample.steps:
-            if has_replied and event.kind is StepKind.WRITE:
-                return True
-            has_replied |= event.step.sender == CLIENTS and event.is_reply
-        if sample.latency > MS:
-            return True
-    return False
 
 
 def _list_double_submits(
@@ -183,7 +170,7 @@ def _list_backlogs(
     requests = {
         name
         for name in model.targets
-        if count_repeated_rows(model.profiles[name]) and _has_later_work(model, name)
+        if count_repeated_rows(model.profiles[name]) and model.has_later_work(name)
     }
     backlogs: list[tuple[SweepCase, Hashable]] = []
     for case in cases:

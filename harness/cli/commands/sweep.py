@@ -142,7 +142,7 @@ def _format_progress(progress: SweepProgress) -> str:
 
 def _print_result(result: SweepResult) -> None:
     if result.recording is None:
-        echo("No fault was tried, because the sweep was stopped during the recording.")
+        echo("No fault was tried, because the recording was not completed.")
     elif result.recording.exit_code != EXIT_OK:
         echo("No fault was tried, because the plan does not pass without faults.")
     else:
