@@ -75,6 +75,6 @@ def test_sweep_of_compose_file_finds_lost_charge(engine: EngineSession) -> None:
         cwd=directory,
     )
     assert result.returncode == EXIT_FAILED
-    assert re.search(r"LOST .*crash worker", result.stdout)
+    assert re.search(r"LOST .*\n(.*\n)*? *Fault: crash worker", result.stdout)
     reproduce = re.findall(r"Reproduce: (.*)", result.stdout)[0]
     assert engine.run("sh", "-c", reproduce, cwd=directory).returncode == EXIT_FAILED

@@ -127,8 +127,8 @@ def test_sweep_compares_a_custom_database(engine: EngineSession, file: str) -> N
 def test_database_that_cannot_be_read_is_a_gap(engine: EngineSession) -> None:
     plan = "system: {compose: compose.yaml, services: {db: {port: none}}}"
     engine.write_files(SHOP | {"written.yaml": plan})
-    result = engine.run("weaklink", "sweep", "written.yaml", "--max-time=0s", *SWEEP)
-    assert result.returncode == EXIT_UNKNOWN and "{db: {protocol: postgres" in result.stdout
+    result = engine.run("weaklink", "sweep", "written.yaml", "--list", *SWEEP)
+    assert "possible gap: db answers postgres requests, but its data" in result.stderr
 
 
 @on_engines(DOCKER)
@@ -143,9 +143,9 @@ def test_redis_is_crashed_only_if_it_is_durable(engine: EngineSession, options: 
             eventually: {redis: [SMEMBERS, tags], expect: {contains_each: "{add.id}"}, within: 2s}
     """
     engine.write_files({"compose.yaml": f"services: {{cache: {service}}}", "plan.yaml": plan})
-    result = engine.run("weaklink", "sweep", "plan.yaml", "--list")
+    result = engine.run("weaklink", "sweep", "plan.yaml", "--list", "--thorough")
     assert ("crash cache" in result.stdout) == bool(options)
-    assert ("cache is not crashed" in result.stderr) != bool(options)
+    assert ("cache is never crashed" in result.stderr) != bool(options)
 
 
 @on_engines(DOCKER)
@@ -193,7 +193,7 @@ http.server.ThreadingHTTPServer(("", 80), Handler).serve_forever()
 
 
 @on_engines(DOCKER, PODMAN, REMOTE_TCP)
-def test_sqlite_outside_a_volume_and_a_repeated_call_are_gaps(engine: EngineSession) -> None:
+def test_sqlite_outside_a_volume_and_a_repeated_call_are_reported(engine: EngineSession) -> None:
     files = {
         "app/app.py": CARELESS_APP,
         "compose.yaml": "services: {app: {build: app, expose: [80], volumes: [/data]}}",
@@ -202,12 +202,12 @@ def test_sqlite_outside_a_volume_and_a_repeated_call_are_gaps(engine: EngineSess
     engine.write_files(SHOP | files)
     output = engine.run("weaklink", "sweep", "plan.yaml", "--list", "--", "python", "e2e.py").stderr
     assert "writes the SQLite file /usage.db" in output and "file /data/kept.db" not in output
-    assert "repeats its call POST /cards to pay" in output
+    assert "repeated even without a fault: POST /cards" in output
 
 
 @on_engines(DOCKER)
 @pytest.mark.parametrize("ignored", ["other.*", "pay.*"])
-def test_write_to_a_service_without_observed_data_is_a_gap(
+def test_write_to_a_service_without_observed_data_is_reported(
     engine: EngineSession, ignored: str
 ) -> None:
     services = """
@@ -223,7 +223,7 @@ def test_write_to_a_service_without_observed_data_is_a_gap(
     options = ("--list", f"--ignore={ignored}", "--", "python", "e2e.py")
     output = engine.run("weaklink", "sweep", "compose.yaml", *options).stderr
     assert "POST / normally: +1 " in output
-    assert ("app sends POST /cards to pay, whose data" in output) != (ignored == "pay.*")
+    assert ("pay receives POST /cards, but its data" in output) != (ignored == "pay.*")
 
 
 HIDDEN_WORK_APP = """
@@ -246,7 +246,7 @@ http.server.ThreadingHTTPServer(("", 80), Handler).serve_forever()
 
 
 @on_engines(DOCKER, REMOTE_TCP)
-def test_work_that_gets_no_fault_or_no_comparison_is_a_gap(engine: EngineSession) -> None:
+def test_work_that_gets_no_fault_or_no_comparison_is_reported(engine: EngineSession) -> None:
     services = f"""
       app: {{build: app, ports: [80], volumes: [/data], environment: [EMAIL_HOST=smtp.acme.test]}}
       flags: {{{SERVER}}}
@@ -258,12 +258,15 @@ def test_work_that_gets_no_fault_or_no_comparison_is_a_gap(engine: EngineSession
     engine.write_files(SHOP | files)
     sweep, scenario = ("weaklink", "sweep", "compose.yaml", "--list"), ("--", "python", "e2e.py")
     output = engine.run(*sweep, *scenario).stderr
-    assert "cause work in cron, omnibus [" in output and "not compared: invoice.pdf [" in output
-    assert "app did not call flags again" in output and "omnibus1 also runs redis-server" in output
+    untested = ("work in cron", "not compared: invoice.pdf", "omnibus1 also runs redis-server")
+    for text in untested:
+        assert text in output
     assert "hosts: [email-host.example], stub: smtp" in output
     ignored = (f"--ignore={it}" for it in ("cron.*", "omnibus.*", "app.volume-files"))
     output = engine.run(*sweep, *ignored, *scenario).stderr
-    assert output.count("possible gap") == 2
+    for text in untested:
+        assert text not in output
+    assert output.count("possible gap") == 1
 
 
 @on_engines(DOCKER)
