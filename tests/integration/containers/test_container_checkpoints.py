@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from pathlib import Path
 
@@ -65,6 +66,8 @@ def test_parallel_restores_have_the_data_of_their_checkpoints(engine: EngineSess
     store = owner.stdout.readline().strip()
     steps = [*PREPARE, *append_everywhere(1), "save a", *append_everywhere(2), "save b"]
     assert engine.run(*MAIN, store, "", *steps, *append_everywhere(3)).returncode == 0
+    first, second = (json.loads(Path(store, name, "images.json").read_text()) for name in "ab")
+    assert first["cache1"] == second["cache1"]  # Redis writes only to its volume.
 
     restores = {
         "1 4": engine.start(*MAIN, store, "a", *append_everywhere(4), *READ),

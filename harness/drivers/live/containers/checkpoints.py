@@ -21,7 +21,12 @@ from weaklink.harness.drivers.live.checkpoints import CheckpointError
 from weaklink.harness.drivers.live.containers import cleanup, helper_main
 from weaklink.harness.drivers.live.containers.engine import engine_errors, make_labels, start_thread
 from weaklink.harness.drivers.live.containers.engine_address import EngineAddress
-from weaklink.harness.drivers.live.containers.helper import HelperContainer, make_volume_mount
+from weaklink.harness.drivers.live.containers.helper import (
+    HelperContainer,
+    HelperFactory,
+    make_volume_mount,
+)
+from weaklink.harness.drivers.live.containers.layer_digests import LayerDigests
 from weaklink.harness.drivers.live.file_snapshots import MAX_BYTES
 from weaklink.harness.drivers.live.hosts.scratch_directory import CLEANUP_HOOK
 from weaklink.harness.history.node_state import NodeId
@@ -65,6 +70,8 @@ class EngineCheckpoints:
         self.restored = restored
         self._roots = {f"{_SNAPSHOTS}/volumes": _VOLUMES, f"{_SNAPSHOTS}/copies": copies}
         self._layer_bytes = 0
+        self._digests: LayerDigests | None = None
+        self._images_by_digest: dict[str, str] = {}
 
     def create_volume(self, address: EngineAddress) -> None:
         """Create the volume for the snapshots, and tie all parts to the lifetime of the store."""
@@ -111,6 +118,16 @@ class EngineCheckpoints:
         for root in self._roots.values():
             helper.call(helper_main.track_tree, root)
 
+    def track_layers(self, helpers: HelperFactory, containers: Iterable[str]) -> None:
+        """Let `save` skip the unchanged layers of these running containers."""
+        if self._digests is None:
+            self._digests = LayerDigests(helpers, containers)
+
+    def close(self) -> None:
+        """Release the containers, so that they can be removed."""
+        if self._digests:
+            self._digests.close()
+
     def save(self, name: str, helper: HelperContainer, containers: Mapping[NodeId, str]) -> None:
         """Save the volumes, the copies, and the layers of some paused containers.
 
@@ -134,11 +151,15 @@ class EngineCheckpoints:
         (self._store / name / _IMAGES_FILE).write_bytes(json.encode(images))
 
     def _commit(self, container: str) -> tuple[str, int]:
-        """Return the name of a new image with a container's files, and the size of its layer."""
+        """Return the name of an image with a container's files, and the bytes that it adds."""
+        digest = self._digests.compute(container) if self._digests else ""
+        if digest and digest in self._images_by_digest:
+            return self._images_by_digest[digest], 0
         labels = make_labels(self._store)
         changes = "\n".join(f"LABEL {name}={value}" for name, value in labels.items())
         # `docker image prune` would remove an image without a name.
         repository = f"localhost/weaklink-checkpoint-{secrets.token_hex(8)}"
         with engine_errors("save the files of a container"):
             self._api.commit(container, repository, "latest", pause=False, changes=changes)
+            self._images_by_digest[digest] = repository
             return repository, self._api.history(repository)[0]["Size"]

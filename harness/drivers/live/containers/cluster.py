@@ -101,6 +101,7 @@ class ContainerCluster(ExternalCluster):
 
     async def _prepare_checkpoint(self) -> None:
         check_memory_mounts(self.hosts.model)
+        await run_in_thread(self.hosts.project.prepare_checkpoint)
         await self._flush_nodes()
 
     @asynccontextmanager

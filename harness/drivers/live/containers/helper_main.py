@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -186,6 +187,27 @@ def _remove(path: str) -> None:
         shutil.rmtree(path)
     elif os.path.lexists(path):
         os.unlink(path)
+
+
+def find_upper_directory() -> str:
+    """Return the engine's path of the writable layer of this PID namespace's container, or ""."""
+    with open("/proc/1/mounts") as mounts:
+        match = re.search(r"(?m)^\S+ / overlay \S*\bupperdir=(/[^, ]+)", mounts.read())
+    return match[1] if match else ""
+
+
+def hash_tree(path: str) -> str:
+    """Return a digest that changes with any file of a tree. Follow no link."""
+    import hashlib
+
+    status = os.lstat(path)
+    parts: list[object] = [path, status.st_ctime_ns, _describe_file(status)]
+    if stat.S_ISDIR(status.st_mode):
+        parts += [hash_tree(f"{path}/{name}") for name in sorted(os.listdir(path))]
+    elif stat.S_ISREG(status.st_mode):  # A write through a memory map may change no timestamp.
+        with open(path, "rb") as file:
+            parts.append(hashlib.file_digest(file, "sha256").digest())
+    return hashlib.sha256(ascii(parts).encode()).hexdigest()
 
 
 def track_tree(root: str) -> None:
@@ -473,6 +495,7 @@ FUNCTIONS: dict[str, Callable[..., Any]] = {
         *(serve_sockets, identify_files, read_page_size, list_ipv4_sysctls, list_sockets),
         *(run_command, run_with_control_pipe, signal_others, kill_sender, extract),
         *(inspect_container, find_other_files, track_tree, save_tree, restore_tree),
+        *(find_upper_directory, hash_tree),
         *(mirror, ensure_exists, clear, fill, release, find_sqlite_files, send_sqlite_file),
         *(write_file, append_to_file, read_files_ending_with, watch_lookups, list_lookups),
     )

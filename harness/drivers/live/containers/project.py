@@ -374,15 +374,22 @@ class EngineProject:
             if restored:
                 self._restored_images = self._checkpoints.read_images()
 
+    def prepare_checkpoint(self) -> None:
+        """Do the part of the first `save_checkpoint` for which the nodes need not be paused."""
+        assert self._checkpoints
+        self._checkpoints.track_layers(self.helpers, self._find_writable_nodes().values())
+
     def save_checkpoint(self, name: str) -> None:
         """Save the files of the paused nodes; see `EngineCheckpoints.save`."""
         assert self._checkpoints
-        writable = {
+        self._checkpoints.save(name, self.get_storage_helper(), self._find_writable_nodes())
+
+    def _find_writable_nodes(self) -> dict[NodeId, str]:
+        return {
             node: container
             for node, container in self.containers.items()
             if node in self._model.identities and not self._specs[node].config.get("read_only")
         }
-        self._checkpoints.save(name, self.get_storage_helper(), writable)
 
     def create_containers(
         self, results: Path, authority: RunAuthority | None = None, *, limits_volumes: bool
@@ -630,6 +637,8 @@ class EngineProject:
 
     def remove_containers(self) -> None:
         """Remove the containers and volumes of the run, or raise InfrastructureError."""
+        if self._checkpoints:
+            self._checkpoints.close()
         remove_containers(self.api, [*self.containers.values()])
         if self._storage_helper:
             self.helpers.remove(self._storage_helper)
