@@ -109,6 +109,8 @@ class ScenarioRecorder:
         idle_time = max(2 * self._periods.window, self._periods.settle)
         idle = await self._watch_idle(idle_time)
         if idle.tables - initial.tables:
+            for entry in self._entries[-1:]:
+                entry.after.tables |= idle.tables
             idle_time *= (
                 _LONG_IDLE_FACTOR  # Late effects come to an end, but periodic work does not.
             )

@@ -9,7 +9,7 @@ from weaklink.checker.effects.outcomes import is_like
 from weaklink.checker.effects.profiles import learn_profile
 from weaklink.checker.effects.reference import describe_masks, describe_reference
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.effects import TableKey
+from weaklink.harness.contracts.effects import ChangeKind, TableKey
 from weaklink.harness.contracts.scenarios import (
     CaseRecord,
     RecordedRequest,
@@ -77,13 +77,23 @@ class ScenarioModel:
             return ""
         changed = {change.key for change in run.faulted.effects}
         missing = {key.table for key in recorded.tables if key not in changed}
-        if changed - set(self.recording.facts.busy_tables):
-            missing -= self._list_earlier_work(name)
+        has_writes = any(event.kind is StepKind.WRITE for event in self.list_caused(run.faulted))
+        if has_writes or changed - set(self.recording.facts.busy_tables):
+            missing -= self._list_earlier_work(name) | self._list_undone_work(recorded)
         if missing:
             return (
                 f"it did not change {join_truncated(sorted(missing))}, as it did in the recording"
             )
         return ""
+
+    def _list_undone_work(self, recorded: RecordedRequest) -> set[str]:
+        """Return the tables whose changes may not have lasted, as with the row of a job."""
+        tables = {key.table for key in recorded.late_tables}
+        later = self.recording.requests[self.recording.requests.index(recorded) + 1 :]
+        for request in later:
+            keys = (*request.tables, *request.late_tables)
+            tables |= {key.table for key in keys if key.kind is ChangeKind.DELETE}
+        return tables
 
     def _list_earlier_work(self, name: RequestId) -> set[str]:
         """Return the tables that earlier requests' jobs may have changed during a recorded one."""

@@ -45,3 +45,10 @@ def test_only_the_job_of_an_earlier_request_explains_a_missing_change(
     model.learn(FIRST, [make_run(FIRST, [QUEUED], SECOND if has_job else 0)])
     mismatch = model.find_mismatch(SECOND_REQUEST, make_run(SECOND_REQUEST, replayed))
     assert (mismatch == "") == matches
+
+
+def test_row_that_a_worker_deletes_again_need_not_be_an_effect() -> None:
+    deleted = TableKey("db", "mails", ChangeKind.DELETE)
+    recorded = RecordedRequest(FIRST, OK, (INVITED, QUEUED), (deleted,), checkpoint="request-1")
+    model = ScenarioModel(ScenarioRecording(requests=(recorded,)), ())
+    assert model.find_mismatch(FIRST, make_run(FIRST, [INVITED])) == ""
