@@ -62,6 +62,7 @@ IO_BOUNDARY = (
     "weaklink.harness.scenario.command",
     "weaklink.harness.scenario.command_engine",
     "weaklink.harness.scenario.command_network",
+    "weaklink.harness.scenario.container_command",
     "weaklink.harness.scenario.gate",
     "weaklink.harness.scenario.gate_exchange",
     "weaklink.harness.scenario.gate_queue",
