@@ -242,7 +242,6 @@ DATABASES = {
     "postgres": (TABLE, POSTGRES_COUNTER),
     "mariadb": (TABLE, MARIADB_COUNTER),
     "galera": (TABLE, MARIADB_COUNTER),
-    "mariadb": (TABLE, MARIADB_COUNTER),
     "mongodb": ({}, MONGODB_COUNTER),
     "redis": ({"settings": {"save": ""}}, REDIS_COUNTER),
 }
