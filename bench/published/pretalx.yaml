@@ -7,7 +7,7 @@ system:
     redis: {redis: {settings: {appendonly: yes, appendfsync: always}}}
     mail: {stub: smtp}
     api: &pretalx
-      command: ["${PUBLISHED}/pretalx/venv/bin/gunicorn", pretalx.wsgi, --preload, --timeout=120, "--bind={address}:{client}"]
+      command: ["${PUBLISHED}/pretalx/venv/bin/gunicorn", pretalx.wsgi, --preload, --threads=4, --timeout=120, "--bind={address}:{client}"]
       cwd: bench/published/pretalx
       environment: {DJANGO_SETTINGS_MODULE: settings, DATABASE_URL: "{db}", PRETALX_DATA_DIR: "{data}",
         PRETALX_CELERY_BROKER: "{redis}", PRETALX_CELERY_BACKEND: "{redis}", CELERY_SKIP_CHECKS: 1,

@@ -18,6 +18,6 @@ services:
     restart: always
   api:
     <<: *pretalx
-    command: [python, -m, gunicorn, pretalx.wsgi, --preload, --timeout=120, "--bind=:8000"]
+    command: [python, -m, gunicorn, pretalx.wsgi, --preload, --threads=4, --timeout=120, "--bind=:8000"]
     expose: [8000]
 volumes: {db: {}}
