@@ -132,7 +132,7 @@ class CaseRunner:
         if self._is_command:
             return result
         probe = await self._prober.observe_another(None, self._window + first.latency)
-        return replace(result, probe=replace(probe, steps=()))
+        return replace(result, probe=probe)
 
     async def _run_control(
         self, control: ControlSpec, request: HeldRequest, watch: EffectWatch

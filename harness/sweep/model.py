@@ -38,6 +38,7 @@ class ScenarioModel:
         titles: A unique name for each of them.
         modes: How runs reach each of them.
         samples: The first attempt of each reference run, for the requests that have been learned.
+        probes: Those requests in a further execution of a workload's script, where that worked.
         profiles: What those requests normally do.
         unswept: Why each request that no run can repeat gets no faults.
     """
@@ -53,6 +54,7 @@ class ScenarioModel:
         self.titles = _choose_titles(list(self.recorded))
         self.modes = {name: self._choose_mode(name) for name in self.recorded}
         self.samples: dict[RequestId, list[RequestObservation]] = {}
+        self.probes: dict[RequestId, list[RequestObservation]] = {}
         self.profiles: dict[RequestId, RequestProfile] = {}
         self.unswept: dict[RequestId, str] = {}
 
@@ -125,6 +127,8 @@ class ScenarioModel:
         """Derive a request's profile from reference runs that have no mismatch."""
         self.samples[name] = [run.faulted for run in runs if run.faulted]
         self.profiles[name] = learn_profile(runs, self.recording.background)
+        if self.profiles[name].probe:
+            self.probes[name] = [run.probe for run in runs if run.probe]
 
     def list_compared_tables(self, name: RequestId) -> set[TableKey]:
         """Return the tables in which a request has a constant effect."""

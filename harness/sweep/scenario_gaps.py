@@ -42,6 +42,8 @@ def find_scenario_gaps(
     for name in model.targets:
         samples = model.samples[name]
         gaps += find_commit_gaps(samples, model.recording)
+        if name in model.probes:  # Only a first request has the syncs that create a WAL.
+            gaps += find_commit_gaps(model.probes[name], model.recording)
         gaps += _find_irregular_writes(model, name)
         gaps += find_store_gaps(stores, samples[0])
         gaps += _find_unknown_databases(samples[0], known)

@@ -6,6 +6,7 @@ import os
 import sqlite3
 import struct
 import tempfile
+import zlib
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from pathlib import Path
@@ -38,17 +39,24 @@ _WAL_VERSION = 2
 
 
 class CommitCounter(NamedTuple):
-    """The number of commits to a file. It starts again with each `salt`, which identifies a WAL."""
+    """The number of commits to a file. It starts again with each `salt`, which identifies a WAL.
+
+    Attributes:
+        checksum: In WAL mode, that of the main file. While it lasts, all commits are in the WAL.
+    """
 
     version: str = ""
     salt: bytes = b""
     commits: int = 0
+    checksum: int | None = None
 
     def count_since(self, earlier: CommitCounter) -> int | None:
         """Return None if the WAL was replaced, or the file changed without a counted commit."""
         if self.version == earlier.version:
             return 0
-        is_continued = self.salt == earlier.salt and self.commits > earlier.commits
+        is_first_wal = bool(self.salt) and not earlier.salt and self.checksum == earlier.checksum
+        is_same_log = is_first_wal or self.salt == earlier.salt
+        is_continued = is_same_log and self.commits > earlier.commits
         return self.commits - earlier.commits if is_continued else None
 
 
@@ -57,14 +65,16 @@ def _read_commit_counter(path: str, version: str) -> CommitCounter:
         mode, changes = _FILE_HEADER.unpack(file.read(_FILE_HEADER.size).ljust(_FILE_HEADER.size))
     if mode != _WAL_VERSION:
         return CommitCounter(version, b"", changes)
+    checksum = zlib.crc32(Path(path).read_bytes())
     wal = Path(f"{path}-wal").read_bytes()
     if len(wal) < _WAL_HEADER.size:
-        return CommitCounter(version)
+        return CommitCounter(version, checksum=checksum)
     page_size, salt = _WAL_HEADER.unpack_from(wal)
     frame_size = _FRAME_HEADER.size + page_size
     offsets = range(_WAL_HEADER.size, len(wal) - frame_size + 1, frame_size)
     frames = (_FRAME_HEADER.unpack_from(wal, it) for it in offsets)
-    return CommitCounter(version, salt, sum(size > 0 and it == salt for size, it in frames))
+    commits = [size for size, frame_salt in frames if size > 0 and frame_salt == salt]
+    return CommitCounter(version, salt, len(commits), checksum)
 
 
 class SqliteSource(Protocol):

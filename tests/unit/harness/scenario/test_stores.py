@@ -202,3 +202,19 @@ def test_identical_idempotent_calls_count_once_in_each_request(requests: str, co
         ]
         effects = observer.compare(before, asyncio.run(observer.take_snapshot()))
         assert sum(it.count for it in effects) == count
+
+
+@pytest.mark.parametrize(
+    ("between", "counts"), [("select 1", {"app": 2}), ("pragma wal_checkpoint(truncate)", {})]
+)
+def test_first_commits_to_a_wal_are_counted_unless_it_was_replaced(
+    between: str, counts: dict[str, int], tmp_path: Path
+) -> None:
+    reader = SqliteReader(LocalSqliteSource([str(tmp_path)], [], True), lambda _: False)
+    observer = StoreObserver(StoreInventory({"app": reader}), IgnoreRules([]))
+    with closing(sqlite3.connect(tmp_path / "state", isolation_level=None)) as db:
+        db.executescript("create table t (n); pragma journal_mode = wal")
+        before = asyncio.run(observer.take_snapshot())
+        db.executescript(f"insert into t values (1); {between}; insert into t values (2)")
+        after = asyncio.run(observer.take_snapshot())
+    assert observer.count_commits(before, after) == counts
