@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
 from importlib import import_module
 from pathlib import Path
@@ -150,10 +150,20 @@ def user_module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     del sys.modules["cluster_own"]
 
 
+def map_on_cluster(
+    address: str,
+    fn: Callable[[Any], Any],
+    items: list[Any],
+    jobs: int,
+    timeout_s: Callable[[Any], float] = lambda _: process_pool.NO_TIMEOUT_S,
+) -> Generator[tuple[int, Any, Any]]:
+    return ExecutorConfig(dask_scheduler=address).imap_unordered(fn, items, jobs, timeout_s)
+
+
 def test_each_task_returns_its_result_and_files(dask: LocalDaskCluster, user_module: Any) -> None:
     tasks = ["a", "dies", "b", "hangs", "c"]
     timeouts_s = {"hangs": 0.5}
-    results = cluster.imap_unordered(
+    results = map_on_cluster(
         dask.address, user_module.handle, tasks, 0, lambda task: timeouts_s.get(task, 200)
     )
     completed = list(results)
@@ -183,7 +193,7 @@ def test_task_of_killed_worker_is_retried_on_another(
 
     Thread(target=kill_first_worker).start()
     tasks = [str(started_dir), *"abcdef"]
-    completed = list(cluster.imap_unordered(dask.address, user_module.handle, tasks, 0))
+    completed = list(map_on_cluster(dask.address, user_module.handle, tasks, 0))
     assert sorted(completed) == [(index, task, task.upper()) for index, task in enumerate(tasks)]
 
 
@@ -202,7 +212,7 @@ def test_frozen_worker_is_reported_instead_of_hanging_the_run(
     monkeypatch.setattr(cluster, "_SubprocessPoolPlugin", freeze_worker_before_upload)
     try:
         with pytest.raises(InfrastructureError, match="did not respond") as raised:
-            list(cluster.imap_unordered(dask.address, user_module.handle, ["a"], 0))
+            list(map_on_cluster(dask.address, user_module.handle, ["a"], 0))
     finally:
         os.kill(worker_pid, signal.SIGCONT)
     assert raised.value.code == "dask-unavailable"
@@ -255,7 +265,7 @@ def test_result_that_is_lost_with_the_last_worker_is_not_awaited_forever(
     monkeypatch.setattr(Client, "gather", kill_worker_and_gather)
     address = disposable_dask.address
     with pytest.raises(InfrastructureError) as raised:
-        list(cluster.imap_unordered(address, user_module.handle, ["a"], 1, shorten_timeouts))
+        list(map_on_cluster(address, user_module.handle, ["a"], 1, shorten_timeouts))
     assert raised.value.code == "dask-unavailable"
 
 
@@ -265,11 +275,11 @@ def test_closing_the_iterator_stops_tasks_and_cleans_up(
     Path("begun").mkdir()
     started_dir = Path("begun").absolute()
     before = {*dask.directory.rglob("weaklink-*")}  # Left by a worker that an earlier test killed.
-    results = cluster.imap_unordered(dask.address, user_module.handle, [str(started_dir), "a"], 0)
+    results = map_on_cluster(dask.address, user_module.handle, [str(started_dir), "a"], 0)
     assert next(results) == (1, "a", "A")
     while not os.listdir(started_dir):
         time.sleep(0.01)
-    results.close()  # type: ignore[attr-defined]
+    results.close()
     assert {*dask.directory.rglob("weaklink-*")} <= before
 
 
@@ -278,7 +288,7 @@ CLIENT_SOURCE = """
 import sys
 from cluster_own import handle
 from weaklink.harness.runner import dask_executor as cluster
-list(cluster.imap_unordered(sys.argv[1], handle, [sys.argv[2]], 0))
+list(cluster.poll_unordered(sys.argv[1], handle, [sys.argv[2]], 0))
 """
 
 
@@ -301,14 +311,14 @@ def test_remote_and_local_workers_use_the_same_hash_seed(
     dask: LocalDaskCluster, user_module: Any
 ) -> None:
     local = list(process_pool.imap_unordered(user_module.hash_word, ["n1"], 1))
-    assert list(cluster.imap_unordered(dask.address, user_module.hash_word, ["n1"], 0)) == local
+    assert list(map_on_cluster(dask.address, user_module.hash_word, ["n1"], 0)) == local
 
 
 def test_plan_error_in_worker_is_reraised_unchanged(
     dask: LocalDaskCluster, user_module: Any
 ) -> None:
     with pytest.raises(PlanError) as raised:
-        list(cluster.imap_unordered(dask.address, user_module.handle, ["a", "is wrong"], 0))
+        list(map_on_cluster(dask.address, user_module.handle, ["a", "is wrong"], 0))
     assert raised.value.issues == ((("x.yaml", 1), "", "a", "invalid-yaml"),)
 
 
@@ -345,9 +355,7 @@ def test_task_directory_is_copied_to_worker_and_back(
     Path("run").mkdir()
     Path("run/plan.yaml").write_text("a")
     task = ShrinkTask("", Path("run").absolute(), 0)
-    assert list(cluster.imap_unordered(dask.address, user_module.shrink, [task], 0)) == [
-        (0, task, None)
-    ]
+    assert list(map_on_cluster(dask.address, user_module.shrink, [task], 0)) == [(0, task, None)]
     assert Path("run/shrunk.yaml").read_text() == "a, smaller"
     assert Path("run/plan.yaml").read_text() == "a"
 
@@ -400,9 +408,9 @@ def test_worker_simulates_a_program_from_the_project(
 @pytest.mark.real
 def test_sweep_finds_the_double_charge_on_a_cluster(dask: LocalDaskCluster, tmp_path: Path) -> None:
     plan = str(write_shop_plan(tmp_path, has_stub=True, rate=2))
-    assert main(["sweep", plan, "--dask-scheduler", dask.address]) == 1
+    assert main(["sweep", plan, "--service=pay", "--dask-scheduler", dask.address]) == 1
     results = json.loads(Path("results/sweeps/shop/sweep.json").read_text())["results"].values()
     failed = [case for case in results if case["status"] != "passed"]
     faults = (case["description"].removeprefix("POST /orders: ") for case in failed)
-    assert sorted(it.split()[0] for it in faults) == ["delay", "lose"]
+    assert sorted(it.split()[0] for it in faults) == ["lose"]
     assert any(Path("results", case["directory"], "failure.md").is_file() for case in failed)

@@ -80,6 +80,7 @@ def test_node_is_killed_after_its_grace_period_and_can_lose_power() -> None:
     "driver", [pytest.param("live", marks=[pytest.mark.live, *NIGHT_ONLY]), "sim"]
 )
 @pytest.mark.parametrize(("path", "statuses"), [("/child", ["different"]), ("/inline", [])])
+@pytest.mark.usefixtures("in_process_runs")
 def test_sweep_kills_only_senders_that_are_children(
     tmp_path: Path, driver: str, path: str, statuses: list[str]
 ) -> None:
@@ -88,7 +89,7 @@ def test_sweep_kills_only_senders_that_are_children(
     plan |= {"recovery_time": "10s", "settle": "1s"}  # The API hides the lost charge with a 200.
     (file := tmp_path / "plan.yaml").write_text(yaml.safe_dump(plan))
     result = weaklink.sweep(
-        file, f"driver={driver}", effects=["crash-process"], results_dir=tmp_path
+        file, f"driver={driver}", effects=["crash-process"], jobs=1, results_dir=tmp_path
     )
     assert result.recording and result.recording.exit_code == 0
     assert [case.status for case in result.cases] == statuses

@@ -122,6 +122,7 @@ def test_https_url_implies_tls(tmp_path: Path) -> None:
     assert run(write_plan(tmp_path, services)).exit_code == 0
 
 
+@pytest.mark.usefixtures("in_process_runs")
 def test_sweep_finds_mail_that_is_sent_twice(tmp_path: Path) -> None:
     plan = write_plan(tmp_path, make_services("smtp", attempts=2))
 

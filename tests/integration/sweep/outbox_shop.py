@@ -28,24 +28,21 @@ def execute(*statements: str) -> list[tuple[str]]:
 def charge(order: str) -> None:
     headers = {"Content-Type": "application/json"}
     headers |= {} if BUG == "late-retry" else {"Idempotency-Key": order}
-    is_gift = BUG == "rare-value" and len(execute("select id from orders")) > 4
     note = f"in period {get_period()}" * (BUG == "period-in-text")
-    body = json.dumps({"id": order, "gift": is_gift, "note": note}).encode()
+    body = json.dumps({"id": order, "note": note}).encode()
     urllib.request.urlopen(urllib.request.Request(f"{provider}/charges", body, headers)).close()
 
 
 def relay() -> None:
-    errors = 0
     while True:
-        has_work.wait(None if BUG == "stranded" else 5 if BUG == "leak" else 45)
+        has_work.wait(None if BUG == "stranded" else 45)
         has_work.clear()
         time.sleep(20 * (BUG == "slow"))
         for (order,) in execute("select id from outbox"):
             try:
                 charge(order)
             except OSError:
-                errors += 1
-                if errors == {"dead-relay": 1, "slow": 1, "leak": 2}.get(BUG):
+                if BUG in ("dead-relay", "slow"):
                     return
                 if BUG != "late-retry":
                     break
@@ -60,20 +57,12 @@ def log_periodically(table: str, interval: int) -> None:
 
 
 class Handler(BaseHTTPRequestHandler):
-    def do_DELETE(self) -> None:
-        execute("delete from orders")
-        self.send_response(204)
-        self.end_headers()
-
     def do_GET(self) -> None:
         self.send_response(202 if execute("select id from outbox") else 204)
         self.end_headers()
 
     def do_POST(self) -> None:
         order = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["id"]
-        if BUG == "sold-out" and len(execute("select id from orders")) >= 7:
-            self.send_error(409)
-            return
         try:
             execute(*(f"insert into {it} values ('{order}')" for it in ("orders", "outbox")))
         except sqlite3.IntegrityError:

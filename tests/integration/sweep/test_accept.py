@@ -47,7 +47,7 @@ def test_finding_fails_until_accepted_and_its_entry_is_removed_once_fixed(
     assert "shop.accepted.yaml:2" in capsys.readouterr().err
 
     accepted.write_text("ignore: [POST /charges.id]")
-    assert main([*SWEEP, "--effect=lose-reply"]) == EXIT_FAILED
+    assert main([*SWEEP, "--service=pay"]) == EXIT_FAILED
     output = capsys.readouterr()
     assert "DOUBLED" in output.err and "2 calls to pay POST /charges, normally 1" in output.out
     assert "Varies" not in output.out and list_junit_problems() == [("failure", "different")]

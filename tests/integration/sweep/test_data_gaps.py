@@ -1,4 +1,4 @@
-"""A sweep does not pass if it could not compare the data, or crash between two commits."""
+"""A sweep says which data it could not compare, and between which commits it cannot crash."""
 
 import sys
 from pathlib import Path
@@ -8,9 +8,12 @@ import pytest
 import yaml
 
 import weaklink
+from tests.support.suites_plugin import NIGHT_ONLY
+from tests.support.sweep_runs import running_out_of_time
 from weaklink.harness.contracts.gaps import GapCode
+from weaklink.harness.sweep.scheduler import EXCUSED_NOTE
 
-pytestmark = pytest.mark.usefixtures("skip_plots")
+pytestmark = pytest.mark.usefixtures("in_process_runs")
 
 APP = [sys.executable, str(Path(__file__).with_name("sqlite_app.py")), "{client}", "{data}"]
 INSERT = "insert into t values (1);"
@@ -21,7 +24,7 @@ def _in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def list_gaps(script: str, setup: str = "select 1", **keys: Any) -> list[GapCode]:
+def sweep_without_cases(script: str, setup: str = "select 1", **keys: Any) -> weaklink.SweepResult:
     plan = {
         "system": {"services": {"app": {"command": [*APP, setup, script]}}},
         "workload": {"operations": {"write": {"post": "/"}}},
@@ -31,9 +34,21 @@ def list_gaps(script: str, setup: str = "select 1", **keys: Any) -> list[GapCode
         "accept_gaps": ["cases-not-run", "no-fault-injected", "traffic-not-observed"],
     }
     Path("plan.yaml").write_text(yaml.safe_dump(plan | keys))
-    result = weaklink.sweep("plan.yaml", max_time="0s", jobs=1)
+    with running_out_of_time(weaklink.StepsRecorded):
+        result = weaklink.sweep("plan.yaml", thorough=True, jobs=1)
     assert result.requests, result.summary
-    return [gap.code for gap in result.gaps if not gap.is_accepted]
+    return result
+
+
+def list_gaps(*scripts: str, **keys: Any) -> list[GapCode]:
+    return [gap.code for gap in sweep_without_cases(*scripts, **keys).gaps if not gap.is_accepted]
+
+
+def list_untested(*scripts: str, **keys: Any) -> list[GapCode]:
+    """Return the codes in the coverage table of a sweep that has no gap."""
+    result = sweep_without_cases(*scripts, **keys)
+    assert result.passed, result.summary
+    return [gap.code for gap in result.untested]
 
 
 @pytest.mark.parametrize(
@@ -41,7 +56,9 @@ def list_gaps(script: str, setup: str = "select 1", **keys: Any) -> list[GapCode
     [
         (INSERT * 2, "pragma synchronous = full", False),
         (INSERT * 2, "pragma journal_mode = wal; pragma synchronous = normal", True),
-        (f"begin; {INSERT * 2} commit", "pragma synchronous = off", False),
+        pytest.param(
+            f"begin; {INSERT * 2} commit", "pragma synchronous = off", False, marks=NIGHT_ONLY
+        ),
     ],
 )
 def test_simulated_commits_need_syncs_between_them(script: str, setup: str, has_gap: bool) -> None:
@@ -58,15 +75,19 @@ def make_table(rows: int) -> str:
     return f"create table if not exists u as {numbers} select n as id, 0 as n from s"
 
 
-def test_table_that_is_only_counted_is_a_gap_unless_it_is_ignored() -> None:
-    assert list_gaps(INSERT, make_table(50_001)) == [GapCode.STORE_NOT_OBSERVED]
-    assert list_gaps(INSERT, make_table(50_001), observe={"ignore": ["app.u"]}) == []
+@pytest.mark.real
+@pytest.mark.nightly
+def test_table_that_is_only_counted_is_listed_unless_it_is_ignored() -> None:
+    assert list_untested(INSERT, make_table(50_001)) == [GapCode.STORE_NOT_OBSERVED]
+    assert list_untested(INSERT, make_table(50_001), observe={"ignore": ["app.u"]}) == []
 
 
-def test_values_beyond_the_recorded_rows_and_columns_are_a_gap() -> None:
-    assert list_gaps("update u set n = n + 1", make_table(201)) == [GapCode.EFFECTS_MASKED]
+@pytest.mark.real
+@pytest.mark.nightly
+def test_values_beyond_the_recorded_rows_and_columns_are_listed() -> None:
+    assert list_untested("update u set n = n + 1", make_table(201)) == [GapCode.EFFECTS_MASKED]
     wide = f"create table if not exists u ({', '.join(f'c{it}' for it in range(101))})"
-    assert list_gaps("insert into u (c100) values (1)", wide) == [GapCode.EFFECTS_MASKED]
+    assert list_untested("insert into u (c100) values (1)", wide) == [GapCode.EFFECTS_MASKED]
 
 
 def test_only_a_check_of_data_excuses_a_write_without_effects() -> None:
@@ -75,11 +96,13 @@ def test_only_a_check_of_data_excuses_a_write_without_effects() -> None:
     assert list_gaps("select 1", workload={"operations": operations}) == []
 
 
-def test_worker_without_a_step_is_a_gap_unless_it_is_ignored() -> None:
+@pytest.mark.real
+@pytest.mark.nightly
+def test_worker_without_a_step_is_listed_unless_it_is_ignored() -> None:
     cron = {"command": [sys.executable, "-c", "import time; time.sleep(9999)"]}
     system = {"services": {"app": {"command": [*APP, "select 1", INSERT]}, "cron": cron}}
-    assert list_gaps("", system=system) == [GapCode.SERVICE_NOT_SWEPT]
-    assert list_gaps("", system=system, observe={"ignore": ["cron.*"]}) == []
+    assert list_untested("", system=system) == [GapCode.SERVICE_NOT_SWEPT]
+    assert list_untested("", system=system, observe={"ignore": ["cron.*"]}) == []
 
 
 def make_counter(commands: str, interval_s: int = 99_999) -> dict[str, Any]:
@@ -88,33 +111,31 @@ def make_counter(commands: str, interval_s: int = 99_999) -> dict[str, Any]:
     return {"services": {"app": {"command": command}, "cache": {"redis": {}}}}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("commands", "observe", "has_gap"),
+    ("commands", "observe", "is_listed"),
     [
         ("DECR credits", {}, True),
-        ("DECR credits", {"redis": ["credits"]}, False),
-        ("DECR credits", {"ignore": ["cache.*"]}, False),
-        ("INCR rate; EXPIRE rate 600", {}, False),
-        ("SADD queues jobs; LPUSH jobs 1; RPOP jobs", {}, False),
+        pytest.param("DECR credits", {"redis": ["credits"]}, False, marks=pytest.mark.real),
+        pytest.param("DECR credits", {"ignore": ["cache.*"]}, False, marks=pytest.mark.real),
+        pytest.param("INCR rate; EXPIRE rate 600", {}, False, marks=pytest.mark.real),
+        ("LPUSH jobs 1; RPOP jobs", {}, False),
     ],
 )
 def test_redis_keys_that_last_and_change_must_be_named(
-    commands: str, observe: dict[str, Any], has_gap: bool
+    commands: str, observe: dict[str, Any], is_listed: bool
 ) -> None:
-    gaps = list_gaps("", system=make_counter(commands), observe=observe)
-    assert gaps == [GapCode.STORE_NOT_OBSERVED] * has_gap
+    untested = list_untested("", system=make_counter(commands), observe=observe)
+    assert (GapCode.STORE_NOT_OBSERVED in untested) == is_listed
 
 
-@pytest.mark.slow
 def test_read_that_finds_nothing_gets_a_reset() -> None:
-    assert list_gaps("", system=make_counter("GET missing")) == []
-    cases = weaklink.sweep("plan.yaml", list_only=True, jobs=1).cases
+    cases = sweep_without_cases("", system=make_counter("GET missing")).cases
     assert any("reset the connection when app sends GET" in it.description for it in cases)
 
 
-@pytest.mark.slow
-def test_rows_that_a_job_finishes_after_the_survey_are_a_gap() -> None:
+@pytest.mark.real
+def test_rows_that_a_job_finishes_after_the_reference_runs_are_no_finding() -> None:
     assert list_gaps("", system=make_counter("GET missing", interval_s=180), settle="2m") == []
     result = weaklink.sweep("plan.yaml", effects=["outage", "silence"], jobs=1)
-    assert [it.code for it in result.gaps] == [GapCode.EFFECTS_MASKED], result.summary
+    assert not result.findings, result.summary
+    assert any(case.note == EXCUSED_NOTE for case in result.cases)

@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 import weaklink
+from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.findings import FindingCode
@@ -133,7 +134,8 @@ def test_request_that_cannot_be_repeated_makes_the_run_unknown(tmp_path: Path) -
     assert finding.code == FindingCode.FAULT_NOT_APPLIED
 
 
-@pytest.mark.parametrize("send", [RETRIED, "Rejecting"])
+@pytest.mark.parametrize("send", [RETRIED, pytest.param("Rejecting", marks=NIGHT_ONLY)])
+@pytest.mark.usefixtures("in_process_runs")
 def test_sweep_repeats_a_declared_operation(tmp_path: Path, send: Any) -> None:
     plan, effects = write_plan(tmp_path, "race", send), ["repeat", "repeat-concurrently"]
     result = weaklink.sweep(plan, effects=effects, jobs=1, results_dir=tmp_path / "results")

@@ -228,19 +228,22 @@ def test_sweep_names_the_step_of_a_double_charge_and_saves_its_plan(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write_plan(tmp_path, has_stub=True, rate=2)
-    code, statuses = run_sweep(tmp_path, "--junit-xml", str(tmp_path / "junit.xml"))
+    code, statuses = run_sweep(
+        tmp_path, "--service=pay", "--junit-xml", str(tmp_path / "junit.xml")
+    )
 
     source = Path(SHOP[1]).read_text()
     line, caller = (
         source.partition(it)[0].count("\n") + 1 for it in ("urlopen(", " take_order(order)")
     )
-    failed = [f"{it} the reply of pay to POST /charges from api" for it in ("lose", "delay")]
-    failed = [f"POST /orders: {text} (shop.py:{line} < {caller})" for text in failed]
+    fault = f"lose the reply of pay to POST /charges from api (shop.py:{line} < {caller})"
+    failed = [f"POST /orders: {fault}"]
     assert code == EXIT_FAILED
     assert [text for text, status in statuses.items() if status != "passed"] == failed
     assert not any("crash pay" in text for text in statuses)  # It is a stub.
     output = capsys.readouterr().out
-    assert output.count("\nFAILED") == 1 and "\nFAILED, DOUBLED  lose the reply of pay" in output
+    assert output.count("\nFAILED") == 1 and "\nFAILED, DOUBLED  " in output
+    assert f"Fault: {fault}" in output
     cases = ElementTree.parse(tmp_path / "junit.xml").iter("testcase")
     assert {case.get("name") for case in cases} == {"no faults", *statuses}
     assert html.escape(failed[0]) in (tmp_path / "results/sweeps/shop/coverage.html").read_text()
@@ -255,9 +258,9 @@ def test_sweep_names_the_step_of_a_double_charge_and_saves_its_plan(
     saved.write_text(saved.read_text().replace("buggy", "fixed"))
     assert main(["run", str(saved)]) == EXIT_OK
 
-    # A resumed sweep repeats only the recording, and remembers the failure.
+    # A resumed sweep repeats only the runs without faults, and remembers the failure.
     capsys.readouterr()
-    assert run_sweep(tmp_path, "--resume") == (code, statuses)
+    assert run_sweep(tmp_path, "--service=pay", "--resume") == (code, statuses)
     assert "] " not in capsys.readouterr().err
     assert run_sweep(tmp_path, "--resume", "--seed", "5")[0] == EXIT_USAGE
 
@@ -316,6 +319,9 @@ def test_sweep_from_python_passes_only_if_every_case_ran(
     assert replace(incomplete, cases=[failure]).exit_code == EXIT_FAILED
 
 
+@pytest.mark.real
+@pytest.mark.nightly
+@pytest.mark.usefixtures("in_process_runs")
 def test_recording_without_a_verdict_is_repeated_with_the_time_limit_of_the_plan(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -329,7 +335,7 @@ def test_recording_without_a_verdict_is_repeated_with_the_time_limit_of_the_plan
         rate=1,
         time_limit="20s",
     )
-    code, statuses = run_sweep(tmp_path)
+    code, statuses = run_sweep(tmp_path, "--effect=lose-reply")
 
     assert "recording for 20" in "".join(capsys.readouterr())
     assert code == EXIT_OK and {*statuses.values()} == {"passed"}
@@ -391,6 +397,7 @@ def test_site_is_the_caller_of_a_wrapper_and_the_creator_of_a_library_task(tmp_p
     }
 
 
+@pytest.mark.usefixtures("in_process_runs")
 def test_cases_can_be_listed_selected_and_stopped_at_a_failure(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -404,20 +411,33 @@ def test_cases_can_be_listed_selected_and_stopped_at_a_failure(
         ("error", "not run"),
         ("persistent-error", "not run"),
     ]
-    assert result.exit_code == EXIT_FAILED and "the selection leaves out" in result.summary
+    assert result.exit_code == EXIT_FAILED and "The selection leaves out" in result.summary
 
     state = results / "sweeps/shop/sweep.json"
     saved, command = state.read_text(), ["sweep", str(plan), "--results-dir", str(results)]
-    assert main([*command, "--list", "--step", "/CHARGES", "--skip-effect", "503"]) == EXIT_OK
+    assert (
+        main([*command, "--jobs=1", "--list", "--step", "/CHARGES", "--skip-effect", "503"])
+        == EXIT_OK
+    )
     listed = capsys.readouterr().out
     assert "with 429" in listed and "with 503" not in listed and "from clients" not in listed
     assert state.read_text() == saved
 
+    assert main([*command, "--skip-effect", "crash"]) == EXIT_USAGE
+
+
+@pytest.mark.real
+@pytest.mark.nightly
+@pytest.mark.usefixtures("in_process_runs")
+def test_option_that_matches_no_case_is_a_gap(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    plan = write_plan(tmp_path, has_stub=True)
+    command = ["sweep", str(plan), "--jobs=1", "--results-dir", str(tmp_path / "results")]
     assert main([*command, "--step", "/refunds"]) == EXIT_UNKNOWN
     assert "No case matches" in capsys.readouterr().out
     assert main([*command, "--effect", "fragment-reply", "--effect", "deadlock"]) == EXIT_UNKNOWN
     assert "matches --effect deadlock" in capsys.readouterr().out
-    assert main([*command, "--skip-effect", "crash"]) == EXIT_USAGE
 
 
 def test_fail_fast_cancels_a_run_that_would_never_end(
@@ -430,7 +450,7 @@ def test_fail_fast_cancels_a_run_that_would_never_end(
         is_reset = case.faults[0].fault.effect == "reset"
         return replace(plan, time_limit=plan.time_limit * 10**6) if is_reset else plan
 
-    monkeypatch.setattr(sweep_cases, "make_case_plan", make_endless_reset)
+    monkeypatch.setattr("weaklink.harness.sweep.runs.make_case_plan", make_endless_reset)
     monkeypatch.setattr(request_cases, "list_request_cases", lambda *_: [])
     monkeypatch.setattr(request_cases, "select_load_cases", lambda cases, *_: cases)
     result = weaklink.sweep(

@@ -14,13 +14,16 @@ import pytest
 import yaml
 
 import weaklink
+from tests.support.suites_plugin import NIGHT_ONLY
+from tests.support.sweep_runs import running_out_of_time
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
 from weaklink.harness.search.sweep_cases import SweepCase, list_cases
+from weaklink.harness.sweep.scheduler import CaseScheduler
 
-pytestmark = pytest.mark.usefixtures("skip_plots")
+pytestmark = pytest.mark.usefixtures("in_process_runs")
 
 LEDGER = [sys.executable, str(Path(__file__).with_name("ledger.py"))]
 UNDECLARED_PORT = "tcp://127.0.0.1:7100"
@@ -59,7 +62,9 @@ def write_plan(transport: str, target: str = "{ledger}", **api: Any) -> None:
 
 def list_gaps_of_recording(*overrides: str, depth: int = 1) -> list[GapCode]:
     accept = "accept_gaps=[cases-not-run, no-fault-injected, no-observed-effects]"
-    result = weaklink.sweep("plan.yaml", accept, *overrides, depth=depth, max_time="0s", jobs=1)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(CaseScheduler, "add", lambda *_: None)  # No case runs.
+        result = weaklink.sweep("plan.yaml", accept, *overrides, depth=depth, jobs=1)
     codes = [gap.code for gap in result.gaps if not gap.is_accepted]
     assert result.exit_code == (EXIT_UNKNOWN if codes else EXIT_OK), result.summary
     return codes
@@ -68,10 +73,10 @@ def list_gaps_of_recording(*overrides: str, depth: int = 1) -> list[GapCode]:
 @pytest.mark.parametrize(
     ("transport", "gaps"),
     [
-        ("one-shot", []),
+        pytest.param("one-shot", [], marks=NIGHT_ONLY),
         ("heartbeat", []),
-        ("pooled-regular", []),
-        ("pooled", [AMBIGUOUS]),
+        pytest.param("pooled-regular", [], marks=NIGHT_ONLY),
+        pytest.param("pooled", [AMBIGUOUS], marks=NIGHT_ONLY),
         ("pooled-with-heartbeat", [AMBIGUOUS]),
         ("udp", [BYPASSED]),
     ],
@@ -79,8 +84,8 @@ def list_gaps_of_recording(*overrides: str, depth: int = 1) -> list[GapCode]:
 def test_simulated_traffic_is_a_gap_if_clients_cause_it(transport: str, gaps: list[str]) -> None:
     write_plan(transport)
     assert list_gaps_of_recording() == gaps
-    state = json.loads(Path("results/sweeps/plan/sweep.json").read_text())
-    assert any("to ledger" in note for note in state["notes"]) == (transport == "heartbeat")
+    state = Path("results/sweeps/plan/sweep.json").read_text()
+    assert ("also occur without clients" in state) == (transport == "heartbeat")
 
 
 @pytest.mark.real
@@ -139,7 +144,9 @@ def test_write_whose_label_changes_is_attempted_twice_and_is_a_gap(
     write_plan("random-path")
     events: list[weaklink.SearchEvent] = []
     monkeypatch.setattr("weaklink.harness.sweep.request_cases.list_request_cases", lambda *_: [])
-    result = weaklink.sweep("plan.yaml", "driver=live", jobs=1, on_event=events.append)
+    result = weaklink.sweep(
+        "plan.yaml", "driver=live", thorough=True, jobs=1, on_event=events.append
+    )
 
     attempts = [it.case.status for it in events if isinstance(it, weaklink.CaseFinished)]
     assert attempts == ["not reached"]
@@ -148,6 +155,8 @@ def test_write_whose_label_changes_is_attempted_twice_and_is_a_gap(
     assert GapCode.WRITE_NOT_REACHED in {gap.code for gap in result.gaps}
 
 
+@pytest.mark.real
+@pytest.mark.nightly
 def test_race_needs_a_second_client() -> None:
     write_plan("one-shot")
     assert list_gaps_of_recording(depth=2) == [GapCode.RACE_WITH_ONE_CLIENT]
@@ -167,6 +176,7 @@ def test_cases_that_did_not_run_are_shown_everywhere_until_the_sweep_is_resumed(
 ) -> None:
     write_plan("none")
     command = ["sweep", "plan.yaml", "--jobs=1", "--junit-xml=junit.xml", "--resume"]
+    command += ["--effect=lose-reply", "--effect=crash-receiver"]
     state_file = Path("results/sweeps/plan/sweep.json")
     files = [state_file, state_file.with_name("coverage.html"), Path("results/index.html")]
 
@@ -180,11 +190,13 @@ def test_cases_that_did_not_run_are_shown_everywhere_until_the_sweep_is_resumed(
     state["results"].popitem()
     state_file.write_text(json.dumps(state))
 
-    assert main([*command, "--max-time=1ms"]) == EXIT_UNKNOWN
+    with running_out_of_time(weaklink.StepsRecorded):
+        assert main(command) == EXIT_UNKNOWN
     assert find_gap_in_outputs() == {True}
     assert count_junit_elements() == {"tests": count + 2, "errors": 1, "skipped": 2}
 
-    assert main([*command, "--max-time=1ms", "--accept-gap=cases-not-run"]) == EXIT_OK
+    with running_out_of_time(weaklink.StepsRecorded):
+        assert main([*command, "--accept-gap=cases-not-run"]) == EXIT_OK
     assert find_gap_in_outputs() == {True}
     assert count_junit_elements() == {"tests": count + 2, "errors": 0, "skipped": 3}
 

@@ -1,9 +1,8 @@
-"""Sweeps without properties. The isolated mode is the oracle for shared clusters."""
+"""Sweeps that compare effects, of programs with known bugs."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -11,16 +10,17 @@ import pytest
 import yaml
 
 import weaklink
+from tests.support.suites_plugin import NIGHT_ONLY
+from tests.support.sweep_runs import list_outcomes
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.gaps import GapCode
-from weaklink.harness.sweep.scheduler import CaseScheduler
 
-pytestmark = pytest.mark.usefixtures("skip_plots")
+pytestmark = pytest.mark.usefixtures("in_process_runs")
 
 SHOP = [sys.executable, str(Path(__file__).with_name("outbox_shop.py"))]
-EFFECTS = ("lose-reply", "reset", "fragment-reply")
+EFFECTS = ("lose-reply", "reset")
 EVERYTHING = {"ignore": ["api.*", "pay.*"]}
 
 
@@ -29,8 +29,6 @@ def sweep_shop(
     bug: str,
     *,
     order: str = "o{unique}",
-    isolated: bool = False,
-    steps: Sequence[str] = (),
     **keys: Any,
 ) -> weaklink.SweepResult:
     services = {
@@ -43,68 +41,36 @@ def sweep_shop(
     return weaklink.sweep(
         directory / "shop.yaml",
         effects=EFFECTS,
-        steps=steps,
-        isolated=isolated,
+        services=["pay"],
         jobs=1,
         results_dir=directory / "results",
     )
 
 
-def list_outcomes(result: weaklink.SweepResult) -> set[tuple[str, str]]:
-    effects = {case.description: case.fault.effect for case in result.cases}
-    return {
-        (finding.check or finding.differences[0].outcome, effects[case])
-        for finding in result.findings
-        for case in finding.cases
-    }
-
-
-@pytest.mark.parametrize("isolated", [False, pytest.param(True, marks=pytest.mark.real)])
 @pytest.mark.parametrize(
     ("bug", "expected"),
     [
-        ("none", set()),
+        pytest.param("none", set(), marks=NIGHT_ONLY),
         ("late-retry", {("doubled", "lose-reply")}),
-        ("stranded", {("lost", "reset"), ("extra", "lose-reply")}),
+        pytest.param("stranded", {("lost", "reset"), ("extra", "lose-reply")}, marks=NIGHT_ONLY),
     ],
 )
 def test_findings_name_the_case_that_caused_them(
-    tmp_path: Path, bug: str, expected: set[tuple[str, str]], isolated: bool
+    tmp_path: Path, bug: str, expected: set[tuple[str, str]]
 ) -> None:
-    result = sweep_shop(tmp_path, bug, isolated=isolated)
+    result = sweep_shop(tmp_path, bug)
 
     assert list_outcomes(result) == expected, result.summary
-    assert result.exit_code == EXIT_FAILED * bool(expected), result.summary
+    assert result.exit_code == (EXIT_FAILED if expected else EXIT_OK), result.summary
     for finding in result.findings[:1]:
         assert main(["check", str(result.results_dir / finding.directory)]) == EXIT_FAILED
-
-
-@pytest.mark.real
-@pytest.mark.nightly
-def test_damage_that_accumulates_is_confirmed_after_the_same_cases(tmp_path: Path) -> None:
-    result = sweep_shop(tmp_path, "leak", recovery_time="40s")
-    assert ("lost", "reset") in list_outcomes(result) and "only after" in result.summary
-
-
-@pytest.mark.real
-@pytest.mark.nightly
-def test_scenario_that_runs_out_without_faults_has_no_finding(tmp_path: Path) -> None:
-    result = sweep_shop(tmp_path, "sold-out")
-    assert result.passed, result.summary
-
-
-@pytest.mark.real
-@pytest.mark.nightly
-def test_value_that_was_constant_only_in_the_survey_is_no_finding(tmp_path: Path) -> None:
-    result = sweep_shop(tmp_path, "rare-value")
-    assert result.passed, result.summary
 
 
 @pytest.mark.parametrize("behavior", ["period-in-text", "period-counter"])
 @pytest.mark.real
 @pytest.mark.nightly
 def test_effect_that_depends_on_the_time_is_no_finding(tmp_path: Path, behavior: str) -> None:
-    result = sweep_shop(tmp_path, behavior, isolated=True, steps=["/charges"], recovery_time="2m")
+    result = sweep_shop(tmp_path, behavior, recovery_time="2m")
     assert {it.status for it in result.cases} == {"passed"}, result.summary
 
 
@@ -145,27 +111,18 @@ def test_property_is_decided_before_a_request_can_resume_stranded_work(tmp_path:
 
 
 @pytest.mark.real
-def test_scenario_that_works_only_once_gets_a_cluster_for_each_case(tmp_path: Path) -> None:
+def test_scenario_that_works_only_once_is_swept_without_a_test_of_recovery(tmp_path: Path) -> None:
     result = sweep_shop(tmp_path, "late-retry", order="fixed")
     assert list_outcomes(result) == {("doubled", "lose-reply")}
-    assert "works only once" in result.summary
+    assert GapCode.RECOVERY_NOT_CHECKED in {gap.code for gap in result.untested}
 
 
+@pytest.mark.real
+@pytest.mark.nightly
 def test_request_without_observed_effects_does_not_pass(tmp_path: Path) -> None:
     result = sweep_shop(tmp_path, "stranded", observe=EVERYTHING)
     assert result.exit_code == EXIT_UNKNOWN
     assert [gap.code for gap in result.gaps] == [GapCode.NO_OBSERVED_EFFECTS]
-
-
-def test_suspect_that_is_never_confirmed_is_unknown_even_if_cases_may_be_left_out(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    take_task, budget = CaseScheduler.take_task, iter([True])
-    monkeypatch.setattr(
-        CaseScheduler, "take_task", lambda self: take_task(self) if next(budget, False) else None
-    )
-    result = sweep_shop(tmp_path, "stranded", accept_gaps=["cases-not-run", "no-fault-injected"])
-    assert result.exit_code == EXIT_UNKNOWN and "has not run alone" in result.summary
 
 
 @pytest.mark.parametrize(("status", "message"), [(0, "sent no HTTP request"), (3, "status 3")])
@@ -181,28 +138,47 @@ def test_useless_command_is_one_error_with_its_output(
         )
 
 
-ORDER_AND_TEARDOWN = """
-import json, os, uuid
-from urllib.request import Request, urlopen
-url = os.environ["BASE_URL"] + "/orders"
-urlopen(url, json.dumps({"id": uuid.uuid4().hex}).encode())
-urlopen(Request(url, method="DELETE"))
-urlopen(Request(url, method="DELETE"))  # It has no effect, which is no gap.
-"""
+def sweep_route(directory: Path, path: str, effect: str, **request: Any) -> weaklink.SweepResult:
+    program = [sys.executable, str(Path(__file__).with_name("provider_app.py"))]
+    route = {"idempotency_key": "Idempotency-Key"}
+    services = {
+        "provider": {"stub": {"POST /charges": route, "POST /send": route}},
+        "api": {"command": [*program, "{client}", "{data}", "{provider}"]},
+    }
+    plan = {
+        "system": {"services": services},
+        "workload": {"operations": {"add": {"post": path, "json": {"id": "r{unique}"}, **request}}},
+        "rate": 2,
+        "settle": "5s",
+        "recovery_time": "20s",
+    }
+    (directory / "app.yaml").write_text(yaml.safe_dump(plan))
+    results = directory / "results"
+    return weaklink.sweep(directory / "app.yaml", effects=[effect], jobs=1, results_dir=results)
 
 
 @pytest.mark.real
-def test_rows_that_a_missed_teardown_leaves_are_no_finding(tmp_path: Path) -> None:
-    workload = {"command": [sys.executable, str(tmp_path / "scenario.py")]}
-    (tmp_path / "scenario.py").write_text(ORDER_AND_TEARDOWN)
-    result = sweep_shop(
-        tmp_path,
-        "none",
-        workload=workload,
-        driver="live",
-        steps=["/orders"],
-        settle="1s",
-        observe={"ignore": ["heartbeats"]},
-        accept_gaps=["no-fault-injected"],
-    )
-    assert result.passed and "did not recur" not in result.summary, result.summary
+@pytest.mark.nightly
+def test_member_of_a_reply_means_an_error_only_if_the_plan_declares_it(tmp_path: Path) -> None:
+    result = sweep_route(tmp_path, "/tips", "reset", fail_if={"path": "accepted", "equals": False})
+    assert result.passed, result.summary
+    assert list_outcomes(sweep_route(tmp_path, "/tips", "reset")) == {("lost", "reset")}
+
+
+@pytest.mark.real
+@pytest.mark.nightly
+def test_finding_names_the_missing_charge_before_the_order_that_a_retry_adds(
+    tmp_path: Path,
+) -> None:
+    (finding,) = sweep_route(tmp_path, "/orders", "reset").findings
+    assert finding.summary.index("POST /charges") < finding.summary.index("retry")
+
+
+@pytest.mark.real
+@pytest.mark.nightly
+def test_only_a_backlog_shows_that_a_relay_drops_mails(tmp_path: Path) -> None:
+    result = sweep_route(tmp_path, "/mails", "outage")
+    assert [case.status for case in result.cases] == ["passed", "different"], result.summary
+    (finding,) = result.findings
+    assert finding.outcome == "lost"
+    assert finding.example and finding.example.kind == "backlog"

@@ -1,0 +1,189 @@
+"""Live sweeps of a command. Starting a new system for each case is the oracle for checkpoints."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+import weaklink
+from tests.support.suites_plugin import NIGHT_ONLY
+from tests.support.sweep_runs import list_outcomes, running_out_of_time
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK
+from weaklink.harness.cli.main import main
+
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.usefixtures("skip_plots"),
+    pytest.mark.timeout(900),
+    *NIGHT_ONLY,
+]
+
+APP = [sys.executable, str(Path(__file__).with_name("account_app.py"))]
+SCENARIO = """
+import json, os, sys
+from urllib.request import Request, urlopen
+log, *requests = sys.argv[1:]
+with open(log, "a") as file:
+    file.write("started\\n")
+url = os.environ["BASE_URL"]
+headers = {"Authorization": json.load(urlopen(url + "/login"))}
+for method, path in map(str.split, requests):
+    urlopen(Request(url + path, b"", headers, method=method))
+"""
+DOUBLE_CHARGE = {("doubled", "lose-reply")}
+
+
+class AccountProject:
+    """The plan and the test of account_app.py, in the working directory."""
+
+    def __init__(self, switches: Path) -> None:
+        self.switches = switches
+        routes = {"POST /charges": {"idempotency_key": "Idempotency-Key"}, "POST /credits": {}}
+        services = {
+            "pay": {"stub": {**routes, "POST /revoke": {}}},
+            "api": {"command": [*APP, "{client}", "{data}", "{pay}", str(switches)]},
+        }
+        plan = {
+            "system": {"services": services},
+            "settle": "1s",
+            "recovery_time": "3s",
+            "accept_gaps": ["traffic-not-observed"],  # On a machine without namespaces.
+        }
+        Path("plan.yaml").write_text(yaml.safe_dump(plan))
+        Path("scenario.py").write_text(SCENARIO)
+
+    def make_command(self, *requests: str) -> list[str]:
+        return [sys.executable, "scenario.py", str(self.switches / "executions"), *requests]
+
+    def sweep(
+        self, *overrides: str, sends: Sequence[str] = ("POST /orders",), **options: Any
+    ) -> weaklink.SweepResult:
+        defaults = {"services": ["pay"], "effects": ["lose-reply"], "jobs": 1}
+        command = self.make_command(*sends)
+        return weaklink.sweep("plan.yaml", *overrides, command=command, **(defaults | options))
+
+    def turn_on(self, switch: str) -> None:
+        (self.switches / switch).touch()
+
+    def turn_on_at(self, event_type: type, switch: str) -> Callable[[weaklink.SearchEvent], None]:
+        def on_event(event: weaklink.SearchEvent) -> None:
+            if isinstance(event, event_type):
+                self.turn_on(switch)
+
+        return on_event
+
+    def count_executions(self) -> int:
+        return len((self.switches / "executions").read_text().splitlines())
+
+
+@pytest.fixture
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AccountProject:
+    for name in ("project", "switches"):
+        (tmp_path / name).mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+    return AccountProject(tmp_path / "switches")
+
+
+@pytest.mark.slow
+def test_replay_reports_a_double_charge_that_occurs_only_once(project: AccountProject) -> None:
+    project.turn_on("flaky")
+    result = project.sweep(jobs=None)
+
+    assert list_outcomes(result) == DOUBLE_CHARGE, result.summary
+    assert (project.switches / "fixed").exists()
+    assert project.count_executions() == 1
+
+
+def test_default_sweep_finds_the_same_with_and_without_checkpoints(project: AccountProject) -> None:
+    replayed = project.sweep(services=[], effects=[])
+    assert project.count_executions() == 1
+    isolated = project.sweep(services=[], effects=[], isolated=True)
+    assert project.count_executions() > len(isolated.cases)
+
+    assert {(case.description, case.status) for case in replayed.cases} == {
+        (case.description, case.status) for case in isolated.cases
+    }
+    expected = {*DOUBLE_CHARGE, ("leftovers", "crash-before")}
+    assert list_outcomes(replayed) == list_outcomes(isolated) == expected, replayed.summary
+
+
+def test_command_of_a_double_submit_fails_until_the_race_is_fixed(project: AccountProject) -> None:
+    result = project.sweep(sends=["POST /coupons"], services=["clients"], effects=[])
+    (finding,) = result.findings
+    assert (finding.outcome, finding.differences[0].is_double_submit) == ("doubled", True)
+
+    words = shlex.split(finding.reproduce)
+    reproduce = ["sweep", "--jobs=1", *words[words.index("sweep") + 1 :]]
+    assert main(reproduce) == EXIT_FAILED
+    project.turn_on("fixed")
+    assert main(reproduce) == EXIT_OK
+
+
+def test_half_done_request_is_reported_whatever_its_method(project: AccountProject) -> None:
+    requests = ["PUT /password", "PATCH /password"]
+    result = project.sweep(sends=requests, effects=["reset"])
+    outcomes = {finding.request: finding.outcome for finding in result.findings}
+    assert outcomes == dict.fromkeys(requests, "partial"), result.summary
+
+
+def test_sessions_in_memory_make_each_case_run_the_command(project: AccountProject) -> None:
+    project.turn_on("sessions-in-memory")
+    result = project.sweep(effects=["lose-reply", "crash-after"])
+
+    assert list_outcomes(result) == DOUBLE_CHARGE, result.summary
+    assert [case.status for case in result.cases] == ["different", "passed"]
+    assert project.count_executions() > len(result.cases)
+
+
+def test_token_that_expires_midway_is_no_finding(project: AccountProject) -> None:
+    project.turn_on("fixed")
+    expire = project.turn_on_at(weaklink.CaseFinished, "next-day")
+    result = project.sweep(effects=["lose-reply", "reset"], on_event=expire)
+
+    assert result.passed, result.summary
+    assert [case.status for case in result.cases] == ["passed", "passed"]
+    assert project.count_executions() > 1
+
+
+def test_system_that_no_longer_starts_is_an_error_with_its_log(project: AccountProject) -> None:
+    slow_down = project.turn_on_at(weaklink.StepsRecorded, "slow-start")
+    result = project.sweep("system.services.api.startup_timeout=15s", on_event=slow_down)
+
+    assert result.exit_code == EXIT_ERROR, result.summary
+    assert [case.status for case in result.cases] == ["not run"]
+    assert result.error and result.error.directory
+    assert "license server" in (result.error.directory / "api1/node.log").read_text()
+    assert "api1 was not ready" in result.summary
+
+
+def load_statuses() -> list[str]:
+    state = json.loads(Path("results/sweeps/plan/sweep.json").read_text())
+    return [result["status"] for result in state["results"].values()]
+
+
+def test_verdicts_survive_ctrl_c_and_the_time_limit(project: AccountProject) -> None:
+    def interrupt(event: weaklink.SearchEvent) -> None:
+        if isinstance(event, weaklink.CaseFinished):
+            raise KeyboardInterrupt
+
+    effects = ["lose-reply", "reset", "fragment-reply"]
+    with pytest.raises(KeyboardInterrupt):
+        project.sweep(effects=effects, on_event=interrupt)
+    assert load_statuses() == ["different"]
+
+    project.turn_on("fixed")  # The first case would now pass, if it ran again.
+    options = ["--resume", "--jobs=1", "--service=pay", *(f"--effect={name}" for name in effects)]
+    resume = ["sweep", "plan.yaml", *options, "--", *project.make_command("POST /orders")]
+    with running_out_of_time(weaklink.CaseFinished):
+        assert main(resume) == EXIT_FAILED
+    assert load_statuses() == ["different", "passed"]
+
+    assert main(resume) == EXIT_FAILED
+    assert load_statuses() == ["different", "passed", "passed"]
