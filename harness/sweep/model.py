@@ -60,8 +60,15 @@ class ScenarioModel:
 
     @property
     def targets(self) -> list[RequestId]:
-        """The requests that have been learned, in the order of the scenario."""
-        return [name for name in self.recorded if name in self.profiles]
+        """The requests that have been learned and do any work, in the order of the scenario."""
+        return [name for name in self.recorded if name in self.profiles and self._does_work(name)]
+
+    def _does_work(self, name: RequestId) -> bool:
+        """Return False for a read without steps or effects, such as that of a static page."""
+        sample = self.samples[name][0]
+        return bool(
+            not sample.is_safe or self.list_compared_tables(name) or self.list_caused(sample)
+        )
 
     def _choose_mode(self, name: RequestId) -> StartMode:
         if self.recorded[name].checkpoint:

@@ -66,7 +66,7 @@ CASES = {
     "schema": Case("", '"$schema"'),
     "shell": Case("zookeeper", "/a", stdin="create /a 1\n"),
     "shrink": Case("latest --max-time 1ms", "shrunk.yaml", EXIT_FAILED),
-    "sweep": Case("site --effect crash-receiver", "coverage.html"),
+    "sweep": Case("site", "coverage.html"),
     "validate": Case("good", "ok"),
 }
 
