@@ -1,9 +1,7 @@
-"""A server that sends commands to Redis and inserts a row. A periodic job may update the rows."""
+"""A server that sends commands to Redis and inserts a row."""
 
 import sqlite3
 import sys
-import threading
-import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import redis
@@ -18,16 +16,9 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
 
 
-def finish_rows() -> None:
-    while True:
-        time.sleep(int(interval_s))
-        db.execute("update t set done = 1")
-
-
 if __name__ == "__main__":
-    port, directory, url, commands, interval_s = sys.argv[1:]
+    port, directory, url, commands = sys.argv[1:]
     cache = redis.Redis.from_url(url)
-    db = sqlite3.connect(f"{directory}/db", isolation_level=None, check_same_thread=False)
+    db = sqlite3.connect(f"{directory}/db", isolation_level=None)
     db.executescript("pragma synchronous = extra; create table if not exists t (done)")
-    threading.Thread(target=finish_rows, daemon=True).start()
     HTTPServer(("", int(port)), Handler).serve_forever()

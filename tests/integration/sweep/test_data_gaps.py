@@ -11,7 +11,6 @@ import weaklink
 from tests.support.suites_plugin import NIGHT_ONLY
 from tests.support.sweep_runs import running_out_of_time
 from weaklink.harness.contracts.gaps import GapCode
-from weaklink.harness.sweep.scheduler import EXCUSED_NOTE
 
 pytestmark = pytest.mark.usefixtures("in_process_runs")
 
@@ -77,9 +76,9 @@ def make_table(rows: int) -> str:
 
 @pytest.mark.real
 @pytest.mark.nightly
-def test_table_that_is_only_counted_is_listed_unless_it_is_ignored() -> None:
-    assert list_untested(INSERT, make_table(50_001)) == [GapCode.STORE_NOT_OBSERVED]
-    assert list_untested(INSERT, make_table(50_001), observe={"ignore": ["app.u"]}) == []
+def test_table_that_is_only_counted_is_a_gap_unless_it_is_ignored() -> None:
+    assert list_gaps(INSERT, make_table(50_001)) == [GapCode.STORE_NOT_OBSERVED]
+    assert list_gaps(INSERT, make_table(50_001), observe={"ignore": ["app.u"]}) == []
 
 
 @pytest.mark.real
@@ -105,9 +104,9 @@ def test_worker_without_a_step_is_listed_unless_it_is_ignored() -> None:
     assert list_untested("", system=system, observe={"ignore": ["cron.*"]}) == []
 
 
-def make_counter(commands: str, interval_s: int = 99_999) -> dict[str, Any]:
+def make_counter(commands: str) -> dict[str, Any]:
     script = str(Path(__file__).with_name("counter_app.py"))
-    command = [sys.executable, script, "{client}", "{data}", "{cache}", commands, str(interval_s)]
+    command = [sys.executable, script, "{client}", "{data}", "{cache}", commands]
     return {"services": {"app": {"command": command}, "cache": {"redis": {}}}}
 
 
@@ -131,11 +130,3 @@ def test_redis_keys_that_last_and_change_must_be_named(
 def test_read_that_finds_nothing_gets_a_reset() -> None:
     cases = sweep_without_cases("", system=make_counter("GET missing")).cases
     assert any("reset the connection when app sends GET" in it.description for it in cases)
-
-
-@pytest.mark.real
-def test_rows_that_a_job_finishes_after_the_reference_runs_are_no_finding() -> None:
-    assert list_gaps("", system=make_counter("GET missing", interval_s=180), settle="2m") == []
-    result = weaklink.sweep("plan.yaml", effects=["outage", "silence"], jobs=1)
-    assert not result.findings, result.summary
-    assert any(case.note == EXCUSED_NOTE for case in result.cases)

@@ -40,7 +40,7 @@ class GeneratedEffectCase:
         ingredients: Names for what occurs in the case.
     """
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, kind: CaseKind | None = None) -> None:
         self._rng = rng = Random(seed)
         self._writes = generate_writes(rng)
         self._is_repeatable = rng.random() < 0.4
@@ -48,7 +48,7 @@ class GeneratedEffectCase:
         self._second_status = 409 if self._second is SecondRequest.REFUSED else 201
         self._log: list[AppliedWrite] = []  # The writes since the snapshot.
         self._delayed: list[AppliedWrite] = []
-        [kind] = rng.choices(list(CaseKind), [8, 3, 1])
+        kind = kind or rng.choices(list(CaseKind), [8, 3, 1])[0]
         self.ingredients = {*_list_ingredients(self._writes), str(self._second)}
         self._has_probes = all(map(_is_recognized_in_probe, self._writes)) and rng.random() < 0.8
         self._has_restart = kind is CaseKind.SINGLE and self._draw("restart", 0.3)
@@ -122,7 +122,9 @@ class GeneratedEffectCase:
         return self._send(writes, self._rng.choice(reply.value), self._rng.randrange(5))
 
     def _summarize(self) -> model.Truth:
-        return model.summarize_writes(self._writes, self._log)
+        return model.summarize_writes(
+            self._writes, self._log, is_probe=self._request != RECORDED_REQUEST
+        )
 
     def _inject_fault(self, normal: list[AppliedWrite]) -> list[AppliedWrite]:
         rng, writes = self._rng, list(normal)
@@ -233,6 +235,8 @@ class GeneratedEffectCase:
             if self._draw("faulty probe", 0.6 if failed else 0.25):
                 writes = self._inject_fault(writes)
                 reply = self._rng.choice([Reply.SUCCESS, Reply.ERROR])
+            elif writes[0].write.verb in (Verb.INSERT, Verb.CALL) and self._rng.random() < 0.2:
+                writes[0] = replace(writes[0], is_altered=True)
             else:
                 writes += self._deliver_delayed("late in probe")
             probe, truth = self._observe(writes, reply), self._summarize()

@@ -44,12 +44,15 @@ def is_visible(write: Write) -> bool:
     return write.traffic is not Traffic.SAME_VALUES
 
 
-def summarize_writes(writes: list[Write], log: list[AppliedWrite]) -> Truth:
+def summarize_writes(
+    writes: list[Write], log: list[AppliedWrite], *, is_probe: bool = False
+) -> Truth:
     truth = Truth.FOREIGN if any(entry.write not in writes for entry in log) else Truth(0)
     for table in {write.table for write in writes if is_visible(write)}:
         part = _summarize_table(
             [write for write in writes if write.table == table],
             [entry for entry in log if entry.write.table == table and entry.write in writes],
+            is_probe=is_probe,
         )
         truth |= part
         # A repeated link inserts a second row, and only overwrites the stored ID.
@@ -59,7 +62,7 @@ def summarize_writes(writes: list[Write], log: list[AppliedWrite]) -> Truth:
     return truth
 
 
-def _summarize_table(writes: list[Write], log: list[AppliedWrite]) -> Truth:
+def _summarize_table(writes: list[Write], log: list[AppliedWrite], *, is_probe: bool) -> Truth:
     truth = Truth(0)
     for write in writes:
         truth |= _summarize_write(write, [entry for entry in log if entry.write == write])
@@ -67,7 +70,11 @@ def _summarize_table(writes: list[Write], log: list[AppliedWrite]) -> Truth:
         return truth
     if Truth.SKIPPED not in truth:  # A surplus row hides wrong values in its table.
         return truth & ~Truth.ALTERED
-    if writes[0].verb is Verb.ADD:  # A missing row hides the amount of the other one.
+    if writes[0].verb is Verb.ADD:
+        # A missing row hides the amount of the other one, unless rows are compared by their keys.
+        has_known_keys = writes[0].has_fixed_row or not is_probe
+        if has_known_keys and writes[0].traffic is Traffic.OTHER_COLUMN:
+            return truth
         return truth & ~Truth.REPEATED
     # One inserted row takes the place of the other.
     return Truth.STARTED | (Truth.REPEATED if len(log) > len(writes) else Truth.ALTERED)

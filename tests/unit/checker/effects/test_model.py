@@ -13,6 +13,7 @@ from tests.support.seeds import Seeds
 from tests.support.suites_plugin import NIGHT_ONLY
 from weaklink.checker.effects.profiles import classify_with_controls, learn_profile, plan_control
 from weaklink.harness.contracts.effects import EffectOutcome
+from weaklink.harness.contracts.scenarios import CaseKind
 
 REQUIRED = (
     *map(str, (*Verb, *Traffic, *SecondRequest)),
@@ -49,3 +50,9 @@ def test_checker_agrees_with_independent_model(seeds: Seeds, count: int) -> None
         seen[f"{case.record.kind} {case.outcome or 'pass'}"] += 1
         seen[f"probe {case.probe_outcome or 'pass'}"] += 1
     assert {name: seen[name] for name in REQUIRED if seen[name] < count // 1000} == {}
+
+
+@pytest.mark.parametrize("kind", [CaseKind.DOUBLE_SUBMIT, CaseKind.BACKLOG])
+def test_checker_agrees_with_the_model_on_several_requests(seeds: Seeds, kind: CaseKind) -> None:
+    for seed in seeds(40):
+        assert_agreement(GeneratedEffectCase(seed, kind))
