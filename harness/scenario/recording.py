@@ -192,8 +192,12 @@ class ScenarioRecorder:
         during = self._period = _Period()
         if not request.is_safe:
             self._written_at = 0
+        before = self._watcher.latest
         reply = await await_reply(request.send())
         await self._sample()
+        # The samples during a slow request also have intermediate states, which no replay shows.
+        changes = self._watcher.observer.compare(before, self._watcher.latest)
+        during.tables = {change.key for change in changes}
         if not request.is_safe:
             self._written_at = now()
         self._period = _Period()
