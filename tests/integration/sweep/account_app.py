@@ -54,6 +54,9 @@ def is_valid(token: str) -> bool:
 def place_order() -> int:
     """Store an order, and charge it. The retry of the charge forgets its idempotency key."""
     execute("insert into orders (item) values ('book')")
+    if is_on("slow-order"):
+        time.sleep(3)
+        execute("update orders set item = 'wrapped book'")
     key = str(uuid.uuid4())
     try:
         call("/charges", key)

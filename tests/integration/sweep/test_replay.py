@@ -101,6 +101,12 @@ def test_replay_reports_a_double_charge_that_occurs_only_once(project: AccountPr
     assert project.count_executions() == 1
 
 
+def test_slow_request_that_updates_its_new_row_is_replayed(project: AccountProject) -> None:
+    project.turn_on("slow-order")
+    assert project.sweep(list_only=True).cases
+    assert project.count_executions() == 1
+
+
 def test_default_sweep_finds_the_same_with_and_without_checkpoints(project: AccountProject) -> None:
     replayed = project.sweep(services=[], effects=[])
     assert project.count_executions() == 1
