@@ -99,7 +99,7 @@ def test_writes_wait_for_each_other_only_during_a_concurrent_repeat() -> None:
     connection.copies[0].on_connect()
     other.assert_forwards(b"GET /a HTTP/1.1\r\n\r\n", reply(404))
     assert not other.talk(POST).to_server
-    connection.run_timers()
+    other.run_timers()
     assert other.received.to_server == POST
 
     connection.copies[0].on_data(reply(200))

@@ -17,9 +17,9 @@ from weaklink.harness.shell.command_set_interface import CommandSet, ShellReques
 from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SHELL_COMMAND_SETS
 
 
-def prepared_commands(name: str, **options: Any) -> CommandSet:
+def prepared_commands(name: str, nodes: int = 3, **options: Any) -> CommandSet:
     commands = select_command_set(name)
-    commands.prepare(build_system(SystemSpec(name, 3, options)))
+    commands.prepare(build_system(SystemSpec(name, nodes, options)))
     return commands
 
 
@@ -36,9 +36,10 @@ def command_names(commands: CommandSet) -> set[str]:
 )
 def test_system_offers_only_what_it_supports(name: str) -> None:
     options = {"bin": "./node"} if name == "maelstrom" else {}
-    offered = command_names(prepared_commands(name, **options))
+    nodes = 1 if name == "mariadb" else 3
+    offered = command_names(prepared_commands(name, nodes, **options))
     assert offered
-    assert offered <= build_system(SystemSpec(name, 3, options)).supports
+    assert offered <= build_system(SystemSpec(name, nodes, options)).supports
 
 
 def test_program_may_have_operations_of_any_name() -> None:
