@@ -610,6 +610,10 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
     header = f"# Run again with: {command}\n" if command else ""
     ops = document.pop("ops", None)
     document = _to_yaml_data(document, plan.variables)
+    footer = ""
+    if session := document.pop("sweep_session", ""):  # It is too long for the Python emitter.
+        fast_dumper = yaml.CSafeDumper if yaml.__with_libyaml__ else yaml.SafeDumper
+        footer = yaml.dump({"sweep_session": str(session)}, Dumper=fast_dumper)
     if ops is not None:  # Last, and one per line.
         document["ops"] = [_FlowMapping(_to_yaml_data(op, {})) for op in ops]
 
@@ -624,7 +628,7 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
         _QuotedString, lambda dumper, text: dumper.represent_scalar(_YAML_STR_TAG, text, style="'")
     )
     flow = None if compact else False
-    return header + yaml.dump(
+    body = yaml.dump(
         document,
         None,
         Dumper,
@@ -633,6 +637,7 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
         allow_unicode=True,
         width=100,
     )
+    return header + body + footer
 
 
 def stable_field_path(field: str) -> str:

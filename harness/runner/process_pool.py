@@ -30,6 +30,16 @@ POLL_INTERVAL_S = 0.5
 NO_TIMEOUT_S = 1e6  # Effectively unlimited.
 SHUTDOWN_TIMEOUT_S = 10.0  # The time for a worker to heal faults and stop its nodes.
 
+_preloaded_modules: list[str] = []
+
+
+def preload_modules(names: Iterable[str]) -> None:
+    """Have the fork server import these modules once, so that each worker need not.
+
+    A module that cannot be imported is skipped. This has no effect after the first worker's start.
+    """
+    _preloaded_modules[:] = names
+
 
 def imap_unordered(
     fn: Callable[[T], R],
@@ -121,7 +131,7 @@ class _PoolWorker(Generic[T, R]):
         else:
             context = get_context("forkserver")  # The server imports shared modules only once.
         target = getattr(self._fn, "func", self._fn)  # Unwrap a partial.
-        context.set_forkserver_preload([target.__module__])
+        context.set_forkserver_preload([target.__module__, *_preloaded_modules])
         self.pipe, child_end = context.Pipe()
         args = self._fn, child_end, dict(os.environ), LOGGER.level, is_quiet()
         self._process = context.Process(target=_worker_main, args=args, daemon=False)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
@@ -42,6 +43,7 @@ from weaklink.harness.plan.schema import COMPOSE, Plan, dump_plan
 from weaklink.harness.report.finding_text import map_accepted_reasons
 from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.process_pool import preload_modules
 from weaklink.harness.runner.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
@@ -99,6 +101,13 @@ from weaklink.harness.sweep.selection import CaseSelection
 
 PROGRESS_INTERVAL_S = 20.0
 _UNLIMITED_TIME = 365 * 86_400 * SECOND
+# Slow imports that most runs need, and that building a plan does not.
+_RUN_MODULES = (
+    "weaklink.harness.drivers.live.stub_smtp",
+    "weaklink.harness.injection.interceptor",
+    "weaklink.harness.scenario.session",
+    "weaklink.harness.scenario.stores.postgres",
+)
 
 
 class SweepOptions(Struct, frozen=True):
@@ -153,6 +162,9 @@ def sweep_search(name: str, options: CampaignOptions, sweep: SweepOptions) -> Se
         admission = RunAdmission()
         options = replace(options, executor=replace(executor, jobs=admission.max_runs))
     source = _SweepSource(plan, options, sweep, admission)
+    if admission:  # There will be dozens of workers.
+        imported = [name for name in list(sys.modules) if name.startswith("weaklink.")]
+        preload_modules([*imported, *_RUN_MODULES])
     # The source keeps the time. It also writes the JUnit file, whose tests are cases and not runs.
     campaign = Campaign(source, replace(options, max_time=_UNLIMITED_TIME, junit_path=None))
 
