@@ -205,8 +205,9 @@ def format_text(report: SweepReport) -> str:
             lines.append(f"  Reproduce: {first.reproduce}")
         lines.append("")
     has_failure = bool(report.error) or any(it.accepted_reason is None for it in report.findings)
+    can_pass = bool(report.coverage or report.cases) and not has_failure
     for gap in report.gaps:
-        lines += [*gap.format_lines(has_failure=has_failure), ""]
+        lines += [*gap.format_lines(has_failure=not can_pass), ""]
     if report.error:
         details = [f"  {line}" for line in _describe_error(report.error)]
         lines += [f"ERROR  {START_FAILURE}", *details, ""]

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
+import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable
 from contextlib import asynccontextmanager
 from typing import Any, TypeAlias
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.effects import Effects
 from weaklink.harness.contracts.scenarios import (
     ClientReply,
@@ -36,7 +40,9 @@ WatchRule: TypeAlias = Callable[[Effects], tuple[Hashable, Nanos]]
 MAX_REQUESTS = 20_000  # For one execution.
 _MIN_POLL_INTERVAL, _BACKOFF_DIVISOR = 25 * MS, 2
 _MAX_QUIET_PERIODS = 4  # Work that lasts longer is unlikely to end at all.
-_STORE_TIMEOUT, _STORE_RETRY_INTERVAL_S = 60 * SECOND, 0.2
+_STORE_TIMEOUT = 60 * SECOND
+_STORE_RETRY_INTERVAL_S = 0.2
+_MIN_FREE_MB = 20  # A database may delete a file that it could not finish, such as a log segment.
 
 
 class ScriptRun:
@@ -150,9 +156,16 @@ class ClusterWatcher:
                 task.result()
 
     async def take_snapshot(self) -> Any:
-        """Wait until all stores can be read, or raise StoreUnavailableError."""
+        """Wait until all stores can be read, and return their contents.
+
+        Raises:
+            StoreUnavailableError: If a store stays unreadable.
+            InfrastructureError: If a disk is full, so that any effect may be missing.
+        """
         deadline = self.now() + _STORE_TIMEOUT
         while True:
+            _require_free_space(tempfile.gettempdir())
+            _require_free_space(str(self.cluster.run_directory))
             try:
                 self.latest = await self.observer.take_snapshot()
             except StoreUnavailableError:
@@ -167,6 +180,16 @@ class ClusterWatcher:
         await self.take_snapshot()
         self.cluster.network.interception.take_trace()
         return EffectWatch(self)
+
+
+def _require_free_space(directory: str) -> None:
+    usage = shutil.disk_usage(directory)
+    if usage.total and usage.free < _MIN_FREE_MB * 10**6:  # Some file systems report no size.
+        raise InfrastructureError(
+            f"the disk of {directory} has less than {_MIN_FREE_MB} MB free, so the application's "
+            "writes may fail. Free some space, or choose another TMPDIR or --results-dir",
+            code=ErrorCode.DISK_FULL,
+        )
 
 
 class EffectWatch:

@@ -164,7 +164,7 @@ class ExternalCluster(LiveCluster):
         )
         self._restarter = AutoRestarter(self._supervisor, self.start)
         self._crash_loops = CrashLoopDetector(config.recovery_time / SECOND)
-        self._run_directory = directory
+        self.run_directory = directory
         self._trust_directory = directory.absolute() / TRUST_DIRECTORY
         self._working_directories = WorkingDirectories(directory, config.checkpoint_store)
         self._request_fault_tags: set[str] = set()  # A subset of `link_fault_tags`.
@@ -221,7 +221,7 @@ class ExternalCluster(LiveCluster):
         self.fabric = await select_fabric(
             config, self.hosts, self._options, self.secret, self.failed
         )
-        await upload_programs(self._list_uploads(), self._run_directory)
+        await upload_programs(self._list_uploads(), self.run_directory)
         await self.fabric.open()
         await network.open(self.fabric)
         has_https = any(it.uses_https for it in network.addresses.values())

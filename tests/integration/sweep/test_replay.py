@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import json
+import os
 import shlex
+import signal
+import subprocess
 import sys
-from collections.abc import Callable, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 import yaml
 
@@ -193,3 +199,90 @@ def test_verdicts_survive_ctrl_c_and_the_time_limit(project: AccountProject) -> 
 
     assert main(resume) == EXIT_FAILED
     assert load_statuses() == ["different", "passed", "passed"]
+
+
+@contextmanager
+def start_sweep(
+    project: AccountProject, temporary: Path, *options: str, wrapper: Sequence[str] = ()
+) -> Iterator[subprocess.Popen[str]]:
+    """Start a sweep of two cases in another process, with `temporary` as its TMPDIR."""
+    temporary.mkdir()
+    command = [*wrapper, str(Path(sys.executable).with_name("weaklink")), "sweep", "plan.yaml"]
+    command += ["--jobs=1", "--service=pay", "--effect=lose-reply", "--effect=reset", *options]
+    with subprocess.Popen(
+        [*command, "--", *project.make_command("POST /orders")],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        env={**os.environ, "TMPDIR": str(temporary)},
+        start_new_session=True,
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def read_until(process: subprocess.Popen[str], text: str) -> None:
+    assert process.stdout is not None
+    output = ""
+    while text not in output:
+        line = process.stdout.readline()
+        assert line, output
+        output += line
+
+
+def find_applications(project: AccountProject) -> list[psutil.Process]:
+    processes = psutil.process_iter(["cmdline"], ad_value=[])
+    return [process for process in processes if str(project.switches) in process.info["cmdline"]]
+
+
+def read_project_files() -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in Path().iterdir() if path.name != "results"}
+
+
+@pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGKILL])
+def test_stopped_sweep_keeps_its_verdicts_and_leaves_nothing_else(
+    project: AccountProject, tmp_path: Path, stop: signal.Signals
+) -> None:
+    files = read_project_files()
+    temporary = tmp_path / "tmp"
+    with start_sweep(project, temporary, "--effect=delay-reply") as process:
+        read_until(process, "found in POST /orders")
+        while not find_applications(project):
+            time.sleep(0.05)
+        assert list(temporary.glob("weaklink-checkpoints-*"))
+        os.killpg(process.pid, stop)
+        process.communicate()
+
+    while find_applications(project) or list(temporary.glob("weaklink-*")):
+        time.sleep(0.2)  # The test's timeout reports a leak.
+    assert load_statuses()[0] == "different"
+    assert read_project_files() == files
+
+
+@pytest.mark.needs("hosts: namespaces")
+@pytest.mark.parametrize("holds_results", [False, True])
+def test_full_disk_is_an_error_and_no_finding(
+    project: AccountProject, tmp_path: Path, holds_results: bool
+) -> None:
+    project.turn_on("fixed")
+    files = read_project_files()
+    disk = tmp_path / "disk"
+    mount = 'mount -t tmpfs -o size=40m tmpfs "$TMPDIR" && exec "$@"'
+    wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", mount, "sh"]
+    options = [f"--results-dir={disk}/results"] if holds_results else []
+    with start_sweep(project, disk, *options, wrapper=wrapper) as process:
+        read_until(process, "faults to try")
+        filler = Path(f"/proc/{process.pid}/root{disk}/filler")
+        with pytest.raises(OSError, match="No space left"):
+            filler.write_bytes(bytes(50 * 10**6))
+        if not holds_results:  # Python replaces a TMPDIR that is completely full with /tmp.
+            os.truncate(filler, filler.stat().st_size - 10**6)
+        output, _ = process.communicate()
+
+    assert process.returncode == EXIT_ERROR, output
+    assert "space" in output
+    assert "found in" not in output
+    assert "Traceback" not in output
+    assert read_project_files() == files
