@@ -125,6 +125,22 @@ def test_property_queries_bypass_partitions(tmp_path: Path) -> None:
     assert check.verdict == "valid" and check.data["failed_queries"] == 0
 
 
+@pytest.mark.needs("network isolation")
+def test_program_can_use_the_address_that_an_installer_has_saved(tmp_path: Path) -> None:
+    document = api_and_store_plan(record_steps=True)
+    services = document["system"]["services"]
+    saved = tmp_path / "store-url"
+    services["seed"]["command"] = ["sh", "-c", f"echo {{store}} >{saved}"]
+    start = f"STORE=$(cat {saved}) exec {sys.executable} program.py {{client}}"
+    services["api"] |= {"command": ["sh", "-c", start], "depends_on": "seed"}
+    result = run_until_conclusive(load_plan(document), tmp_path / "results")
+
+    assert result.exit_code == 0, result.summary
+    assert {event.step.sender for event in result.steps if event.step.receiver == "store"} == {
+        "api"
+    }
+
+
 VIOLATIONS_BY_BUG = {
     "twice": {"no order is charged twice", "no email is sent twice"},
     "money": {"the total balance is constant"},

@@ -157,14 +157,15 @@ class NamespaceNetwork(ExternalNetwork):
 
         The table maps a port to the `(address, port)` at which `source` reaches another node. It
         includes the other nodes' real ports, which they may announce to peers. It also includes the
-        ports of the TCP relays in front of those nodes.
+        ports of all TCP relays in front of those nodes, because one program may write its
+        addresses into a file that another reads, as an installer does.
         """
         return {
             port: (route.address, route.ports[name])
             for node, route in self.routes[source].items()
             if node != source
-            for name, own_port in self.addresses[node].ports.items()
-            for port in (own_port, route.ports[name])
+            for addresses in (self.addresses, *self.routes.values())
+            for name, port in addresses[node].ports.items()
         }
 
     def _get_host(self, name: NodeId) -> Host:
