@@ -101,7 +101,8 @@ class MySqlReader:
             ((running,),) = await session.execute(_COUNT_RUNNING)
             if self._may_have_new_schema(version):
                 self._definitions = await self._list_tables(session)
-            await session.execute("start transaction with consistent snapshot, read only")
+            # With READ ONLY, MariaDB would not repair a MyISAM table after a crash or a restore.
+            await session.execute("start transaction with consistent snapshot")
             self._tables = await self._read_tables(session) if self._definitions else {}
             await session.execute("rollback")
             self._own_counters = await _read_counters(session, "session")

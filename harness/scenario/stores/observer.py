@@ -31,7 +31,7 @@ from weaklink.harness.scenario.stores.values import ValueFormatter
 
 READ_TIMEOUT_S = 10.0
 FIRST_READ_TIMEOUT_S = 60.0  # The first read fetches every table.
-SKIPPED_SEQUENCE_VALUES = 7
+SKIPPED_SEQUENCE_VALUES = 101  # Enough that the new IDs do not overlap with those of other runs.
 
 
 class StoreSnapshot(Struct, frozen=True):

@@ -223,3 +223,18 @@ def test_mongodb() -> None:
         client.shop.copy.drop()
         assert [*watcher.poll()] == ["delete shop.copy"]
         assert_login_is_refused(url.replace("//", "//x:y@"))
+
+
+@pytest.mark.needs("system: mariadb")
+def test_myisam_table_is_read_after_a_crash(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    setup = [
+        "create table words (text varchar(20), fulltext (text)) engine = MyISAM",
+        "insert into words values ('hello')",
+    ]
+    with weaklink.start({"system": {"services": {"db": {"mariadb": {"setup": setup}}}}}) as cluster:
+        cluster.kill("db").heal()
+        with watch(cluster.url("db")) as watcher:
+            assert watcher.snapshot.stores["db"][TableId("words")].count == 1
