@@ -235,7 +235,17 @@ def _list_new_values(expected: FeatureCounts, actual: FeatureCounts) -> tuple[st
     if sum(normal.values()) < sum(found.values()):
         return ()
     new = (it.value for it, count in found.items() if count > normal.get(it, 0))
-    return (*sorted({_WORD_WITH_DIGIT.sub("*", it) if '"' in it else it for it in new}),)
+    return tuple(sorted(set(map(mask_ids, new))))
+
+
+def mask_ids(value: str) -> str:
+    """Mask the words with digits in a quoted text, since the next recording may have others.
+
+    >>> mask_ids('line1="user-4f2a@example.com"'), mask_ids("amount=5")
+    ('line1="*@example.com"', 'amount=5')
+    """
+    prefix, quote, text = value.partition('"')
+    return prefix + quote + _WORD_WITH_DIGIT.sub("*", text)
 
 
 def _group_by_column(counts: FeatureCounts) -> dict[TableKey, dict[str, dict[EffectFeature, int]]]:

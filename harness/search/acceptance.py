@@ -8,6 +8,7 @@ from typing import Annotated, TypeAlias
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from weaklink.checker.effects.reference import mask_ids
 from weaklink.harness.base.options import OneOrMany, Options
 from weaklink.harness.contracts.effects import (
     ChangeKind,
@@ -51,9 +52,10 @@ class AcceptedDeviation(Options):
     def covers(self, deviation: Deviation) -> bool:
         """Return whether a deviation is this one, or a smaller one."""
         other = self.from_deviation(deviation)
-        is_within = other.size <= self.size and (
-            not self.values or {*other.values} <= {*self.values}
-        )
+        accepted_values = set(map(mask_ids, self.values))
+        if accepted_values and not accepted_values.issuperset(map(mask_ids, other.values)):
+            return False
+        is_within = other.size <= self.size
         return is_within and replace(other, size=self.size, values=self.values) == self
 
 

@@ -48,6 +48,22 @@ def test_entry_covers_nothing_worse(result: CaseResult, is_accepted: bool) -> No
     assert all(it.accepted_reason for it in report.findings)
 
 
+@pytest.mark.parametrize(
+    ("written", "found", "is_covered"),
+    [
+        ('to="user-4f2a@example.com"', 'to="user-91bc@example.com"', True),
+        ('to="user-4f2a@example.com"', 'to="staff@example.com"', False),
+        ("kind=1", "kind=2", False),
+    ],
+)
+def test_entry_covers_the_generated_names_of_another_recording(
+    written: str, found: str, is_covered: bool
+) -> None:
+    accepted = accept_results(make_result(replace(AUDIT, values=(written,))))
+    (difference,) = make_result(replace(AUDIT, values=(found,))).differences
+    assert accepted.covers(difference) == is_covered
+
+
 def test_entry_is_obsolete_only_if_the_sweep_would_have_found_it() -> None:
     accepted = accept_results(KNOWN, depth=2)
     scope = SweepScope({REQUEST.label}, checks={"paid"}, depth=2)
