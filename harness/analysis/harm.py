@@ -14,6 +14,7 @@ from weaklink.harness.contracts.effects import (
 )
 
 _MAX_PHRASES = 2
+_MAX_CONTRAST_LENGTH = 45  # Longer values are left to the details of a finding.
 _VERBS = {
     ChangeKind.INSERT: "stored",
     ChangeKind.UPDATE: "updated",
@@ -58,9 +59,10 @@ def _describe_deviation(deviation: Deviation) -> str:
     if deviation.column and deviation.actual == "unchanged":
         return f"never {action}.{deviation.column}"
     if deviation.column:
-        return (
-            f"{action} with {deviation.column} {deviation.actual} instead of {deviation.expected}"
-        )
+        contrast = f"{deviation.actual} instead of {deviation.expected}"
+        if len(contrast) > _MAX_CONTRAST_LENGTH or deviation.expected.startswith("has "):
+            return f"{action} with a wrong {deviation.column}"
+        return f"{action} with {deviation.column} {contrast}"
     if deviation.kind is DeviationKind.UNEXPECTED:
         return f"unexpectedly {action}"
     if deviation.actual == "0":

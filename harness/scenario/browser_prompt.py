@@ -51,6 +51,17 @@ def prompt_for_browser(show: Callable[[str], None], input_fd: int = 0) -> Iterat
     stop, stopped = socket.socketpair()
     is_shown = threading.Event()
 
+    def await_enter(run: socket.socket) -> bool:
+        """Show the run's messages until Enter is pressed. Return False if the run ends first."""
+        while True:
+            ready, _, _ = select.select([input_fd, run.fileno(), stopped.fileno()], [], [])
+            if run.fileno() not in ready:
+                return input_fd in ready
+            message = run.recv(4096)
+            if not message:
+                return False
+            show(message.decode(errors="replace").rstrip())
+
     def serve(server: socket.socket) -> None:
         instruction = _FIRST_INSTRUCTION
         while stopped not in select.select([server, stopped], [], [])[0]:
@@ -61,7 +72,7 @@ def prompt_for_browser(show: Callable[[str], None], input_fd: int = 0) -> Iterat
                 if os.isatty(input_fd):  # Discard an impatient Enter from the start-up.
                     termios.tcflush(input_fd, termios.TCIFLUSH)
                 show(f"{urls}\n{instruction}")
-                if input_fd in select.select([input_fd, run.fileno(), stopped.fileno()], [], [])[0]:
+                if await_enter(run):
                     os.read(input_fd, 4096)
                     run.shutdown(socket.SHUT_WR)
                     show("The recording has ended. You can close the page.")

@@ -46,7 +46,7 @@ PAUSE_DELAY_S = 0.25  # A longer hold pauses the command.
 RESUME_DELAY_S = 2.0  # A slower reply may depend on the paused command's next request.
 FLUSH_TIME_S = 0.01  # For the gate to write a response.
 MAX_SOURCE_LENGTH = 100_000
-_TIMEOUT_MESSAGE = re.compile(r"time[d ]*out", re.IGNORECASE)
+_TIMEOUT_MESSAGE = re.compile(r"time[d ]*out(?![,)=])", re.IGNORECASE)  # Not a call's argument.
 
 
 class CommandScenario:
@@ -229,6 +229,7 @@ class CommandExecution(RequestQueue):
         self._has_sent = False
         self._held_since = 0.0
         self._longest_hold_s = 0.0
+        self._last_error = ""
 
     def watch(self, process: ProcessHandle) -> None:
         async def await_exit() -> None:
@@ -259,12 +260,19 @@ class CommandExecution(RequestQueue):
 
     async def _end_hold(self) -> None:
         if self._group:
+            self._note_errors(self._group)
             self._group.release()
             self._group = None
             self._longest_hold_s = max(self._longest_hold_s, self._loop.time() - self._held_since)
         if self._is_paused:
             await asyncio.sleep(FLUSH_TIME_S)
         self._set_paused(False)
+
+    def _note_errors(self, group: RequestGroup) -> None:
+        for exchange in group.list_decisive():
+            reply = exchange.reply
+            if reply and reply.status and reply.is_failure:
+                self._last_error = f"{exchange.request.label} got {reply} {reply.excerpt}".rstrip()
 
     def _set_paused(self, is_paused: bool, delay_s: float = 0) -> None:
         """Pause or resume the process group, in place of any change that is scheduled."""
@@ -292,6 +300,8 @@ class CommandExecution(RequestQueue):
             event += f". {explanation}"
         if tail := self._output.read_tail():
             event += f". Its output ends with:\n{tail}"
+        if self._last_error:
+            event += f"\nThe application's last error response: {self._last_error}"
         if self._longest_hold_s > PAUSE_DELAY_S and _TIMEOUT_MESSAGE.search(tail):
             event += (
                 f"\nThe slowest request took {self._longest_hold_s:.1f} s, including the time to "

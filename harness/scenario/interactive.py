@@ -5,7 +5,8 @@ command line's process over a private Unix socket:
 
 1. The run sends a line with the `BrowserPort`s that it needs, in JSON.
 2. The terminal binds them on the machine's loopback, and passes the listening sockets back.
-3. The terminal ends the stream when the person has finished.
+3. The run sends a line about each write that it has recorded.
+4. The terminal ends the stream when the person has finished.
 
 The gate serves those sockets directly, so Host, Origin and cookies arrive as the browser sent them.
 """
@@ -149,6 +150,9 @@ class InteractiveExecution(RequestQueue):
     async def next_request(self) -> RequestGroup | None:
         if self._group:
             self._group.release()
+            if not self._group.is_safe:
+                with suppress(OSError):  # The person has just finished.
+                    self._terminal.sendall(f"recorded {self._group.label}\n".encode())
         self._group = await self.gather_group()
         if self._group:
             self._has_sent = True

@@ -300,6 +300,8 @@ def read_run_format(run_dir: Path) -> int:
         plan_text = safe_read_bytes(run_dir / PLAN_FILE)
     except UserError:
         return FORMAT_VERSION
+    if not plan_text:  # The disk was full.
+        return FORMAT_VERSION
     comment = re.search(rf"(?m)^{_PLAN_VERSION_COMMENT}(\d{{1,9}})$".encode(), plan_text)
     return int(comment[1]) if comment else 0
 

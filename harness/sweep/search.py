@@ -490,6 +490,7 @@ class _SweepSource(CaseSource[SweepResult]):
         self._phase = phase
         self._phase_started = time.monotonic()
         self._finished_runs = 0
+        self._longest_run_s = 0.0
 
     def poll_events(self) -> Sequence[SearchEvent]:
         now = time.monotonic()
@@ -505,6 +506,9 @@ class _SweepSource(CaseSource[SweepResult]):
             in_progress = len(self._running) / 2
             run_time_s = (now - self._phase_started) / (self._finished_runs + in_progress)
             remaining_s = run_time_s * (self._scheduler.count_remaining_runs() - in_progress)
+            ages_s = [now - run.started for run in self._running.values()]
+            self._longest_run_s = max(self._longest_run_s, *ages_s)
+            remaining_s += self._longest_run_s  # The last runs leave the other workers idle.
         return [SweepProgress(self._phase, done, total, now - self._started, remaining_s)]
 
     def _count_decided(self) -> int:

@@ -186,3 +186,9 @@ http.post("/orders")
     assert lines == ["POST /orders 201", ""]
     assert {file.read_text() for file in files} == {"original"}
     assert not (home / "moved/chromium-1/DEPENDENCIES_VALIDATED").exists()
+
+
+def test_failed_command_is_reported_with_the_last_error_response(tmp_path: Path) -> None:
+    workload = make_workload(tmp_path, 'assert http.post("/flaky").is_success')
+    lines, _ = run_session(tmp_path, execute, workload=workload)
+    assert 'POST /flaky got 503 "try again"' in lines[-1]

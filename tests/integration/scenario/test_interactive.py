@@ -39,6 +39,7 @@ def test_enter_ends_the_recording_despite_open_connections(tmp_path: Path) -> No
                 idle.connect(("127.0.0.1", port))
                 poll.connect(("127.0.0.1", port))
                 assert http.post("/orders").status_code == 201
+            assert printed.get(timeout=120) == "recorded POST /orders"
             poll.sendall(b"GET /poll HTTP/1.1\r\nHost: h\r\n\r\n")
             keyboard.sendall(b"\n")
             with pytest.raises(ConnectionResetError):
