@@ -7,13 +7,10 @@ fixed_upstream.tsv, from which the tables in docs/findings/fixed-upstream.md are
     python -m bench.findings.fixed_upstream [--buggy] [--sweep] [--fixed RUNS] [BUG...]
 
 A bug's name is its library and buggy version, such as saq-0.16.3. A library's name selects all its
-bugs. `--buggy` fuzzes the buggy version from seed 0 until the bug appears. `--sweep` runs the
-simulated sweep's cases under load on the buggy version until the bug appears, for at
-most 100 runs. `--fixed` fuzzes the fixed version, continuing from the last recorded seed. Without
-any of these options, only the tables are written.
-
-A bug with a `case` runs live, where a whole sweep can take hours. It is not fuzzed. `--sweep`
-runs the cases that it selects with both versions.
+bugs. `--buggy` fuzzes the buggy version from seed 0 until the bug appears. `--fixed` fuzzes the
+fixed version, continuing from the last recorded seed. A `live` bug is not fuzzed. `--sweep` runs
+the default sweep of both versions. If that misses the bug, it runs the thorough cases that
+the bug's `case` selects. Without any of these options, only the tables are written.
 
 After changing a plan, delete its lines from the TSV file. Failed runs are saved in
 results/fixed-upstream/; inspect them to confirm that they show the intended bug.
@@ -36,37 +33,36 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import date
 from functools import partial
-from itertools import count, islice
+from itertools import count
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from unittest import mock
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_built_plan
 from weaklink.harness.runner.execution import run_catching_errors
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.random_plans import generate_plan
 
 ROOT = Path(__file__).resolve().parents[2]
 RUN_LOG_PATH = Path(__file__).with_suffix(".tsv")
 PAGE_PATH = ROOT / "docs" / "findings" / "fixed-upstream.md"
-TABLE_HEADER = (
-    "| library | bug | found by `fuzz` | found by `sweep` | fixed in "
-    "| passing runs of the fixed version |\n"
-)
-BUGGY, FIXED, SWEPT = "buggy", "fixed", "swept"  # SWEPT is the buggy release, under a sweep.
-MAX_SWEEP_RUNS = 100
+TABLE_HEADER = """\
+| library | bug | found by `fuzz` | by the default `sweep` | by a narrowed thorough one | fixed in \
+| passing `fuzz` runs of the fixed version | its passing default cases |
+|---|---|---|---|---|---|---|---|
+"""
+BUGGY = "buggy"
+FIXED = "fixed"
+DEFAULT_SWEEP = "default"
+NARROWED_SWEEP = "narrowed"
 PR_SET_CHILD_SUBREAPER = 36  # From <linux/prctl.h>.
 
 
@@ -80,6 +76,7 @@ class UpstreamBug(Struct, frozen=True, forbid_unknown_fields=True):
     fixed: list[str]
     plan: str
     python: str = ""
+    live: bool = False
     case: str = ""
     shows: str = ""
     prepare: str = ""
@@ -92,13 +89,13 @@ class UpstreamBug(Struct, frozen=True, forbid_unknown_fields=True):
 class FuzzBatch(Struct, frozen=True):
     """The results of runs with consecutive seeds: one line of the TSV file.
 
-    `failures` lists each distinct failure signature with the first seed that produced it. In a
-    sweep, the index of a run takes the place of its seed, and run 0 is the recording.
+    `failures` lists each distinct failure signature with the first seed that produced it. The
+    runs of a sweep are its cases, or its recording if that did not pass.
     """
 
     date: str
     bug: str
-    release: str  # BUGGY, FIXED or SWEPT.
+    release: str  # BUGGY or FIXED. For a sweep, its kind follows, as in "buggy-default".
     first_seed: int
     runs: int
     passed: int
@@ -109,7 +106,7 @@ class FuzzBatch(Struct, frozen=True):
 
 
 class SearchRun(NamedTuple):
-    """A run, with its seed or its index in a sweep, and the command that performs it."""
+    """A run, with its seed and the command that performs it."""
 
     seed: int
     plan: Plan
@@ -121,7 +118,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("bugs", nargs="*")
     parser.add_argument("--buggy", action="store_true", help="fuzz the buggy versions")
-    parser.add_argument("--sweep", action="store_true", help="sweep the buggy versions")
+    parser.add_argument("--sweep", action="store_true", help="sweep both versions")
     parser.add_argument(
         "--fixed", type=int, default=0, metavar="RUNS", help="fuzz the fixed versions"
     )
@@ -142,25 +139,24 @@ def main() -> int:
             with RUN_LOG_PATH.open("a") as file:
                 print(*astuple(batch), sep="\t", file=file)
     write_tables()
-    return int(
-        any(
-            batch.failures if batch.release == FIXED else not batch.reproductions
-            for batch in new_batches
-        )
-    )
+    searched = {batch.bug for batch in new_batches if batch.release.startswith(BUGGY)}
+    found = {batch.bug for batch in new_batches if batch.reproductions}
+    has_failure = any(batch.failures for batch in new_batches if batch.release.startswith(FIXED))
+    return 1 if searched - found or has_failure else 0
 
 
 def search_bug(bug: UpstreamBug, args: argparse.Namespace) -> Iterator[FuzzBatch]:
     """Yield the result of each search that the command line selects."""
     search = partial(search_version, bug, max_cpu_s=60 * args.minutes, results=args.results)
-    if bug.case:
-        if args.sweep:
-            yield from (sweep_version(bug, it, args.results) for it in (SWEPT, FIXED))
+    if args.sweep:
+        buggy, fixed = sweep_both_versions(bug, DEFAULT_SWEEP, args.results)
+        yield from (buggy, fixed)
+        if bug.case and not buggy.reproductions:
+            yield from sweep_both_versions(bug, NARROWED_SWEEP, args.results)
+    if bug.live:
         return
     if args.buggy:
         yield search(BUGGY, generate_fuzz_runs(bug, count()), 0)
-    if args.sweep:
-        yield search(SWEPT, islice(generate_sweep_runs(bug), MAX_SWEEP_RUNS), 0)
     if args.fixed:
         start = sum(it.runs for it in load_batches() if (it.bug, it.release) == (bug.name, FIXED))
         yield search(FIXED, generate_fuzz_runs(bug, range(start, start + args.fixed)), start)
@@ -249,15 +245,11 @@ def search_version(
             exit_codes[result.exit_code] += 1
             if result.exit_code not in (EXIT_OK, EXIT_UNKNOWN):
                 failures.setdefault(result.signature, seed)
-                is_match = bool(bug.shows and re.search(bug.shows, result.signature))
-                # Another bug may violate the same property.
-                if is_match and release == SWEPT:
-                    is_match = not fails_with_fixed_version(bug, plan)
-                reproductions += is_match
+                if bug.shows and re.search(bug.shows, result.signature):
+                    reproductions += 1
             cpu_s = read_cpu_seconds() - start_cpu_s
-            run = f"run {seed} ({plan.title})" if plan.record_steps else f"seed {seed}"
             outcome = result.signature or "passed"
-            print(f"{bug.name} {release}, {run}, {cpu_s:.0f} s: {outcome}", flush=True)
+            print(f"{bug.name} {release}, seed {seed}, {cpu_s:.0f} s: {outcome}", flush=True)
             if cpu_s >= max_cpu_s or (reproductions and release != FIXED):
                 break
     counts = (
@@ -281,55 +273,63 @@ def generate_fuzz_runs(bug: UpstreamBug, seeds: Iterable[int]) -> Iterator[Searc
         yield SearchRun(seed, generate_plan(plans, seed), command)
 
 
-def load_recording_plan(bug: UpstreamBug) -> Plan:
-    plan = load_built_plan(ROOT / bug.plan, ["driver=sim"]).plan
-    return sweep_cases.make_recording_plan(plan)
+def sweep_both_versions(bug: UpstreamBug, kind: str, results: Path) -> tuple[FuzzBatch, FuzzBatch]:
+    """Sweep the buggy and the fixed version.
+
+    Another bug may violate the same property, so a case counts only if the fixed version passes it.
+    """
+    buggy, violations = sweep_version(bug, BUGGY, kind, results)
+    fixed, remaining = sweep_version(bug, FIXED, kind, results)
+    return replace(buggy, reproductions=len(violations - remaining)), fixed
 
 
-def generate_sweep_runs(bug: UpstreamBug) -> Iterator[SearchRun]:
-    """Yield a sweep's runs under load, starting with its recording."""
-    recording = load_recording_plan(bug)
-    command = f"weaklink sweep {bug.plan} --driver sim --depth 2"
-    yield SearchRun(0, recording, command)
-    result = run_plan(recording, RunOptions(retention=Retention.NONE))
-    system = ResolvedPlan(recording).system
-    assert isinstance(system, ExternalSystem)
-    targets = sweep_cases.find_sweep_targets(system, is_simulated=True)
-    cases = sweep_cases.list_cases(result.steps, targets, recording.time_limit, depth=1)
-    for index, case in enumerate(cases if result.exit_code == EXIT_OK else (), 1):
-        yield SearchRun(index, sweep_cases.make_case_plan(recording, case), command)
-
-
-def sweep_version(bug: UpstreamBug, release: str, results: Path) -> FuzzBatch:
-    """Run `weaklink sweep` with the options in the bug's `case`, and count its failed cases."""
-    directory, start_cpu_s = results / f"{bug.name}-{release}", read_cpu_seconds()
-    command = [str(Path(sys.executable).with_name("weaklink")), "sweep", bug.plan, "--driver=live"]
+def sweep_version(
+    bug: UpstreamBug, release: str, kind: str, results: Path
+) -> tuple[FuzzBatch, set[str]]:
+    """Run `weaklink sweep`, and return its totals and the cases that violate the bug's property."""
+    directory = results / f"{bug.name}-{release}-{kind}"
+    shutil.rmtree(directory, ignore_errors=True)
+    command = [str(Path(sys.executable).with_name("weaklink")), "sweep", bug.plan]
+    command += [f"--driver={'live' if bug.live else 'sim'}", f"--results-dir={directory}"]
+    if kind == NARROWED_SWEEP:
+        command += ["--thorough", *shlex.split(bug.case)]
+    print(f"{bug.name}, {release} version, {kind} sweep", flush=True)
     with use_release(bug, release):
-        options = [f"--results-dir={directory}", *shlex.split(bug.case)]
-        subprocess.run([*command, *options], cwd=ROOT, check=False)
-    (state,) = directory.glob("sweeps/*/sweep.json")
-    cases = json.loads(state.read_text())["results"].values()
-    statuses = Counter(case["status"] for case in cases)
-    failures = [case["signature"] for case in cases if case["status"] in ("failed", "different")]
-    return FuzzBatch(
-        str(date.today()),
-        bug.name,
-        release,
-        0,
-        len(cases),
-        statuses["passed"],
-        statuses["unknown"],
-        round(read_cpu_seconds() - start_cpu_s),
-        sum(bool(re.search(bug.shows, it)) for it in failures),
-        "; ".join(dict.fromkeys(failures)),
+        start_cpu_s = read_cpu_seconds()
+        subprocess.run(command, cwd=ROOT, check=False)
+    cases = load_cases(directory)
+    statuses = Counter(case["status"] for case in cases.values())
+    failures = {
+        key: case["signature"]
+        for key, case in cases.items()
+        if case["status"] in ("failed", "different")
+    }
+    batch = FuzzBatch(
+        date=str(date.today()),
+        bug=bug.name,
+        release=f"{release}-{kind}",
+        first_seed=0,
+        runs=len(cases),
+        passed=statuses["passed"],
+        unknown=statuses["unknown"],
+        cpu_s=round(read_cpu_seconds() - start_cpu_s),
+        reproductions=0,
+        failures="; ".join(dict.fromkeys(failures.values())),
     )
+    return batch, {key for key in failures if re.search(bug.shows, json.dumps(cases[key]))}
 
 
-def fails_with_fixed_version(bug: UpstreamBug, plan: Plan) -> bool:
-    """Return whether the fixed version also violates the bug's property in this run."""
-    with use_release(bug, FIXED):
-        result = run_plan(plan, RunOptions(retention=Retention.NONE))
-    return result.exit_code == EXIT_FAILED and bool(re.search(bug.shows, result.signature))
+def load_cases(directory: Path) -> dict[str, dict[str, Any]]:
+    """Return a sweep's cases by key, or its recording if that has failed without any fault."""
+    cases = {}
+    for state in directory.glob("sweeps/*/sweep.json"):
+        cases |= json.loads(state.read_text())["results"]
+    if not cases:
+        for path in directory.glob("*/latest/results.json"):
+            run = json.loads(path.read_text())
+            status = "failed" if run["exit_code"] == EXIT_FAILED else "unknown"
+            cases["recording"] = {"status": status, "signature": run["signature"]}
+    return cases
 
 
 def read_cpu_seconds() -> float:
@@ -358,38 +358,48 @@ def write_tables() -> None:
             _format_row(bug, [batch for batch in batches if batch.bug == bug.name])
             for bug in next(sections)
         )
-        return f"{TABLE_HEADER}|---|---|---|---|---|---|\n{''.join(rows)}"
+        return TABLE_HEADER + "".join(rows)
 
     PAGE_PATH.write_text(
         re.sub(r"(?m)^\| library \|.*\n(\|.*\n)*", format_table, PAGE_PATH.read_text())
     )
 
 
-def _format_search(bug: UpstreamBug, batches: Sequence[FuzzBatch]) -> str:
-    """Describe the latest of these searches for a bug."""
+def _format_search(batch: FuzzBatch | None) -> str:
+    if batch is None:
+        return "not run"
+    runs = pluralize(batch.runs, "run" if batch.release == BUGGY else "case")
+    if not batch.reproductions:
+        return f"**no**, in {runs}, {batch.cpu_s} s"
+    if batch.release == BUGGY:
+        return f"in run {batch.runs}, {batch.cpu_s} s"
+    return f"in {batch.reproductions} of {runs}, {batch.cpu_s} s"
+
+
+def _format_passes(batches: Sequence[FuzzBatch]) -> str:
     if not batches:
         return "not run"
-    latest = batches[-1]
-    if bug.case:
-        return f"in {latest.reproductions} of {pluralize(latest.runs, 'selected case')}"
-    if latest.reproductions:
-        return f"in run {latest.runs}, {latest.cpu_s} s"
-    return f"**no**, in {pluralize(latest.runs, 'run')}, {latest.cpu_s} s"
+    passed = sum(batch.passed for batch in batches)
+    text = f"{passed:,} of {sum(batch.runs for batch in batches):,}"
+    if unknown := sum(batch.unknown for batch in batches):
+        text += f", {unknown} unknown"
+    return text
 
 
 def _format_row(bug: UpstreamBug, batches: Sequence[FuzzBatch]) -> str:
-    found_cells = " | ".join(
-        _format_search(bug, [batch for batch in batches if batch.release == release])
-        for release in (BUGGY, SWEPT)
-    )
-    fixed_batches = [batch for batch in batches if batch.release == FIXED]
-    passed = sum(batch.passed for batch in fixed_batches)
-    passes_cell = f"{passed:,} of {sum(batch.runs for batch in fixed_batches):,}"
-    if unknown := sum(batch.unknown for batch in fixed_batches):
-        passes_cell += f", {unknown} unknown"
-    library = f"[{bug.library}](../../{bug.plan})" if (ROOT / bug.plan).exists() else bug.library
-    bug_cells = f"{library} {parse_version(bug.buggy)} | [{bug.what}]({bug.source})"
-    return f"| {bug_cells} | {found_cells} | {parse_version(bug.fixed)} | {passes_cell} |\n"
+    latest = {batch.release: batch for batch in batches}
+    fixed_sweeps = [batch for batch in batches if batch.release == f"{FIXED}-{DEFAULT_SWEEP}"]
+    cells = [
+        f"[{bug.library}](../../{bug.plan}) {parse_version(bug.buggy)}",
+        f"[{bug.what}]({bug.source})",
+        _format_search(latest.get(BUGGY)),
+        _format_search(latest.get(f"{BUGGY}-{DEFAULT_SWEEP}")),
+        _format_search(latest.get(f"{BUGGY}-{NARROWED_SWEEP}")),
+        parse_version(bug.fixed),
+        _format_passes([batch for batch in batches if batch.release == FIXED]),
+        _format_passes(fixed_sweeps[-1:]),
+    ]
+    return f"| {' | '.join(cells)} |\n"
 
 
 if __name__ == "__main__":

@@ -4,7 +4,8 @@
 #   what, source    a description of the bug, and a link to its report
 #   python          the version of Python. Without it, the library is installed with npm
 #   buggy, fixed    the requirements for the buggy and the fixed version; list the library first
-#   case            for a plan that runs live: the options that select the sweep's cases
+#   live            whether the plan cannot be simulated
+#   case            the options that narrow the thorough sweep to the bug's fault
 #   shows           a regular expression for the failure signature. Add it only after inspecting
 #                   a failed run and confirming that it shows this bug
 #   prepare         a shell command to run in the virtual environment's directory, after pip
@@ -17,6 +18,7 @@ known beforehand:
     buggy: [procrastinate==0.2.1, psycopg2-binary==2.9.9, setuptools<70]
     fixed: [procrastinate==0.3.0, psycopg2-binary==2.9.9, setuptools<70]
     plan: plans/libraries/fixed/procrastinate.yaml
+    case: --effect terminate --effect outage
     shows: never run at once
   - library: procrastinate
     what: jobs with the same lock run out of order
@@ -25,6 +27,7 @@ known beforehand:
     buggy: [procrastinate==0.10.0, psycopg2-binary==2.9.9, setuptools<70]
     fixed: [procrastinate==0.11.0, psycopg2-binary==2.9.9, setuptools<70]
     plan: plans/libraries/fixed/procrastinate.yaml
+    case: --effect terminate --effect outage
     shows: run in order
   - library: saq
     what: a worker hangs after losing its connection to PostgreSQL
@@ -33,6 +36,7 @@ known beforehand:
     buggy: [saq==0.16.3, "psycopg[binary]==3.2.3", psycopg-pool==3.2.3]
     fixed: [saq==0.16.4, "psycopg[binary]==3.2.3", psycopg-pool==3.2.3]
     plan: plans/libraries/fixed/saq.yaml
+    case: --effect crash-receiver --service worker
     shows: no job is left waiting
   - library: rq
     what: a client that is killed between two commands leaves a job that never runs
@@ -51,6 +55,7 @@ known beforehand:
     buggy: [kombu==5.3.7, celery==5.4.0, redis==5.0.4]
     fixed: [kombu==5.4.0, celery==5.4.0, redis==5.0.4]
     plan: plans/libraries/fixed/kombu.yaml
+    case: --effect crash-receiver --service worker
     shows: no job is left waiting
 
 # This list was committed before any of these versions had run in Weaklink. Do not change it.
@@ -62,6 +67,7 @@ listed first:
     buggy: [dramatiq==1.5.0, redis==3.5.3]
     fixed: [dramatiq==1.6.0, redis==3.5.3]
     plan: plans/libraries/fixed/dramatiq.yaml
+    case: --effect crash-receiver --service worker
     shows: each job that was accepted is done
   - library: arq
     what: with several workers, a cron job runs twice
@@ -70,6 +76,7 @@ listed first:
     buggy: [arq==0.19.1, aioredis==1.3.1, async-timeout==3.0.1, pydantic==1.10.13]
     fixed: [arq==0.20, aioredis==1.3.1, async-timeout==3.0.1, pydantic==1.10.13]
     plan: plans/libraries/fixed/arq.yaml
+    case: --effect terminate
     shows: no run of the cron job is done twice
   - library: celery-redbeat
     what: a scheduler that failed to get its lock runs anyway, and tasks are sent twice
@@ -86,6 +93,7 @@ listed first:
     buggy: [spinach==0.0.11, redis==3.5.3]
     fixed: [spinach==0.0.12, redis==3.5.3]
     plan: plans/libraries/fixed/spinach.yaml
+    case: --effect crash-before --service worker
     shows: each job that was accepted is done
   - library: taskiq-redis
     what: if a worker is killed while it holds a lock, unfinished jobs are never reclaimed
@@ -94,6 +102,7 @@ listed first:
     buggy: [taskiq-redis==1.2.1, taskiq==0.12.1, redis==7.1.0]
     fixed: [taskiq-redis==1.2.2, taskiq==0.12.1, redis==7.1.0]
     plan: plans/libraries/fixed/taskiq-redis.yaml
+    case: --effect crash-before --step autoclaim
     shows: each job that was accepted is done
   - library: pgqueuer
     what: a long job is started again while it still runs
@@ -118,6 +127,7 @@ listed first:
     buggy: [procrastinate==3.5.3, "psycopg[binary]==3.2.10", psycopg-pool==3.2.6]
     fixed: [procrastinate==3.6.0, "psycopg[binary]==3.2.10", psycopg-pool==3.2.6]
     plan: plans/libraries/fixed/procrastinate-3.yaml
+    case: --effect lose-reply --step defer_periodic_job
     shows: periodic jobs go on
   - library: chancy
     what: a job that is waiting for a retry is deleted
@@ -136,6 +146,7 @@ listed first:
     fixed: [dbos==1.2.0, "psycopg[binary]==3.2.10", sqlalchemy==2.0.41,
       opentelemetry-sdk==1.33.1]
     plan: plans/libraries/fixed/dbos.yaml
+    case: --effect lose-reply --step workflow_status
     shows: each workflow that was started succeeds
 
 faults of real incidents:
@@ -145,6 +156,7 @@ faults of real incidents:
     buggy: [bullmq@6.1.2, ioredis@5.11.1]
     fixed: [bullmq@6.7.6, ioredis@5.11.1]
     plan: plans/libraries/fixed/bullmq.yaml
+    live: true
     case: --effect outage --service worker --step BZPOPMIN
     shows: every accepted order is shipped
   - library: bullmq
@@ -153,6 +165,7 @@ faults of real incidents:
     buggy: [bullmq@5.34.3, ioredis@5.4.2]
     fixed: [bullmq@5.34.4, ioredis@5.4.2]
     plan: plans/libraries/fixed/bullmq.yaml
+    live: true
     case: --effect crash-process --step /ship
     shows: every accepted order is shipped
   - library: ioredis
@@ -161,6 +174,7 @@ faults of real incidents:
     buggy: [ioredis@5.8.2]
     fixed: [ioredis@5.9.0]
     plan: plans/libraries/fixed/ioredis.yaml
+    live: true
     case: --effect silence --step BLPOP
     shows: every accepted job is done
   - library: mysql2
@@ -169,6 +183,7 @@ faults of real incidents:
     buggy: [mysql2@3.17.1]
     fixed: [mysql2@3.17.2]
     plan: plans/libraries/fixed/mysql2.yaml
+    live: true
     case: --effect read-only
     shows: not-recovered|service-stopped
   - library: rabbitmq-client
@@ -177,6 +192,7 @@ faults of real incidents:
     buggy: [rabbitmq-client@5.0.0]
     fixed: [rabbitmq-client@5.0.1]
     plan: plans/libraries/fixed/rabbitmq-client.yaml
+    live: true
     case: --effect outage --service broker
     shows: not-recovered|service-stopped
   - library: prefect
@@ -188,5 +204,6 @@ faults of real incidents:
     fixed: [prefect==2.14.17, pydantic<2, griffe<0.40, httpx<0.27, sqlalchemy==2.0.25, alembic<1.14,
             click<8.2, typer<0.10, aiosqlite<0.20, setuptools<70]
     plan: plans/libraries/fixed/prefect.yaml
+    live: true
     case: --effect lose-reply --step /set_state
     shows: every flow run completes
