@@ -15,6 +15,7 @@ from weaklink.harness.contracts.effects import (
 
 _MAX_PHRASES = 2
 _MAX_CONTRAST_LENGTH = 45  # Longer values are left to the details of a finding.
+_RETRY_OUTCOMES = (EffectOutcome.DOUBLED_BY_RETRY, EffectOutcome.LEFTOVERS)
 _VERBS = {
     ChangeKind.INSERT: "stored",
     ChangeKind.UPDATE: "updated",
@@ -37,6 +38,14 @@ def describe_harm(found: Difference) -> str:
     if found.is_double_submit:
         return f"a double submit {harm}"
     return f"a later request {harm}" if found.is_in_probe else harm
+
+
+def describe_retry(found: Difference) -> str:
+    """Return what the retry of a half-done request has repeated, if that is its outcome, or ""."""
+    if not found.is_half_done or found.outcome not in _RETRY_OUTCOMES:
+        return ""
+    surplus = [item.key for item in found.deviations if item.kind is DeviationKind.SURPLUS]
+    return f"the retry again {_join(map(_describe_action, surplus))}" if surplus else ""
 
 
 def describe_difference(found: Difference) -> str:

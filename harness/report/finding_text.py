@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from weaklink.harness.analysis.harm import describe_harm
+from weaklink.harness.analysis.harm import describe_harm, describe_retry
 from weaklink.harness.contracts.effects import ChangeKind, Deviation
 from weaklink.harness.contracts.scenarios import RequestSummary, SweepFinding
 from weaklink.harness.history.formatting import (
@@ -42,7 +42,12 @@ class ReportedBug(NamedTuple):
     @property
     def harm(self) -> str:
         """What went wrong in the example."""
-        return self.main.summary if self.main.check else describe_harm(self.main.differences[0])
+        if self.main.check:
+            return self.main.summary
+        difference = self.main.differences[0]
+        if retry := describe_retry(difference):
+            return f"{describe_harm(difference)}; {retry}"
+        return describe_harm(difference)
 
     @property
     def cases(self) -> list[str]:

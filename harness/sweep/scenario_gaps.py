@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from msgspec.structs import replace
+
 from weaklink.checker.effects.checker import find_store_gaps
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.contracts.gaps import Gap, GapCode
@@ -113,15 +115,22 @@ def _find_uncompared_requests(model: ScenarioModel, ignored: Collection[str]) ->
     uncompared = [name for name in model.targets if not model.list_compared_tables(name)]
     writers = [name for name in uncompared if _has_commit_points(model, name, ignored)]
     for name in writers:
+        title = model.titles[name]
         changed = {change.key for sample in model.samples[name] for change in sample.effects}
         if changed - set(model.recording.facts.busy_tables):
             yield Gap(
                 GapCode.EFFECTS_MASKED,
-                f"all that {name.label} changes varies without a fault, and was not compared",
+                f"all that {title} changes varies without a fault, and was not compared",
                 "If its effects take long, raise the plan's `settle`. Otherwise add a property.",
             )
         else:
-            yield _make_unobserved_gap(name.label)
+            write = min(_list_writes(model, model.samples[name][0]))
+            gap = _make_unobserved_gap(title)
+            remedy = (
+                f"{gap.remedy} If its `{write.request}` to {write.receiver} has nothing to change, "
+                "accept this gap."
+            )
+            yield replace(gap, remedy=remedy)
     if uncompared and uncompared == model.targets and not writers:
         yield _make_unobserved_gap("the scenario")
 

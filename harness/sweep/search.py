@@ -313,8 +313,8 @@ class _SweepSource(CaseSource[SweepResult]):
             yield from self._learn_databases()
         if self._recorded is None or self._recorded.exit_code != EXIT_OK or self.is_stopped:
             return
-        if self._options.is_interactive:
-            self._started = self._reported = time.monotonic()
+        if self._options.is_interactive:  # The person's time does not count.
+            self._max_time_s += time.monotonic() - self._started
         yield from self._learn_requests()
         if self.is_stopped:
             return

@@ -130,7 +130,7 @@ def _print_event(event: SearchEvent, *, list_only: bool) -> None:
 def _format_progress(progress: SweepProgress) -> str:
     minutes, seconds = divmod(round(progress.elapsed_s), 60)
     text = {
-        "recording": "starting the system and recording the scenario",
+        "recording": "recording the start-up, the scenario and the idle system",
         "learning": f"{progress.done} of {pluralize(progress.total, 'request')} learned",
         "trying": f"{progress.done} of {pluralize(progress.total, 'case')} done",
     }[progress.phase]

@@ -15,6 +15,7 @@ from tests.support.sweep_findings import (
 from weaklink.harness.contracts.effects import (
     ChangeKind,
     Deviation,
+    DeviationKind,
     EffectOutcome,
     RowChange,
     TableChange,
@@ -91,6 +92,15 @@ def test_faults_in_one_sequence_of_writes_are_one_finding_that_leads_with_the_ha
         make_half_done(orders, missing("lines"), MAIL),
         make_half_done(orders, missing("lines"), MAIL, outcome="partial"),
     ) == ["STUCK, PARTIAL  stored orders, but never sent mail and never stored lines"]
+
+
+def test_headline_of_a_half_done_request_ends_with_what_its_retry_repeated() -> None:
+    second_order = replace(missing("orders"), kind=DeviationKind.SURPLUS)
+    result = make_half_done(second_order, MAIL, outcome="leftovers")
+    found = replace(result.differences[0], deviations=(second_order,))
+    assert list_headlines(replace(result, differences=(found,))) == [
+        "LEFTOVERS  stored orders, but never sent mail; the retry again stored orders"
+    ]
 
 
 def test_different_causes_with_one_outcome_are_separate_findings() -> None:
