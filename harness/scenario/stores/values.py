@@ -25,6 +25,7 @@ HIDDEN_VALUE, LONG_HIDDEN_VALUE = "<secret>", "<long secret>"
 MAX_TEXT_LENGTH, MAX_WORDS = 80, 1000
 _LONG_SECRET_LENGTH = 16
 _MAX_DEPTH = 5
+_PSEUDONYM = re.compile(r"<secret-[\d.]+>")
 _PREFIX = re.compile(r".{0,40}\s")  # A part of a word could be a part of a secret.
 _MEMBER_NAME = re.compile(r"(?![0-9a-fA-F-]{8,}$)(?!.*\d{3})\D.{0,59}")  # Not an ID.
 
@@ -128,7 +129,11 @@ class ValueFormatter(Struct, frozen=True):
         return (self.times.describe(time) if time else None) or match[0]
 
     def _clean(self, text: str) -> str:
-        return self.redact(text).encode(errors="replace").decode()
+        redacted = self.redact(text)
+        if redacted != text:
+            # Every run numbers its tokens from 1, so a random one would look like a constant.
+            redacted = _PSEUDONYM.sub(f"<secret_{_digest(text)[:4]}>", redacted)
+        return redacted.encode(errors="replace").decode()
 
 
 def _count_words(text: str) -> dict[str, int]:

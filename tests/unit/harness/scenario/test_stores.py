@@ -11,7 +11,15 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.effects import CURRENT_TIME, RowChange
+from weaklink.checker.effects.reference import find_deviations, learn_reference
+from weaklink.harness.contracts.effects import (
+    CURRENT_TIME,
+    ChangeKind,
+    Effects,
+    RowChange,
+    TableChange,
+    TableKey,
+)
 from weaklink.harness.contracts.stub_calls import StubCall
 from weaklink.harness.scenario.stores.changes import TableComparer
 from weaklink.harness.scenario.stores.discovery import StoreInventory
@@ -218,3 +226,16 @@ def test_first_commits_to_a_wal_are_counted_unless_it_was_replaced(
         db.executescript(f"insert into t values (1); {between}; insert into t values (2)")
         after = asyncio.run(observer.take_snapshot())
     assert observer.count_commits(before, after) == counts
+
+
+@pytest.mark.parametrize("pseudonym", ["<secret-2>", "never-received"])
+def test_random_token_is_no_constant_because_of_its_pseudonym(pseudonym: str) -> None:
+    def store_session(token: str, redacted: str) -> Effects:
+        formatter = ValueFormatter(TimeFrame(0, 0, 0), lambda text: text.replace(token, redacted))
+        row = formatter.format_row({"id": token})
+        assert token not in repr(row)
+        return (TableChange(TableKey("db", "sessions", ChangeKind.INSERT), 1, (row,)),)
+
+    tokens = ("qwertzuiop", "asdfghjklm", "yxcvbnmqwe")
+    reference = learn_reference([store_session(token, "<secret-1>") for token in tokens])
+    assert not find_deviations(reference, store_session("poiuztrewq", pseudonym))
