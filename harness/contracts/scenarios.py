@@ -343,6 +343,7 @@ class RequestSummary(Struct, frozen=True):
         masked_counts: The tables whose row counts are not compared.
         masked_columns: The columns whose values vary. Only their constant words are compared.
         is_complete: Whether all its cases were selected, and have a result.
+        title: The label, with a number if it has several requests, as in "POST /graphql #2".
     """
 
     label: str
@@ -350,6 +351,7 @@ class RequestSummary(Struct, frozen=True):
     masked_counts: tuple[str, ...]
     masked_columns: tuple[str, ...]
     is_complete: bool
+    title: str = ""
 
 
 class ServiceCoverage(Struct, frozen=True):

@@ -84,7 +84,7 @@ class RequestSection(NamedTuple):
     """The bugs of one request. `label` is "" for those under the whole workload."""
 
     label: str
-    summary: RequestSummary | None
+    summaries: Sequence[RequestSummary]
     new: Sequence[ReportedBug]
     accepted: Sequence[ReportedBug]
 
@@ -95,10 +95,13 @@ def group_by_request(
     """Return a section for each request and further label, the worst new finding's first."""
     new = [it for it in findings if it.accepted_reason is None]
     accepted = [it for it in findings if it.accepted_reason is not None]
-    summaries = {it.label: it for it in reversed(requests) if it.label}
-    ordered = [*(it.request for it in (*new, *accepted)), *reversed(summaries), *labels]
+    summaries: dict[str, list[RequestSummary]] = {}
+    for request in requests:
+        if request.label:
+            summaries.setdefault(request.label, []).append(request)
+    ordered = [*(it.request for it in (*new, *accepted)), *summaries, *labels]
     return [
-        RequestSection(it, summaries.get(it), _group_bugs(new, it), _group_bugs(accepted, it))
+        RequestSection(it, summaries.get(it, []), _group_bugs(new, it), _group_bugs(accepted, it))
         for it in dict.fromkeys(ordered)
     ]
 
@@ -157,12 +160,13 @@ def format_section(section: RequestSection) -> list[str]:
 
 
 def _format_heading(section: RequestSection) -> list[str]:
-    if not (summary := section.summary):
-        return [f"{section.label or UNDER_LOAD}:"]
-    lines = [_fit(f"{section.label} normally: ", summary.normal or ["no observed effects"])]
-    if masks := [*summary.masked_counts, *summary.masked_columns]:
-        lines.append(_fit("  Varies without a fault: ", masks))
-    return lines
+    lines = []
+    for summary in section.summaries:
+        title = summary.title or summary.label
+        lines.append(_fit(f"{title} normally: ", summary.normal or ["no observed effects"]))
+        if masks := [*summary.masked_counts, *summary.masked_columns]:
+            lines.append(_fit("  Varies without a fault: ", masks))
+    return lines or [f"{section.label or UNDER_LOAD}:"]
 
 
 def format_bug(bug: ReportedBug) -> list[str]:

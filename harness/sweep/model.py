@@ -163,7 +163,9 @@ class ScenarioModel:
             counts, columns = describe_masks(reference)
             normal = tuple(describe_reference(reference))
             summaries.append(
-                RequestSummary(name.label, normal, tuple(counts), tuple(columns), True)
+                RequestSummary(
+                    name.label, normal, tuple(counts), tuple(columns), True, self.titles[name]
+                )
             )
         return summaries
 

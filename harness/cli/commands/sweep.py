@@ -115,7 +115,7 @@ def _print_event(event: SearchEvent, *, list_only: bool) -> None:
                 echo(f"{case.fault.effect:<20}{case.description}")
             for request in result.requests:
                 effects = ", ".join(request.normal) or "no observed effects"
-                echo_progress(f"{request.label} normally: {effects}", err=True)
+                echo_progress(f"{request.title} normally: {effects}", err=True)
             for note in result.notes:
                 echo_progress(f"note: {note}", err=True)
             for gap in result.untested:

@@ -103,6 +103,13 @@ def test_headline_of_a_half_done_request_ends_with_what_its_retry_repeated() -> 
     ]
 
 
+def test_each_request_to_one_url_has_its_normal_effects_shown() -> None:
+    first = RequestSummary("POST /rpc", ("+1 sessions",), (), (), True, "POST /rpc")
+    second = replace(first, normal=("+1 users",), title="POST /rpc #2")
+    text = format_text(make_report()._replace(requests=[first, second]))
+    assert "POST /rpc normally: +1 sessions\nPOST /rpc #2 normally: +1 users" in text
+
+
 def test_different_causes_with_one_outcome_are_separate_findings() -> None:
     assert list_headlines(
         make_half_done(MAIL, missing("orders"), missing("lines")),
