@@ -32,9 +32,9 @@ import httpx
 import pytest
 
 
-def order(cluster, number, timeout=60):
+def order(cluster, number, timeout=60, **fields):
     url = cluster.url("api") + "/orders"
-    return httpx.post(url, json={"id": number}, timeout=timeout).status_code
+    return httpx.post(url, json={"id": number, **fields}, timeout=timeout).status_code
 
 
 def test_each_fault_is_visible_to_a_client(weaklink):
@@ -62,7 +62,7 @@ def test_each_fault_is_visible_to_a_client(weaklink):
         assert order(cluster, 22) == 201 and time.monotonic() - started > 2  # The retry works.
     with cluster.step_fault("api", "payments", effect="crash-process") as fault:
         with pytest.raises(httpx.TransportError):
-            order(cluster, 7)
+            order(cluster, 7, charge_timeout=60)  # The process is found by its open connection.
     assert fault.evidence["killed"] == 1 and order(cluster, 8) == 201
 
 

@@ -13,15 +13,15 @@ from urllib.request import Request, urlopen
 ORDERS = Path("/data/orders")
 
 
-def charge(order):
+def charge(order, timeout):
     headers = {"Content-Type": "application/json"}
     if os.environ["BUG"] != "twice":
         headers["Idempotency-Key"] = str(order)
     request = Request(os.environ["PAYMENTS"], json.dumps({"order": order}).encode(), headers)
     try:
-        urlopen(request, timeout=2).close()
+        urlopen(request, timeout=timeout).close()
     except OSError:
-        urlopen(request, timeout=2).close()
+        urlopen(request, timeout=timeout).close()
 
 
 def read_orders():
@@ -33,9 +33,10 @@ class Handler(BaseHTTPRequestHandler):
         self.respond(200, read_orders())
 
     def do_POST(self):
-        order = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["id"]
+        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        order = body["id"]
         try:
-            charge(order)
+            charge(order, body.get("charge_timeout", 2))
             (ORDERS / str(order)).write_text("paid")
         except OSError as error:
             self.log_error("cannot accept order %s: %s", order, error)
