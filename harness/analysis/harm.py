@@ -14,7 +14,7 @@ from weaklink.harness.contracts.effects import (
 )
 
 _MAX_PHRASES = 2
-_MAX_CONTRAST_LENGTH = 45  # Longer values are left to the details of a finding.
+_MAX_CONTRAST_LENGTH = 32  # Longer values are left to the details of a finding.
 _RETRY_OUTCOMES = (EffectOutcome.DOUBLED_BY_RETRY, EffectOutcome.LEFTOVERS)
 _VERBS = {
     ChangeKind.INSERT: "stored",

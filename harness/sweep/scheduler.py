@@ -70,18 +70,16 @@ class _Suspect(Struct):
 
     Attributes:
         control: The control that it needs.
-        is_repeat: Whether an earlier run of the case has had the controls for its values.
         awaited: The controls in progress that were started for it.
-        control_count: The number of those that have ended.
+        has_control: Whether one of those has ended.
     """
 
     request: RequestId
     run: RunResult
     record: CaseRecord
     control: ControlSpec
-    is_repeat: bool
     awaited: set[SweepTask] = set()
-    control_count: int = 0
+    has_control: bool = False
 
 
 class CaseScheduler:
@@ -308,7 +306,7 @@ class CaseScheduler:
         for suspect in self._suspects.values():
             if task in suspect.awaited:
                 suspect.awaited.remove(task)
-                suspect.control_count += 1
+                suspect.has_control = True
 
     def _finish_load_case(self, case: SweepCase, run: RunResult) -> None:
         applied = run.results.get("faults-applied")
@@ -328,7 +326,7 @@ class CaseScheduler:
             self._finish_with_error(case, run)
             return
         control = plan_control(self._model.profiles[name], record)
-        self._suspects[case] = _Suspect(name, run, record, control, case in self._changed_values)
+        self._suspects[case] = _Suspect(name, run, record, control)
 
     def _record_miss(
         self, case: SweepCase, events: Sequence[StepEvent], *, may_retry: bool
@@ -346,29 +344,31 @@ class CaseScheduler:
 
     # Verdicts
 
-    def _classify(self, suspect: _Suspect) -> tuple[Difference, ...]:
+    def _list_controls(self, suspect: _Suspect) -> list[tuple[ControlSpec, CaseRecord]]:
         own = suspect.control
-        controls = [
+        return [
             (spec, record)
             for spec, record in self._controls[suspect.request]
             if (spec.restarted, spec.sends_first) == (own.restarted, own.sends_first)
         ]
+
+    def _classify(self, suspect: _Suspect) -> tuple[Difference, ...]:
         profile = self._model.profiles[suspect.request]
-        return classify_with_controls(profile, suspect.record, controls)
+        return classify_with_controls(profile, suspect.record, self._list_controls(suspect))
 
     def _list_new(self, suspect: _Suspect) -> list[Difference]:
         differences = self._classify(suspect)
         return [found for found in differences if not _list_facts([found]) <= self._confirmed]
 
     def _count_missing_controls(self, suspect: _Suspect) -> int:
+        """Require one control after the case. For random values, earlier ones count too."""
         new = self._list_new(suspect)
-        if _has_only_changed_values(new) and not suspect.is_repeat:
-            needed = VALUE_CONTROLS
-        elif new or self._may_have_expired(suspect):
-            needed = 1
-        else:
-            needed = 0
-        return max(0, needed - suspect.control_count)
+        if not (new or self._may_have_expired(suspect)):
+            return 0
+        missing = 0 if suspect.has_control else 1
+        if _has_only_changed_values(new):
+            return max(missing, VALUE_CONTROLS - len(self._list_controls(suspect)))
+        return missing
 
     def _may_have_expired(self, suspect: _Suspect) -> bool:
         """Return whether a replay did nothing at all, as after the expiry of its token."""

@@ -266,6 +266,12 @@ def test_other_value_miss_or_error_counts_only_if_it_recurs(harm: Harm) -> None:
     assert len(sweep.case_runs) == 2
 
 
+def test_controls_of_earlier_cases_count_as_samples_of_a_value() -> None:
+    sweep = ModelSweep([Fault(Harm.DUPLICATE), Fault(Harm.WRONG_VALUE)])
+    assert sweep.run() == ["doubled", "changed"]
+    assert len(sweep.controls) == VALUE_CONTROLS + 1  # The last follows the case's second run.
+
+
 @pytest.mark.parametrize("number", range(1, VALUE_CONTROLS + 1))
 def test_value_that_any_control_has_too_is_no_finding(number: int) -> None:
     assert ModelSweep([Fault(Harm.WRONG_VALUE)], odd_controls=[number]).run() == ["passed"]
