@@ -4,13 +4,13 @@ For each bug in fixed_upstream.yaml, this runs the equivalent of `weaklink fuzz 
 --seed 0` against the last buggy version and the fixed version. Results are appended to
 fixed_upstream.tsv, from which the tables in docs/findings/fixed-upstream.md are generated.
 
-    python -m bench.findings.fixed_upstream [--buggy] [--sweep] [--fixed RUNS] [BUG...]
+    python -m bench.findings.fixed_upstream [--buggy] [--sweep] [--narrowed] [--fixed RUNS] [BUG...]
 
 A bug's name is its library and buggy version, such as saq-0.16.3. A library's name selects all its
 bugs. `--buggy` fuzzes the buggy version from seed 0 until the bug appears. `--fixed` fuzzes the
 fixed version, continuing from the last recorded seed. A `live` bug is not fuzzed. `--sweep` runs
-the default sweep of both versions. If that misses the bug, it runs the thorough cases that
-the bug's `case` selects. Without any of these options, only the tables are written.
+the default sweep of both versions, and `--narrowed` the cases of the thorough sweep that the bug's
+`case` selects. Without any of these options, only the tables are written.
 
 After changing a plan, delete its lines from the TSV file. Failed runs are saved in
 results/fixed-upstream/; inspect them to confirm that they show the intended bug.
@@ -119,6 +119,7 @@ def main() -> int:
     parser.add_argument("bugs", nargs="*")
     parser.add_argument("--buggy", action="store_true", help="fuzz the buggy versions")
     parser.add_argument("--sweep", action="store_true", help="sweep both versions")
+    parser.add_argument("--narrowed", action="store_true", help="sweep only the known fault")
     parser.add_argument(
         "--fixed", type=int, default=0, metavar="RUNS", help="fuzz the fixed versions"
     )
@@ -149,10 +150,9 @@ def search_bug(bug: UpstreamBug, args: argparse.Namespace) -> Iterator[FuzzBatch
     """Yield the result of each search that the command line selects."""
     search = partial(search_version, bug, max_cpu_s=60 * args.minutes, results=args.results)
     if args.sweep:
-        buggy, fixed = sweep_both_versions(bug, DEFAULT_SWEEP, args.results)
-        yield from (buggy, fixed)
-        if bug.case and not buggy.reproductions:
-            yield from sweep_both_versions(bug, NARROWED_SWEEP, args.results)
+        yield from sweep_both_versions(bug, DEFAULT_SWEEP, args.results)
+    if args.narrowed and bug.case:
+        yield from sweep_both_versions(bug, NARROWED_SWEEP, args.results)
     if bug.live:
         return
     if args.buggy:

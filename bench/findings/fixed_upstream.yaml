@@ -5,7 +5,8 @@
 #   python          the version of Python. Without it, the library is installed with npm
 #   buggy, fixed    the requirements for the buggy and the fixed version; list the library first
 #   live            whether the plan cannot be simulated
-#   case            the options that narrow the thorough sweep to the bug's fault
+#   case            the options that narrow the thorough sweep to the bug's fault. With --list, it
+#                   only records, which is enough for a bug that needs no fault
 #   shows           a regular expression for the failure signature. Add it only after inspecting
 #                   a failed run and confirming that it shows this bug
 #   prepare         a shell command to run in the virtual environment's directory, after pip
@@ -111,6 +112,7 @@ listed first:
     buggy: [pgqueuer==0.23.2, asyncpg==0.30.0]
     fixed: [pgqueuer==0.24.0, asyncpg==0.30.0]
     plan: plans/libraries/fixed/pgqueuer.yaml
+    case: --list
     shows: no job runs twice at the same time
   - library: django-q
     what: with several clusters, a scheduled task runs twice
@@ -119,6 +121,7 @@ listed first:
     buggy: [django-q==1.0.2, django==2.2.28, arrow==0.15.8, psycopg2-binary==2.8.6]
     fixed: [django-q==1.1.0, django==2.2.28, arrow==0.15.8, psycopg2-binary==2.8.6]
     plan: plans/libraries/fixed/django-q.yaml
+    case: --list
     shows: no schedule becomes two tasks
   - library: procrastinate
     what: after a database error, a worker stops starting periodic jobs
@@ -136,6 +139,7 @@ listed first:
     buggy: [chancy==0.25.1, "psycopg[binary]==3.3.6"]
     fixed: [chancy==0.26.0, "psycopg[binary]==3.3.6"]
     plan: plans/libraries/fixed/chancy.yaml
+    case: --list
     shows: each job that was accepted is done
   - library: dbos
     what: a workflow that loses its connection to PostgreSQL never finishes
