@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from weaklink.checker.effects.profiles import classify_with_controls, has_worked, plan_control
 from weaklink.harness.analysis.harm import describe_difference
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
-from weaklink.harness.contracts.effects import DeviationKind, Difference
+from weaklink.harness.contracts.effects import DeviationKind, Difference, TableKey
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.scenarios import (
     CaseKind,
@@ -402,7 +402,7 @@ class CaseScheduler:
                 self._changed_values[case] = new
                 self._pending.insert(0, case)
                 return
-            if _list_facts(self._changed_values[case]).isdisjoint(_list_facts(new)):
+            if _list_columns(self._changed_values[case]).isdisjoint(_list_columns(new)):
                 differences = tuple(found for found in differences if found not in new)
         self._confirmed |= _list_facts(differences)
         result = describe_run(case, suspect.run, differences)
@@ -436,12 +436,15 @@ def _list_facts(differences: Iterable[Difference]) -> set[Hashable]:
     facts: set[Hashable] = set()
     for found in differences:
         for deviation in found.deviations:
-            facts.add(
-                (found.request, found.outcome, deviation.key, deviation.kind, deviation.column)
-            )
+            place = (deviation.key, deviation.column)
+            facts.add((found.request, found.outcome, place, deviation.kind, deviation.expected))
         if not found.deviations:
             facts.add((found.request, found.outcome))
     return facts
+
+
+def _list_columns(differences: Iterable[Difference]) -> set[tuple[TableKey, str]]:
+    return {(item.key, item.column) for found in differences for item in found.deviations}
 
 
 def _has_only_changed_values(differences: Sequence[Difference]) -> bool:

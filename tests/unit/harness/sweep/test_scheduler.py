@@ -93,6 +93,7 @@ class Fault:
     restarted: tuple[str, ...] = ()
     duration: Nanos = SECOND
     request: RequestId = ORDER
+    wrong_value: str = "odd"
 
 
 def observe(
@@ -114,6 +115,7 @@ class ModelSweep:
         breaks_at: The number of the first run in which the system does not start anymore.
         odd_controls: The numbers of the controls that store another value by chance, from 1.
         start_up_effect: What each restart does.
+        value: What a request normally stores. `{run}` stands for the number of the run.
     """
 
     faults: Sequence[Fault]
@@ -123,6 +125,7 @@ class ModelSweep:
     odd_controls: Collection[int] = ()
     start_up_effect: TableKey = START_UP_ROW
     can_run_scenario: bool = True
+    value: str = "new"
 
     def __post_init__(self) -> None:
         self.cases = {
@@ -186,13 +189,16 @@ class ModelSweep:
             record = self._execute_without_fault(task.request, task)
         return replace(PASSED_RUN, scenario_records=(record,)) if record else BROKEN_RUN
 
+    def _make_value(self) -> str:
+        return self.value.format(run=len(self.tasks))
+
     def _list_noise(self, restarted: Sequence[str], duration: Nanos) -> list[TableKey]:
         return [self.start_up_effect] * len(restarted) + [CRON_ROW] * (duration // CRON_PERIOD)
 
     def _execute_without_fault(self, request: RequestId, task: SweepTask) -> CaseRecord:
         control = task.control or ControlSpec()
         noise = self._list_noise(control.restarted, control.wait)
-        state = "odd" if task.number - REFERENCE_RUNS in self.odd_controls else "new"
+        state = "odd" if task.number - REFERENCE_RUNS in self.odd_controls else self._make_value()
         done = observe(request, 201, [ROW, CHARGE, *noise], state)
         first = done if control.sends_first else observe(request, 0, noise)
         return CaseRecord("", first, retry=done)
@@ -204,7 +210,7 @@ class ModelSweep:
             return None
         noise = self._list_noise(fault.restarted, fault.duration)
         status, tables = FIRST_ATTEMPTS.get(harm, (201, [ROW, CHARGE]))
-        state = "odd" if harm is Harm.WRONG_VALUE else "new"
+        state = fault.wrong_value if harm is Harm.WRONG_VALUE else self._make_value()
         first = observe(fault.request, status, [*tables, *noise], state)
         return CaseRecord(
             str(case),
@@ -264,6 +270,13 @@ def test_other_value_miss_or_error_counts_only_if_it_recurs(harm: Harm) -> None:
     sweep = ModelSweep([Fault(harm)])
     assert sweep.run() == [VERDICTS[harm]]
     assert len(sweep.case_runs) == 2
+
+
+def test_confirmed_change_of_a_text_does_not_confirm_another_one() -> None:
+    real = Fault(Harm.WRONG_VALUE, wrong_value="early")
+    by_chance = Fault(Harm.WRONG_VALUE, is_flaky=True, wrong_value="paid late")
+    sweep = ModelSweep([real, by_chance], value="paid early {run}")
+    assert sweep.run() == ["changed", "passed"]
 
 
 def test_controls_of_earlier_cases_count_as_samples_of_a_value() -> None:
