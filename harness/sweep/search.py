@@ -37,7 +37,7 @@ from weaklink.harness.contracts.scenarios import (
     SweepFinding,
 )
 from weaklink.harness.drivers.live.checkpoints import CheckpointStore
-from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
+from weaklink.harness.drivers.live.hosts.capability_probe import can_isolate_networks
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import COMPOSE, Plan, dump_plan
 from weaklink.harness.report.finding_text import map_accepted_reasons
@@ -183,7 +183,7 @@ def _can_run_side_by_side(plan: Plan) -> bool:
     system = ResolvedPlan(plan).system
     if not isinstance(system, ExternalSystem) or system.node_settings.host_services:
         return False
-    return plan.system.name == COMPOSE or not loopback_nat_unavailable_reason()
+    return plan.system.name == COMPOSE or can_isolate_networks()
 
 
 def _examines_data(plan: Plan, recording: RunResult) -> bool:

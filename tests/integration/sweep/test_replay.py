@@ -286,3 +286,16 @@ def test_full_disk_is_an_error_and_no_finding(
     assert "found in" not in output
     assert "Traceback" not in output
     assert read_project_files() == files
+
+
+@pytest.mark.needs("network isolation")
+def test_ordinary_user_gets_parallel_runs(project: AccountProject) -> None:
+    code = """
+from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.runner.plan_loader import PlanOverrides, load_sweep_plan
+from weaklink.harness.sweep.search import _can_run_side_by_side
+assert not unshare.has_admin_capability()
+assert _can_run_side_by_side(load_sweep_plan("plan.yaml", PlanOverrides(), ["true"], ""))
+"""
+    as_ordinary_user = ["unshare", "--map-user=1000", "--map-group=1000"]
+    subprocess.run([*as_ordinary_user, sys.executable, "-c", code], check=True)

@@ -299,6 +299,18 @@ def _namespaces_probe(*args: str) -> Callable[[], ProbeResult]:
     return run_probe
 
 
+def can_isolate_networks() -> bool:
+    """Return whether a worker process can give its run a private network.
+
+    The caller need not be able to. A worker of an ordinary user first enters a user namespace.
+    """
+    try:
+        is_available, _ = _namespaces_probe("nat")()
+    except subprocess.TimeoutExpired:
+        return False
+    return is_available
+
+
 def _find_blocking_sysctls() -> Iterator[tuple[str, str]]:
     """Yield the name and value of each sysctl that denies namespaces to unprivileged users."""
     for sysctl, value in BLOCKING_SYSCTLS.items():
