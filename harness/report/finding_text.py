@@ -99,7 +99,7 @@ def group_by_request(
     for request in requests:
         if request.label:
             summaries.setdefault(request.label, []).append(request)
-    ordered = [*(it.request for it in (*new, *accepted)), *summaries, *labels]
+    ordered = [*(finding.request for finding in (*new, *accepted)), *summaries, *labels]
     return [
         RequestSection(it, summaries.get(it, []), _group_bugs(new, it), _group_bugs(accepted, it))
         for it in dict.fromkeys(ordered)
@@ -109,7 +109,7 @@ def group_by_request(
 def _group_bugs(findings: Sequence[SweepFinding], request: str) -> list[ReportedBug]:
     groups: list[list[SweepFinding]] = []
     for finding in (it for it in findings if it.request == request):
-        if group := next((it for it in groups if _has_same_cause(finding, it[0])), None):
+        if group := next((known for known in groups if _has_same_cause(finding, known[0])), None):
             group.append(finding)
         else:
             groups.append([finding])
@@ -182,7 +182,7 @@ def format_bug(bug: ReportedBug) -> list[str]:
         break_on_hyphens=False,
     )
     failures = [sanitize_line(it.summary) for it in bug.findings if it.check]
-    lines += [truncate_end(f"  {it}", 2 * LINE_WIDTH) for it in failures[1:2]]
+    lines += [truncate_end(f"  {failure}", 2 * LINE_WIDTH) for failure in failures[1:2]]
     lines.append(f"  Fault: {sanitize_line(first)}{more}")
     for difference in bug.main.differences[:1]:
         parts = [_fit("", [*map(str, difference.deviations)], "; "), bug.context]

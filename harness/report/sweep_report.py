@@ -204,7 +204,9 @@ def format_text(report: SweepReport) -> str:
         if first.reproduce:
             lines.append(f"  Reproduce: {first.reproduce}")
         lines.append("")
-    has_failure = bool(report.error) or any(it.accepted_reason is None for it in report.findings)
+    has_failure = bool(report.error) or any(
+        finding.accepted_reason is None for finding in report.findings
+    )
     can_pass = bool(report.coverage or report.cases) and not has_failure
     for gap in report.gaps:
         lines += [*gap.format_lines(has_failure=not can_pass), ""]

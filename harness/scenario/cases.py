@@ -353,7 +353,7 @@ class CaseRunner:
     async def _watch_own_retries(
         self, result: CaseRecord, run: ScriptRun, watch: EffectWatch
     ) -> CaseRecord:
-        """Deliver the retries that a workload's client sends by itself, if there are any."""
+        """Deliver the retries that a workload's client sends automatically, if there are any."""
         last = None
         async for name, request in run:
             if name.label != self._target.label:

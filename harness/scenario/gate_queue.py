@@ -129,11 +129,11 @@ class RequestGroup:
     def __init__(self, queue: RequestQueue, members: list[HeldExchange]) -> None:
         self._queue, self.members = queue, members
         self.is_safe = all(it.request.is_safe for it in members)
-        self.label = " + ".join(sorted({it.request.label for it in self.list_decisive()}))
+        self.label = " + ".join(sorted({member.request.label for member in self.list_decisive()}))
 
     @property
     def is_repeatable(self) -> bool:
-        return all(it.request.is_repeatable for it in self.list_decisive())
+        return all(member.request.is_repeatable for member in self.list_decisive())
 
     def list_decisive(self) -> list[HeldExchange]:
         """Return the writes if there are any. A missing icon must not make a write look failed."""
@@ -155,12 +155,12 @@ class RequestGroup:
             raise
         finally:
             await queue.after_send(self)
-        return find_worst_reply(it.reply for it in self.list_decisive() if it.reply)
+        return find_worst_reply(member.reply for member in self.list_decisive() if member.reply)
 
     def _advance(self) -> bool:
         """Forward the requests that overlap, and return whether only long polls may be left."""
         queue = self._queue
-        is_awaited = any(it.is_awaited for it in self.list_decisive())
+        is_awaited = any(member.is_awaited for member in self.list_decisive())
         if is_awaited:  # A write never joins reads, whose label would hide it.
             self.members += [it for it in queue.waiting if it.request.is_safe or not self.is_safe]
             queue.waiting = [it for it in queue.waiting if it not in self.members]
@@ -177,7 +177,7 @@ class RequestGroup:
     async def retry(self) -> ClientReply:
         members = self.list_decisive()
         failed = [it for it in members if it.has_failed] or members
-        return find_worst_reply([await it.resend() for it in failed])
+        return find_worst_reply([await member.resend() for member in failed])
 
     def release(self) -> None:
         """Let the client have the responses. A request that was never sent is reset."""

@@ -72,7 +72,9 @@ def sweep(
         raise UserError(f"command: expected a list of arguments, such as {command.split()}")
     options = build_options(overrides, max_time, seed, jobs, results_dir)
     conditions = services, steps, effects, skip_effects, requests
-    selection = CaseSelection(*([it] if isinstance(it, str) else it for it in conditions))
+    selection = CaseSelection(
+        *([value] if isinstance(value, str) else value for value in conditions)
+    )
     sweep_options = SweepOptions(
         depth,
         selection,

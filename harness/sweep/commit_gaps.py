@@ -65,7 +65,7 @@ def _count_own_commits(
 def _always_changes(
     store: str, samples: Sequence[RequestObservation], recording: ScenarioRecording
 ) -> bool:
-    busy = {it.key for effects in recording.background for it in effects}
+    busy = {change.key for effects in recording.background for change in effects}
     return all(
         any(it.key.store == store and it.key not in busy for it in sample.effects)
         for sample in samples

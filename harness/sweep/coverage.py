@@ -24,7 +24,7 @@ from weaklink.harness.sweep.gaps import SweepCoverage, list_housekeeping_traffic
 from weaklink.harness.sweep.model import ScenarioModel
 
 _MAX_LISTED = 3
-_BROKERS = ("redis", "amqp", "nats")  # A message is judged by what its consumer does.
+_BROKERS = ("redis", "amqp", "nats")  # A message is checked by what its consumer does.
 _NOT_INJECTED = (SweepStatus.NOT_RUN, SweepStatus.NOT_REACHED, SweepStatus.ERROR)
 
 

@@ -20,7 +20,7 @@ from weaklink.harness.sweep.model import ScenarioModel
 from weaklink.harness.sweep.request_cases import make_case_spec
 from weaklink.harness.sweep.scheduler import REFERENCE_RUNS, SweepTask
 
-# A session ends by itself. These limits only determine when its worker is given up.
+# A session ends automatically. These limits only determine when its worker is given up.
 _LIVE_TIME_LIMIT = 600 * SECOND
 _LONG_TIME_LIMIT = 3600 * SECOND
 
@@ -91,7 +91,7 @@ class RunPlanner:
         return replace(run, saves_known_failure=True)
 
     def discard(self, plan: Plan) -> None:
-        """Delete the file of a run that nobody will want to reproduce."""
+        """Delete the file of a run that the user will not need to reproduce."""
         assert plan.path is not None
         if plan.path not in self._earlier_plans:
             plan.path.unlink(missing_ok=True)

@@ -278,7 +278,9 @@ def _read_viewer_files(pattern: str) -> str:
 def _list_run_facts(plan: Plan, system: SystemInfo, history: History) -> list[tuple[str, str]]:
     """Return `(label, value)` pairs of the plan's settings, for the top of the page."""
     size = "in containers" if plan.system.name == COMPOSE else pluralize(plan.nodes, "node")
-    faults = ["step"] if plan.session and plan.session.faults else [it.name for it in plan.nemesis]
+    faults = (
+        ["step"] if plan.session and plan.session.faults else [fault.name for fault in plan.nemesis]
+    )
     return [
         ("plan", plan.name),
         ("system", f"{system.name}, {size}"),
