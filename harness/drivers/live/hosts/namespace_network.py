@@ -160,11 +160,16 @@ class NamespaceNetwork(ExternalNetwork):
         ports of all TCP relays in front of those nodes, because one program may write its
         addresses into a file that another reads, as an installer does.
         """
+        if source == CLIENTS:
+            # The relays listen in this namespace, and SynBlackhole must reach each of them.
+            known_routes = [self.routes[CLIENTS]]
+        else:
+            known_routes = list(self.routes.values())
         return {
             port: (route.address, route.ports[name])
             for node, route in self.routes[source].items()
             if node != source
-            for addresses in (self.addresses, *self.routes.values())
+            for addresses in (self.addresses, *known_routes)
             for name, port in addresses[node].ports.items()
         }
 
