@@ -79,6 +79,7 @@ IO_BOUNDARY = (
     "weaklink.harness.scenario.watcher",
     "weaklink.harness.search.shrink",
     "weaklink.harness.sweep.admission",
+    "weaklink.harness.sweep.progress",
     "weaklink.harness.sweep.search",
     "weaklink.systems.compose",
     "weaklink.systems.databases",

@@ -540,7 +540,7 @@ def sweep(
     from weaklink.harness.runner.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
     from weaklink.harness.search.campaign import CampaignOptions
-    from weaklink.harness.sweep.search import SweepOptions
+    from weaklink.harness.sweep.options import SweepOptions
     from weaklink.harness.sweep.selection import CaseSelection
 
     options = CampaignOptions(

@@ -8,8 +8,9 @@ from pathlib import Path
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.search.api import build_options, ignore_event, to_plan_name
 from weaklink.harness.search.events import SearchEvent, run_search
+from weaklink.harness.sweep.options import SweepOptions
 from weaklink.harness.sweep.result import SweepResult
-from weaklink.harness.sweep.search import SweepOptions, sweep_search
+from weaklink.harness.sweep.search import sweep_search
 from weaklink.harness.sweep.selection import CaseSelection
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import weaklink
-from weaklink.harness.sweep import search
+from weaklink.harness.sweep import progress, search
 
 
 @contextmanager
@@ -24,7 +24,7 @@ def running_out_of_time(event_type: type[weaklink.SearchEvent]) -> Iterator[None
         return event_type(*arguments)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(search, "time", clock)
+        patch.setattr(progress, "time", clock)
         patch.setattr(search, event_type.__name__, create_event)
         yield
 

@@ -34,8 +34,9 @@ from weaklink.harness.sweep.events import (
     StepsRecorded,
     SweepProgress,
 )
+from weaklink.harness.sweep.options import SweepOptions
 from weaklink.harness.sweep.result import SweepResult
-from weaklink.harness.sweep.search import SweepOptions, sweep_search
+from weaklink.harness.sweep.search import sweep_search
 
 FINDING_PREFIX = "found in"  # Starts the line that announces a finding in a request.
 

@@ -20,8 +20,8 @@ from weaklink.harness.contracts.scenarios import (
 from weaklink.harness.contracts.steps import CLIENTS, Step, StepEvent, StepKind
 from weaklink.harness.search.sweep_cases import SweepCase, SweepTargets
 from weaklink.harness.sweep.model import ScenarioModel
+from weaklink.harness.sweep.options import SweepOptions
 from weaklink.harness.sweep.request_cases import list_request_cases
-from weaklink.harness.sweep.search import SweepOptions
 from weaklink.harness.sweep.selection import CaseSelection
 
 
