@@ -37,7 +37,7 @@ known beforehand:
     buggy: [saq==0.16.3, "psycopg[binary]==3.2.3", psycopg-pool==3.2.3]
     fixed: [saq==0.16.4, "psycopg[binary]==3.2.3", psycopg-pool==3.2.3]
     plan: plans/libraries/fixed/saq.yaml
-    case: --effect crash-receiver --service worker
+    case: --effect crash-receiver --service worker --step COMMIT
     shows: no job is left waiting
   - library: rq
     what: a client that is killed between two commands leaves a job that never runs
@@ -94,7 +94,6 @@ listed first:
     buggy: [spinach==0.0.11, redis==3.5.3]
     fixed: [spinach==0.0.12, redis==3.5.3]
     plan: plans/libraries/fixed/spinach.yaml
-    case: --effect crash-before --service worker
     shows: each job that was accepted is done
   - library: taskiq-redis
     what: if a worker is killed while it holds a lock, unfinished jobs are never reclaimed
@@ -121,7 +120,7 @@ listed first:
     buggy: [django-q==1.0.2, django==2.2.28, arrow==0.15.8, psycopg2-binary==2.8.6]
     fixed: [django-q==1.1.0, django==2.2.28, arrow==0.15.8, psycopg2-binary==2.8.6]
     plan: plans/libraries/fixed/django-q.yaml
-    case: --list
+    case: --effect delay-reply --step django_q_schedule
     shows: no schedule becomes two tasks
   - library: procrastinate
     what: after a database error, a worker stops starting periodic jobs
@@ -139,7 +138,7 @@ listed first:
     buggy: [chancy==0.25.1, "psycopg[binary]==3.3.6"]
     fixed: [chancy==0.26.0, "psycopg[binary]==3.3.6"]
     plan: plans/libraries/fixed/chancy.yaml
-    case: --list
+    case: --effect crash-before --step done
     shows: each job that was accepted is done
   - library: dbos
     what: a workflow that loses its connection to PostgreSQL never finishes

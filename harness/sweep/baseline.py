@@ -228,7 +228,7 @@ class SweepBaseline:
             limit = self.runs.plan.time_limit
             loaded = sweep_cases.list_cases(steps, self.targets, limit, depth, selection.includes)
             if not self.model.targets:  # There are no other cases.
-                loaded = [replace(case, is_default=True) for case in loaded]
+                loaded = request_cases.mark_default_load_cases(loaded, steps)
             elif depth == 1:
                 loaded = request_cases.select_load_cases(loaded, steps, self.model, limit)
             cases += loaded

@@ -36,7 +36,8 @@ _UNCERTAIN_CALL_COSTS = {StepEffect.LOSE_REPLY: -2, StepEffect.CRASH_AFTER: -1}
 _DEFAULT_EFFECTS = (StepEffect.CRASH_AFTER, StepEffect.LOSE_REPLY, StepEffect.RESET)
 _DEFAULT_ERROR = "503"  # In place of a reset, where the protocol has it.
 _SENDER_CRASHES = (StepEffect.CRASH_BEFORE, StepEffect.CRASH_AFTER)
-_BACKLOG_EFFECTS = (StepEffect.TERMINATE, StepEffect.OUTAGE)
+# These need a backlog, or a pool whose processes have been reused. One request has neither.
+_LOAD_EFFECTS = (StepEffect.TERMINATE, StepEffect.OUTAGE, StepEffect.CRASH_PROCESS)
 _STATEMENT_FAILURES = (StepEffect.LOSE_REPLY, StepEffect.ERROR, StepEffect.RESET)
 
 
@@ -94,7 +95,9 @@ def list_request_cases(
     cases += _list_backlogs(model, [case for case, _ in cases])
     cases += _list_double_submits(model, sites)
     commit_points = Counter(
-        site.request for site in sites if _is_commit_point(site) and not site.event.is_reply
+        site.request
+        for site in sites
+        if _is_commit_point(site.event) and not site.event.is_reply and not site.is_housekeeping
     )
 
     def rank(case: SweepCase) -> tuple[bool, bool, int, bool]:
@@ -109,21 +112,16 @@ def list_request_cases(
     return [*distinct.values()]
 
 
-def _is_commit_point(site: _FaultSite) -> bool:
+def _is_commit_point(event: StepEvent) -> bool:
     """Return whether a step of a service makes a change durable, or visible elsewhere."""
-    step = site.event.step
-    if site.is_housekeeping or step.sender == CLIENTS or step.request.endswith(EMPTY_REPLY_SUFFIX):
+    step = event.step
+    if step.sender == CLIENTS or step.request.endswith(EMPTY_REPLY_SUFFIX):
         return False
-    return site.event.kind is StepKind.WRITE or step.request.startswith(DELIVERY_PREFIX)
+    return event.kind is StepKind.WRITE or step.request.startswith(DELIVERY_PREFIX)
 
 
 def _is_default(model: ScenarioModel, site: _FaultSite, fault: StepFault) -> bool:
-    """Return whether a fault belongs to the default sweep.
-
-    Crashes between the same two commit points leave the same stores, so one of them is enough
-    (Mohan et al., "Finding Crash-Consistency Bugs with Bounded Black-Box Crash Testing", OSDI 2018,
-    section 4).
-    """
+    """Return whether a fault in a single request belongs to the default sweep."""
     event = site.event
     sample = model.samples[site.request][0]
     if event.step.sender == CLIENTS:
@@ -137,10 +135,20 @@ def _is_default(model: ScenarioModel, site: _FaultSite, fault: StepFault) -> boo
         stores = {key.store for key in model.list_compared_tables(site.request)}
         if event.step.sender in stores:
             return True
-        has_reply = any(other.is_reply and other.step == event.step for other in sample.steps)
-        return _is_commit_point(site) and not has_reply
-    if not _is_commit_point(site):
+    return _is_commit_point_fault(event, fault, sample.steps)
+
+
+def _is_commit_point_fault(event: StepEvent, fault: StepFault, trace: Sequence[StepEvent]) -> bool:
+    """Return whether a fault at an `event` of a `trace` is one that every commit point gets.
+
+    Crashes between the same two commit points leave the same stores, so one of them is enough
+    (Mohan et al., "Finding Crash-Consistency Bugs with Bounded Black-Box Crash Testing", OSDI 2018,
+    section 4).
+    """
+    if not _is_commit_point(event):
         return False
+    if fault.effect is StepEffect.CRASH_BEFORE:  # A crash after a step needs its reply.
+        return not any(other.is_reply and other.step == event.step for other in trace)
     if _DEFAULT_ERROR in event.errors:
         return (fault.effect, fault.error) == (StepEffect.ERROR, _DEFAULT_ERROR)
     return fault.effect in _DEFAULT_EFFECTS
@@ -287,12 +295,36 @@ def _list_housekeeping_sites(model: ScenarioModel, sites: Sequence[_FaultSite]) 
     ]
 
 
+def mark_default_load_cases(
+    cases: Sequence[SweepCase], events: Sequence[StepEvent]
+) -> list[SweepCase]:
+    """Choose the default cases of a plan that has no single requests, only a whole workload.
+
+    Between services, these are the faults at commit points. The clients' requests and the disk
+    keep all their faults, because they may be the only steps of a store.
+    """
+    marked = []
+    for case in cases:
+        fault = case.faults[0].fault
+        if fault.step.sender == CLIENTS or fault.step.receiver == DISK:
+            is_default = True
+        else:
+            is_default = any(
+                _is_commit_point_fault(event, fault, events)
+                for event in events
+                if event.step == fault.step and event.is_reply == fault.is_at_reply
+            )
+        marked.append(replace(case, is_default=is_default))
+    return marked
+
+
 def select_load_cases(
     cases: Sequence[SweepCase], events: Sequence[StepEvent], model: ScenarioModel, time_limit: Nanos
 ) -> list[SweepCase]:
     """Return the cases under the whole workload for which single requests are no substitute.
 
-    Those are at steps that only the workload reaches, and a deploy and an outage for each link.
+    Those are all cases at steps that only the workload reaches. Each link also gets a deploy, an
+    outage and the crash of a child process.
     """
     known = {(it.step, it.site) for seen in model.samples.values() for it in seen[0].steps}
     known |= {(it.step, it.site) for it in model.recording.idle_steps}
@@ -308,7 +340,7 @@ def select_load_cases(
         fault = case.faults[0].fault
         if fault.step in unreached:
             selected[case] = case
-        elif fault.effect in _BACKLOG_EFFECTS and fault.step.sender != CLIENTS:
+        elif fault.effect in _LOAD_EFFECTS and fault.step.sender != CLIENTS:
             selected.setdefault((fault.step.sender, fault.step.receiver, fault.effect), case)
     return [*selected.values()]
 

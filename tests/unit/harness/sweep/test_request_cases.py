@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.effects import ChangeKind, TableChange, TableKey
 from weaklink.harness.contracts.scenarios import (
     CaseKind,
@@ -18,10 +19,15 @@ from weaklink.harness.contracts.scenarios import (
     ScenarioRecording,
 )
 from weaklink.harness.contracts.steps import CLIENTS, Step, StepEvent, StepKind
+from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.sweep_cases import SweepCase, SweepTargets
 from weaklink.harness.sweep.model import ScenarioModel
 from weaklink.harness.sweep.options import SweepOptions
-from weaklink.harness.sweep.request_cases import list_request_cases
+from weaklink.harness.sweep.request_cases import (
+    list_request_cases,
+    mark_default_load_cases,
+    select_load_cases,
+)
 from weaklink.harness.sweep.selection import CaseSelection
 
 
@@ -83,6 +89,39 @@ def test_default_has_three_faults_at_each_commit_point_and_a_double_submit() -> 
         "POST /orders": {"double-submit"},
     }
     assert {"SELECT", "INSERT"} < {case.faults[0].fault.step.request for case in list_cases(sample)}
+
+
+def list_load_cases(events: Sequence[StepEvent]) -> list[SweepCase]:
+    return sweep_cases.list_cases(events, SweepTargets({"pay": ""}, has_disks=True), SECOND, 1)
+
+
+def test_default_without_single_requests_has_the_same_faults_between_services() -> None:
+    events = observe([*SELECT, *INSERT, *COMMIT, *CHARGE]).steps
+    faults: dict[str, set[str]] = {}
+    for case in mark_default_load_cases(list_load_cases(events), events):
+        if case.is_default:
+            fault = case.faults[0].fault
+            faults.setdefault(fault.step.request, set()).add(fault.error or fault.effect)
+    assert "power-loss" in faults.pop("POST /orders")
+    assert faults == {
+        "COMMIT": {"crash-after", "lose-reply", "reset"},
+        "POST /charges": {"crash-after", "lose-reply", "503"},
+    }
+
+
+def test_child_process_also_crashes_under_load_after_it_has_been_reused() -> None:
+    sample = observe([replace(event, is_from_child=True) for event in CHARGE])
+    request = RecordedRequest(sample.request, sample.reply)
+    model = ScenarioModel(ScenarioRecording(requests=(request,)), ())
+    model.learn(sample.request, [CaseRecord("", sample, retry=sample)])
+    events = [
+        replace(event, occurrence=occurrence, time=occurrence)
+        for occurrence in (1, 2, 4)
+        for event in sample.steps
+    ]
+    cases = select_load_cases(list_load_cases(events), events, model, SECOND)
+    faults = [case.faults[0].fault for case in cases]
+    assert [fault.occurrence for fault in faults if fault.effect == "crash-process"] == [4]
 
 
 def test_reply_is_a_commit_point_if_work_follows_it() -> None:
