@@ -14,7 +14,14 @@ from weaklink.checker.effects.reference import (
     mask_background,
     widen_reference,
 )
-from weaklink.harness.contracts.effects import ChangeKind, DeviationKind, Difference, Effects
+from weaklink.harness.contracts.effects import (
+    ChangeKind,
+    DeviationKind,
+    Difference,
+    EffectReference,
+    Effects,
+    Measure,
+)
 from weaklink.harness.contracts.scenarios import (
     CaseKind,
     CaseRecord,
@@ -43,9 +50,24 @@ def learn_profile(runs: Sequence[CaseRecord], background: Sequence[Effects] = ()
         retried=learn_reference(once, background, masks_keys=True),
         second_reply=seconds[0].reply,
         twice=learn_reference([second.effects for second in seconds], background, masks_keys=True),
-        probe=learn_reference([*once, *probes], background) if len(probes) == len(runs) else None,
+        probe=_learn_probe([*once, *probes], background) if len(probes) == len(runs) else None,
         latency=max(first.latency for first in firsts),
     )
+
+
+def _learn_probe(samples: Sequence[Effects], background: Sequence[Effects]) -> EffectReference:
+    """Return what a later request does, whether or not the first one was applied.
+
+    The first request has succeeded in every sample. An updated text, such as a list of items,
+    therefore always has that request's words, which it may rightly lack after a fault.
+    """
+    reference = learn_reference(samples, background)
+    expected = tuple(
+        (feature, count)
+        for feature, count in reference.expected
+        if not (feature.measure is Measure.WORD and feature.key.kind is ChangeKind.UPDATE)
+    )
+    return replace(reference, expected=expected)
 
 
 def has_worked(profile: RequestProfile, observed: RequestObservation) -> bool:

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from weaklink.checker.effects.profiles import learn_profile
 from weaklink.checker.effects.reference import (
     find_deviations,
     learn_reference,
@@ -19,6 +20,12 @@ from weaklink.harness.contracts.effects import (
     RowChange,
     TableChange,
     TableKey,
+)
+from weaklink.harness.contracts.scenarios import (
+    CaseRecord,
+    ClientReply,
+    RequestId,
+    RequestObservation,
 )
 from weaklink.harness.search.acceptance import AcceptedDeviation
 
@@ -47,6 +54,19 @@ def test_transfer_of_a_random_amount_must_keep_its_sum() -> None:
     reference = learn_reference([(update((50, 50 - n), (50, 50 + n)),) for n in (3, 8)])
     assert not find_kinds(reference, update((50, 45), (50, 55)))
     assert find_kinds(reference, update((50, 40), (50, 55))) == {DeviationKind.CHANGED}
+
+
+def test_probe_may_lack_the_item_of_a_request_that_was_not_applied() -> None:
+    def set_items(before: str, after: str) -> RequestObservation:
+        row = RowChange({"items": after}, {"items": before}, "cart")
+        change = TableChange(TableKey("db", "carts", ChangeKind.UPDATE), 1, (row,))
+        return RequestObservation(RequestId("add", "POST /items"), ClientReply(201), (change,))
+
+    first = set_items("[]", "[1]")
+    profile = learn_profile([CaseRecord("", first, retry=first, probe=set_items("[1]", "[1, 2]"))])
+    assert profile.probe is not None
+    assert not find_deviations(profile.probe, set_items("[]", "[2]").effects)
+    assert find_kinds(profile.probe) == {DeviationKind.MISSING}
 
 
 def update_many(count: int) -> Effects:
