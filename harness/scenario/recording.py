@@ -37,6 +37,7 @@ from weaklink.harness.scenario.watcher import ClusterWatcher, await_reply
 COMMAND_PAUSE = 300 * MS
 _SAMPLES_PER_WINDOW = 3
 _LONG_IDLE_FACTOR = 3
+_MAX_LONG_IDLE_PERIODS = 2  # Together, they last about as long as a case waits for an effect.
 _MAX_EVENTS = 100_000
 
 
@@ -106,15 +107,7 @@ class ScenarioRecorder:
             return ScenarioRecording(stores=watcher.observer.coverage, failures=self._failures)
         await monitor.note_changes(uncompared)
 
-        idle_time = max(2 * self._periods.window, self._periods.settle)
-        idle = await self._watch_idle(idle_time)
-        if idle.tables - initial.tables:
-            for entry in self._entries[-1:]:
-                entry.after.tables |= idle.tables
-            idle_time *= (
-                _LONG_IDLE_FACTOR  # Late effects come to an end, but periodic work does not.
-            )
-            idle = await self._watch_idle(idle_time)
+        idle, idle_time = await self._watch_periodic_work(initial)
         entries = [entry for entry in self._entries if entry.request.script in scripts]
         outgoing = find_outgoing_messages(self._events, rules)
         facts = replace(
@@ -143,6 +136,24 @@ class ScenarioRecorder:
             has_first_checkpoint=has_first_checkpoint,
             checkpoint_problem=self._checkpoint_problem,
         )
+
+    async def _watch_periodic_work(self, initial: _Period) -> tuple[_Period, Nanos]:
+        """Wait for the scenario's jobs to end, and return an idle period with its duration.
+
+        Late effects come to an end, but periodic work does not. Changes that the `initial` period
+        did not have are therefore attributed to the last request, unless they continue.
+        """
+        short = max(2 * self._periods.window, self._periods.settle)
+        duration = short
+        idle = await self._watch_idle(duration)
+        for _ in range(_MAX_LONG_IDLE_PERIODS):
+            if idle.tables <= initial.tables:
+                break
+            if self._entries:
+                self._entries[-1].after.tables |= idle.tables
+            duration = _LONG_IDLE_FACTOR * short
+            idle = await self._watch_idle(duration)
+        return idle, duration
 
     def _choose_window(self, busy: Collection[TableKey]) -> Nanos:
         """Extend the default window if some effects came later than that."""

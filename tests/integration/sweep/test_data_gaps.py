@@ -130,3 +130,29 @@ def test_redis_keys_that_last_and_change_must_be_named(
 def test_read_that_finds_nothing_gets_a_reset() -> None:
     cases = sweep_without_cases("", system=make_counter("GET missing")).cases
     assert any("reset the connection when app sends GET" in it.description for it in cases)
+
+
+# The stages of its job fall into the request's window, the short idle watch and the first long one.
+SLOW_JOB_APP = """\
+import sqlite3, sys, threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+def execute(statement):
+    sqlite3.connect(sys.argv[2] + "/app.db", isolation_level=None).execute(statement)
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        for delay in (0, 30, 80):
+            threading.Timer(delay, execute, ["insert into stages values (1)"]).start()
+        self.send_response(202)
+        self.end_headers()
+execute("create table if not exists stages (n)")
+HTTPServer(("", int(sys.argv[1])), Handler).serve_forever()
+"""
+
+
+def test_slow_job_is_not_mistaken_for_periodic_work() -> None:
+    app = {
+        "command": [sys.executable, "app.py", "{client}", "{data}"],
+        "files": {"app.py": SLOW_JOB_APP},
+    }
+    (request,) = sweep_without_cases("", system={"services": {"app": app}}).requests
+    assert request.normal == ("+3 stages",)
