@@ -259,9 +259,10 @@ def test_sweep_names_the_step_of_a_double_charge_and_saves_its_plan(
     assert main(["run", str(saved)]) == EXIT_OK
 
     # A resumed sweep repeats only the runs without faults, and remembers the failure.
-    capsys.readouterr()
+    monkeypatch.setattr(
+        "weaklink.harness.sweep.runs.make_case_spec", lambda *_: pytest.fail("a case ran again")
+    )
     assert run_sweep(tmp_path, "--service=pay", "--resume") == (code, statuses)
-    assert "] " not in capsys.readouterr().err
     assert run_sweep(tmp_path, "--resume", "--seed", "5")[0] == EXIT_USAGE
 
 
