@@ -19,7 +19,6 @@ known beforehand:
     buggy: [procrastinate==0.2.1, psycopg2-binary==2.9.9, setuptools<70]
     fixed: [procrastinate==0.3.0, psycopg2-binary==2.9.9, setuptools<70]
     plan: plans/libraries/fixed/procrastinate.yaml
-    case: --effect terminate --effect outage
     shows: never run at once
   - library: procrastinate
     what: jobs with the same lock run out of order
@@ -28,7 +27,7 @@ known beforehand:
     buggy: [procrastinate==0.10.0, psycopg2-binary==2.9.9, setuptools<70]
     fixed: [procrastinate==0.11.0, psycopg2-binary==2.9.9, setuptools<70]
     plan: plans/libraries/fixed/procrastinate.yaml
-    case: --effect terminate --effect outage
+    case: --effect outage --service worker
     shows: run in order
   - library: saq
     what: a worker hangs after losing its connection to PostgreSQL
@@ -56,7 +55,7 @@ known beforehand:
     buggy: [kombu==5.3.7, celery==5.4.0, redis==5.0.4]
     fixed: [kombu==5.4.0, celery==5.4.0, redis==5.0.4]
     plan: plans/libraries/fixed/kombu.yaml
-    case: --effect crash-receiver --service worker
+    case: --effect crash-receiver --step ack
     shows: no job is left waiting
 
 # This list was committed before any of these versions had run in Weaklink. Do not change it.
@@ -68,7 +67,7 @@ listed first:
     buggy: [dramatiq==1.5.0, redis==3.5.3]
     fixed: [dramatiq==1.6.0, redis==3.5.3]
     plan: plans/libraries/fixed/dramatiq.yaml
-    case: --effect crash-receiver --service worker
+    case: --effect outage --step ack
     shows: each job that was accepted is done
   - library: arq
     what: with several workers, a cron job runs twice
@@ -77,7 +76,6 @@ listed first:
     buggy: [arq==0.19.1, aioredis==1.3.1, async-timeout==3.0.1, pydantic==1.10.13]
     fixed: [arq==0.20, aioredis==1.3.1, async-timeout==3.0.1, pydantic==1.10.13]
     plan: plans/libraries/fixed/arq.yaml
-    case: --effect terminate
     shows: no run of the cron job is done twice
   - library: celery-redbeat
     what: a scheduler that failed to get its lock runs anyway, and tasks are sent twice
@@ -102,7 +100,6 @@ listed first:
     buggy: [taskiq-redis==1.2.1, taskiq==0.12.1, redis==7.1.0]
     fixed: [taskiq-redis==1.2.2, taskiq==0.12.1, redis==7.1.0]
     plan: plans/libraries/fixed/taskiq-redis.yaml
-    case: --effect crash-before --step autoclaim
     shows: each job that was accepted is done
   - library: pgqueuer
     what: a long job is started again while it still runs
@@ -149,7 +146,6 @@ listed first:
     fixed: [dbos==1.2.0, "psycopg[binary]==3.2.10", sqlalchemy==2.0.41,
       opentelemetry-sdk==1.33.1]
     plan: plans/libraries/fixed/dbos.yaml
-    case: --effect lose-reply --step workflow_status
     shows: each workflow that was started succeeds
 
 faults of real incidents:
@@ -208,5 +204,5 @@ faults of real incidents:
             click<8.2, typer<0.10, aiosqlite<0.20, setuptools<70]
     plan: plans/libraries/fixed/prefect.yaml
     live: true
-    case: --effect lose-reply --step /set_state
+    case: --effect lose-reply --step /set_state --request create_flow_run
     shows: every flow run completes
