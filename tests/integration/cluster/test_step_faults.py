@@ -79,7 +79,9 @@ def test_node_is_killed_after_its_grace_period_and_can_lose_power() -> None:
 @pytest.mark.parametrize(
     "driver", [pytest.param("live", marks=[pytest.mark.live, *NIGHT_ONLY]), "sim"]
 )
-@pytest.mark.parametrize(("path", "statuses"), [("/child", ["different"]), ("/inline", [])])
+@pytest.mark.parametrize(
+    ("path", "statuses"), [("/child", ["different", "passed"]), ("/inline", [])]
+)
 @pytest.mark.usefixtures("in_process_runs")
 def test_sweep_kills_only_senders_that_are_children(
     tmp_path: Path, driver: str, path: str, statuses: list[str]
@@ -92,4 +94,5 @@ def test_sweep_kills_only_senders_that_are_children(
         file, f"driver={driver}", effects=["crash-process"], jobs=1, results_dir=tmp_path
     )
     assert result.recording and result.recording.exit_code == 0
+    # The second case runs under load, where only the availability is checked.
     assert [case.status for case in result.cases] == statuses
