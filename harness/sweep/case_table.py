@@ -8,6 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.contracts.scenarios import CaseKind
 from weaklink.harness.plan.schema import dump_plan
 from weaklink.harness.search.sweep_cases import SweepCase, SweepStatus
 from weaklink.harness.store.run_directory import write_json
@@ -93,6 +94,7 @@ class CaseTable:
             thorough_cases=len(unselected - deselected),
             unmatched_options=tuple(unmatched),
             has_other_shards=not all(map(self._is_in_shard, cases)),
+            has_double_submits=any(case.kind is CaseKind.DOUBLE_SUBMIT for case in cases),
         )
         saved = self.state.results.values()
         self.add(result.failed_case for result in saved if result.failed_case)

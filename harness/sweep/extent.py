@@ -31,6 +31,7 @@ class SweepExtent(Struct, frozen=True, kw_only=True):
     thorough_cases: int = 0
     unmatched_options: tuple[str, ...] = ()
     has_other_shards: bool = False
+    has_double_submits: bool = False
 
     @property
     def is_narrowed(self) -> bool:
@@ -40,8 +41,11 @@ class SweepExtent(Struct, frozen=True, kw_only=True):
     def describe(self) -> list[str]:
         """Return sentences that say which sweep ran, and what a larger one adds."""
         if self.thorough_cases:
+            contents = "faults at commit points"
+            if self.has_double_submits:
+                contents += ", and double submits"
             notes = [
-                "This was the default sweep: faults at commit points, and double submits",
+                f"This was the default sweep: {contents}",
                 f"--thorough adds {pluralize(self.thorough_cases, 'case')}: the other steps, and "
                 "faults such as outages, delays and error replies",
             ]
