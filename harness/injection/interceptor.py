@@ -266,7 +266,8 @@ class Interceptor:
         self._asked_at = self._tracker.client_requests
         barrier = self._tracker.write_barrier
         if barrier and request.kind in _WRITE_KINDS and not self.is_from_clients:
-            barrier.wait(self._start_hold(self._to_server), self._port.call_later)
+            step = self._tracker.make_step(self._link, request.label)
+            barrier.wait(step, self._start_hold(self._to_server), self._port.call_later)
         rule = self._observe(request, is_reply=False)
         if rule and rule.error:
             return rule.error

@@ -7,15 +7,17 @@ copy was rejected or got the same reply. See "Repeated requests" in docs/referen
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections import defaultdict
+from collections.abc import Callable
 from typing import Protocol
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.contracts.steps import Step
 from weaklink.harness.protocols.decoder import Request, UndecodableError
 
 REPLY_BODY_TIMEOUT = SECOND  # A stream never ends, and neither does a large reply while it is held.
-# The first rounds let the slower copy open its connections. The sum is below the default timeout.
-BARRIER_ROUNDS = (300 * MS,) * 3 + (50 * MS,) * 8
+LONG_ROUNDS = (300 * MS,) * 3  # These let the slower copy open its connections.
+SHORT_ROUNDS = (50 * MS,) * 8
 
 Callback = Callable[[], None]
 CallLater = Callable[[Nanos, Callback], None]
@@ -50,20 +52,48 @@ class RepetitionPort(Protocol):
 
 
 class WriteBarrier:
-    """Holds writes and releases them together, so that two copies both check before one writes."""
+    """Holds writes and releases them together, so that two copies both check before one writes.
+
+    The number of rounds is limited, to stay below the application's timeouts. Polls are writes too,
+    and must not use the rounds up before a slow request gets to its first write. Each service
+    therefore has separate rounds, and a step gets at most one of the long ones.
+    """
 
     def __init__(self) -> None:
-        self._rounds: Iterator[Nanos] = iter(BARRIER_ROUNDS)
-        self._waiting: list[Callback] = []
+        self._by_service: defaultdict[str, _ServiceBarrier] = defaultdict(_ServiceBarrier)
 
-    def wait(self, release: Callback, call_later: CallLater) -> None:
-        """Call `release` at the end of the current round."""
-        if not self._waiting:
-            call_later(next(self._rounds, 0), self._end_round)
+    def wait(self, step: Step, release: Callback, call_later: CallLater) -> None:
+        """Call `release` at the end of the current round of the service that sends `step`."""
+        self._by_service[step.sender].wait(step, release, call_later)
+
+
+class _ServiceBarrier:
+    def __init__(self) -> None:
+        self._long_rounds = list(LONG_ROUNDS)
+        self._short_rounds = list(SHORT_ROUNDS)
+        self._steps_with_long_round: set[Step] = set()
+        self._waiting: list[Callback] = []
+        self._running_timers = 0
+
+    def wait(self, step: Step, release: Callback, call_later: CallLater) -> None:
+        if self._long_rounds and step not in self._steps_with_long_round:
+            # If a poll has already started a round, this extends it.
+            self._steps_with_long_round.add(step)
+            self._start_timer(self._long_rounds.pop(), call_later)
+        elif not self._waiting:
+            self._start_timer(self._short_rounds.pop() if self._short_rounds else 0, call_later)
         self._waiting.append(release)
 
-    def _end_round(self) -> None:
-        waiting, self._waiting = self._waiting, []
+    def _start_timer(self, duration: Nanos, call_later: CallLater) -> None:
+        self._running_timers += 1
+        call_later(duration, self._on_timer)
+
+    def _on_timer(self) -> None:
+        self._running_timers -= 1
+        if self._running_timers:
+            return
+        waiting = self._waiting
+        self._waiting = []
         for release in waiting:
             release()
 

@@ -234,13 +234,17 @@ class StepTracker:
     def _abort_connections(self, is_selected: Callable[[DirectedLink], bool]) -> int:
         return sum(it.abort() for it, link in [*self._connections.items()] if is_selected(link))
 
+    def make_step(self, link: DirectedLink, label: str) -> Step:
+        """Return the step of a request between two nodes, which names their services."""
+        sender, receiver = (self._services.get(node, node) for node in link)
+        return Step(sender, receiver, label)
+
     def count_wait(self, link: DirectedLink, label: str, *, is_conclusive: bool) -> None:
         """Count a sign that a request waits for work. This only ranks the cases of a sweep.
 
         A sign that is not conclusive must occur repeatedly, and at most of the step's requests.
         """
-        sender, receiver = (self._services.get(node, node) for node in link)
-        step = Step(sender, receiver, label)
+        step = self.make_step(link, label)
         if counts := self._counts.get((step, False)):
             counts.waits += 1
             is_conclusive |= counts.waits > max(MAX_REPETITION, counts.total // 2)

@@ -7,6 +7,7 @@ import pytest
 from tests.support.fakes.intercepted_connection import FakeConnection
 from weaklink.harness.contracts.steps import Step, StepEffect, StepFault
 from weaklink.harness.injection.interceptor import Interceptor
+from weaklink.harness.injection.repetition import LONG_ROUNDS
 
 HEAD = b"POST /a HTTP/1.1\r\nHost: api\r\n"
 POST = HEAD + b"Content-Length: 6\r\n\r\nsecret"
@@ -105,6 +106,29 @@ def test_writes_wait_for_each_other_only_during_a_concurrent_repeat() -> None:
     connection.copies[0].on_data(reply(200))
     connection.talk(b"", reply(200))
     other.assert_forwards(POST)
+
+
+@pytest.mark.parametrize(
+    ("polling_service", "paths"), [("api", [b"/poll"]), ("worker", [b"/w", b"/x", b"/y", b"/z"])]
+)
+def test_earlier_polls_do_not_shorten_the_hold_of_a_write(
+    polling_service: str, paths: list[bytes]
+) -> None:
+    poller = FakeConnection(polling_service)
+    writer = FakeConnection()
+    writer.interceptor = Interceptor(("api", "store"), poller.faults, writer)
+    poller.faults.hold_writes()
+    for path in paths * 20:
+        poller.talk(POST.replace(b"/a", path))
+        poller.run_timers()
+        poller.talk(b"", reply(200))
+    poller.talk(POST.replace(b"/a", paths[0]))
+
+    writer.talk(POST)
+    poller.run_timers()
+    assert not writer.received.to_server
+    assert [delay for delay, _ in writer.timers] == [LONG_ROUNDS[0]]
+    assert writer.run_timers().to_server == POST
 
 
 @pytest.mark.parametrize("effect", EFFECTS)
