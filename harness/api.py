@@ -18,15 +18,18 @@ from weaklink.harness.cluster.client import Cluster
 from weaklink.harness.drivers.process_sim.api import Simulation
 from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.build import load_built_plan, load_system
-from weaklink.harness.runner.plan_builder import BuiltPlan
-from weaklink.harness.runner.plan_info import simulates_user_code
-from weaklink.harness.runner.reports import refresh_index
-from weaklink.harness.runner.repro_command import format_repro_command
+from weaklink.harness.runner.building.build import load_built_plan, load_system
+from weaklink.harness.runner.building.plan_builder import BuiltPlan
+from weaklink.harness.runner.executors.subprocess_run import (
+    run_in_subprocess,
+    run_in_user_namespace,
+)
+from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.plans.plan_info import simulates_user_code
+from weaklink.harness.runner.publishing.reports import refresh_index
+from weaklink.harness.runner.reproduction.repro_command import format_repro_command
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.runner.subprocess_run import run_in_subprocess, run_in_user_namespace
 from weaklink.harness.store.run_result import RunResult
 
 

@@ -69,7 +69,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def probe_capabilities() -> dict[str, Any]:
     """Return this machine's capabilities, keyed by their names in `weaklink doctor`."""
     from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
-    from weaklink.harness.runner import host_capabilities
+    from weaklink.harness.runner.doctor import host_capabilities
 
     return {row.name: row for row in host_capabilities.evaluate_features(probe_host())}
 
@@ -145,7 +145,9 @@ def in_process_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     ) -> Iterator[Any]:
         return ((index, item, fn(item)) for index, item in enumerate(items))
 
-    monkeypatch.setattr("weaklink.harness.runner.execution.poll_unordered", run_sequentially)
-    for module in ("search.shrink", "runner.subprocess_run"):
+    monkeypatch.setattr(
+        "weaklink.harness.runner.executors.execution.poll_unordered", run_sequentially
+    )
+    for module in ("search.shrink", "runner.executors.subprocess_run"):
         monkeypatch.setattr(f"weaklink.harness.{module}.imap_unordered", run_sequentially)
     monkeypatch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])

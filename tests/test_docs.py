@@ -23,9 +23,9 @@ import pytest
 from tests.support.paths import list_tracked_files
 from weaklink.harness.cli.app import app
 from weaklink.harness.cli.commands import check
-from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.build import find_plan_errors
-from weaklink.harness.runner.maelstrom_plan import MaelstromFlags, plan_from_flags
+from weaklink.harness.runner.building.build import find_plan_errors
+from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.plans.maelstrom_plan import MaelstromFlags, plan_from_flags
 
 ROOT = Path(__file__).parents[1]
 PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "results/README.md"]

@@ -17,7 +17,7 @@ from weaklink import nemesis, systems, workloads
 from weaklink.harness.base.options import Duration, compile_shape
 from weaklink.harness.cli.app import app
 from weaklink.harness.plan.json_schema import SchemaBuilder
-from weaklink.harness.runner.plan_schema import plan_json_schema
+from weaklink.harness.runner.plans.plan_schema import plan_json_schema
 
 
 def split_sections(markdown: str, level: int) -> dict[str, str]:

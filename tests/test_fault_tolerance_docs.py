@@ -10,8 +10,8 @@ from tests.support.paths import ROOT
 from weaklink.harness.contracts.nemesis import FAULT_ALIASES
 from weaklink.harness.contracts.system import SystemCapabilities
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.build import is_runnable, load_plan
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.build import is_runnable, load_plan
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.tolerated_faults import DISK_LOSSES
 from weaklink.nemesis import REGISTRY
 

@@ -20,10 +20,11 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SAFETY, SeededVariant
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import build, plan_loader, seeded_bugs
-from weaklink.harness.runner.plan_loader import PlanOverrides
-from weaklink.harness.runner.process_pool import imap_unordered
-from weaklink.harness.runner.repro_command import executable_name
+from weaklink.harness.runner.building import build, seeded_bugs
+from weaklink.harness.runner.executors.process_pool import imap_unordered
+from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
+from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.harness.search.random_plans import select_base_plans
 from weaklink.systems import SEEDED_BUG_MODULES as SYSTEM_BUGS
 

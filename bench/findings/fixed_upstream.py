@@ -46,8 +46,8 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.build import load_built_plan
-from weaklink.harness.runner.execution import run_catching_errors
+from weaklink.harness.runner.building.build import load_built_plan
+from weaklink.harness.runner.executors.execution import run_catching_errors
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search.random_plans import generate_plan
 

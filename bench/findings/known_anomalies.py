@@ -34,7 +34,7 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from weaklink.harness.drivers.live.hosts.local import RUN_TOKEN_VARIABLE
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 
 ROOT = Path(__file__).resolve().parents[2]
 RUN_LOG_PATH = Path(__file__).with_suffix(".tsv")

@@ -73,8 +73,8 @@ def _is_raised_in_system(error: Exception) -> bool:
 
 def _search(request: TrialRequest) -> Detection | None:
     from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-    from weaklink.harness.runner import plan_loader
-    from weaklink.harness.runner.build import load_plan
+    from weaklink.harness.runner.building.build import load_plan
+    from weaklink.harness.runner.plans import plan_loader
     from weaklink.harness.runner.run import run_plan
     from weaklink.harness.runner.run_options import RunOptions
     from weaklink.harness.search.random_plans import generate_plan, select_base_plans

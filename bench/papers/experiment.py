@@ -27,10 +27,10 @@ from weaklink.harness.history.history import Call, History, load_jsonl
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS, OK, Op
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import build
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.check_suite import CheckSuite
-from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.runner.building import build
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.checking.check_suite import CheckSuite
+from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import CheckOutcome, compare_with_expected

@@ -28,7 +28,7 @@ from weaklink.harness.contracts.driver import (
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import INFO, OK, Op, invoke
-from weaklink.harness.runner import components
+from weaklink.harness.runner.building import components
 
 ECHO_SYSTEM = "weaklink.harness.testing.echo_system:system"
 

@@ -22,7 +22,7 @@ import sys, time
 from pathlib import Path
 from msgspec.structs import replace
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 

@@ -25,7 +25,7 @@ from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.harness.runner import components
+from weaklink.harness.runner.building import components
 from weaklink.harness.testing.echo_system import EchoNumber
 
 MESSAGES_IN_FLIGHT = 10

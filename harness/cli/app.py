@@ -236,8 +236,8 @@ def run(
     history. A run passes if its verdicts match the plan's expectations.
     """
     from weaklink.harness.cli.commands import run as commands
-    from weaklink.harness.runner.execution import ExecutorConfig
-    from weaklink.harness.runner.plan_loader import PlanOverrides
+    from weaklink.harness.runner.executors.execution import ExecutorConfig
+    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 
     overrides = PlanOverrides(
         driver,
@@ -312,8 +312,8 @@ def chaos(
     """
     from weaklink.harness.base.durations import parse_duration_option
     from weaklink.harness.cli.commands.fuzz import run_chaos
-    from weaklink.harness.runner.execution import ExecutorConfig
-    from weaklink.harness.runner.plan_loader import PlanOverrides
+    from weaklink.harness.runner.executors.execution import ExecutorConfig
+    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
     from weaklink.harness.search.campaign import CampaignOptions
 
     options = CampaignOptions(
@@ -375,8 +375,8 @@ def fuzz(
     """
     from weaklink.harness.base.durations import parse_duration_option
     from weaklink.harness.cli.commands.fuzz import run_fuzz
-    from weaklink.harness.runner.execution import ExecutorConfig
-    from weaklink.harness.runner.plan_loader import PlanOverrides
+    from weaklink.harness.runner.executors.execution import ExecutorConfig
+    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
     from weaklink.harness.search.campaign import CampaignOptions
 
     options = CampaignOptions(
@@ -537,8 +537,8 @@ def sweep(
     from weaklink.harness.base.durations import parse_duration_option
     from weaklink.harness.cli.commands.sweep import run_sweep
     from weaklink.harness.cli.terminal import answer_or_prompt
-    from weaklink.harness.runner.execution import ExecutorConfig
-    from weaklink.harness.runner.plan_loader import PlanOverrides
+    from weaklink.harness.runner.executors.execution import ExecutorConfig
+    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
     from weaklink.harness.search.campaign import CampaignOptions
     from weaklink.harness.sweep.options import SweepOptions
     from weaklink.harness.sweep.selection import CaseSelection
@@ -647,8 +647,8 @@ def mutate(
     data. The report lists the anomalies that the plan's checks missed. The runs are not saved.
     """
     from weaklink.harness.cli.commands import mutate as commands
-    from weaklink.harness.runner.execution import ExecutorConfig
-    from weaklink.harness.runner.plan_loader import PlanOverrides
+    from weaklink.harness.runner.executors.execution import ExecutorConfig
+    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 
     overrides = PlanOverrides(driver, seed, time_limit, None, set_, results_dir, hosts)
     return commands.run_mutation_tests(
@@ -889,7 +889,7 @@ def validate(
 ) -> int:
     """Check plans for errors without running them."""
     from weaklink.harness.cli.commands import list_plans
-    from weaklink.harness.runner.plan_loader import PlanOverrides
+    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 
     list_plans.validate_plans(plans, PlanOverrides(driver, set_options=set_), explain=explain)
     return 0
@@ -902,7 +902,7 @@ def schema() -> int:
     Editors can use the schema for completion and validation.
     """
     from weaklink.harness.cli.terminal import echo
-    from weaklink.harness.runner.plan_schema import format_plan_schema
+    from weaklink.harness.runner.plans.plan_schema import format_plan_schema
 
     echo(format_plan_schema())
     return 0
@@ -1011,7 +1011,7 @@ def demo(name: str, results_dir: Path) -> int:
     Missing dependencies are listed and then installed.
     """
     from weaklink.harness.cli.commands import demo as commands
-    from weaklink.harness.runner.plan_loader import PlanOverrides
+    from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 
     return commands.run_demo(name, PlanOverrides(results_dir=results_dir))
 
@@ -1227,7 +1227,7 @@ def maelstrom_test(
     """
     flags = {name: value for name, value in locals().items() if name != "json"}
     from weaklink.harness.cli.commands import maelstrom as commands
-    from weaklink.harness.runner.maelstrom_plan import MaelstromFlags
+    from weaklink.harness.runner.plans.maelstrom_plan import MaelstromFlags
 
     return commands.run_maelstrom_test(MaelstromFlags(**flags), as_json=json)
 

@@ -31,6 +31,6 @@ class ReportedCommand(CommandWithExamples):
             return super().invoke(ctx)
 
     def _track(self, params: Mapping[str, Any]) -> AbstractContextManager[None]:
-        from weaklink.harness.runner.reports import track_command
+        from weaklink.harness.runner.publishing.reports import track_command
 
         return track_command(str(self.name), params["results_dir"], params["junit_xml"])

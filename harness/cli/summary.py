@@ -47,8 +47,8 @@ from weaklink.harness.report.warnings import (
     is_unknown_from_early_stop,
     order_failures_first,
 )
-from weaklink.harness.runner.plan_info import describe_system
-from weaklink.harness.runner.repro_command import format_report_command
+from weaklink.harness.runner.plans.plan_info import describe_system
+from weaklink.harness.runner.reproduction.repro_command import format_report_command
 from weaklink.harness.store.error_findings import find_crash_cause
 from weaklink.harness.store.run_directory import FAILURE_REPORT_FILE
 from weaklink.harness.store.run_evidence import RunEvidence

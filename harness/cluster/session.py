@@ -57,7 +57,7 @@ from weaklink.harness.drivers.live.options import NetworkBackend
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.manual import DEGRADED_READY_TIMEOUT_S
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS, Plan
-from weaklink.harness.runner import components
+from weaklink.harness.runner.building import components
 from weaklink.harness.scenario.step_faults import ArmedStepFault
 
 # A node's connections close slightly before the kernel reports its exit.

@@ -35,8 +35,9 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import LOCAL_HOST_KINDS
 from weaklink.harness.plan.ssh_target import parse_ssh_target
-from weaklink.harness.runner import components, plan_loader, shell_commands
-from weaklink.harness.runner.repro_command import executable_name
+from weaklink.harness.runner.building import components
+from weaklink.harness.runner.plans import plan_loader, shell_commands
+from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.harness.shell import fault_commands, parser, session_log
 from weaklink.harness.shell.command_set_interface import (
     CONNECT,

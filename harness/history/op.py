@@ -187,7 +187,7 @@ def observation(f: str, value: Any, **fields: Any) -> Op:
     - `DECLARATIONS_F`: see harness/properties/python_declarations.py.
     - `STUB_CALL_F`: a request to a stub service; see harness/contracts/stub_calls.py.
     - `EVENT_LIMIT_F`: the number of events that the simulator has handled. Generators see it.
-    - "logged" and "assertion": see harness/runner/log_monitor.py.
+    - "logged" and "assertion": see harness/runner/monitoring/log_monitor.py.
 
     Set `session`, `node` and `position` in `fields` if they are known.
     """

@@ -1,6 +1,6 @@
 """Read a plan: parse the YAML, apply renames and overrides, and convert the top level.
 
-The options of components stay plain data here. `runner.plan_builder` validates them.
+The options of components stay plain data here. `runner.building.plan_builder` validates them.
 """
 
 from __future__ import annotations

@@ -489,7 +489,7 @@ class Plan(PlanDocument):
         shell_variables: The environment variables that the plan used, with their values. The value
             of a secret is None.
         debug: A node, and the time at which to stop it for a debugger.
-        is_smoke: Whether this is a smoke run; see harness/runner/smoke.py.
+        is_smoke: Whether this is a smoke run; see harness/runner/applications/smoke.py.
     """
 
     path: Path | None = None

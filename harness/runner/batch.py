@@ -8,18 +8,18 @@ from functools import partial
 from msgspec.structs import replace
 
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.execution import (
+from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.runner.executors.execution import (
     ExecutorConfig,
     as_run_result,
     run_catching_errors,
 )
-from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.runner.plan_loader import PlanOverrides
-from weaklink.harness.runner.repro_command import (
+from weaklink.harness.runner.executors.subprocess_run import run_timeout
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
+from weaklink.harness.runner.reproduction.repro_command import (
     format_repro_command,
 )
 from weaklink.harness.runner.run_options import Retention, RunOptions, StatusCallback
-from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.store.run_result import RunResult
 
 

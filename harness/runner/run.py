@@ -76,21 +76,23 @@ from weaklink.harness.report.warnings import (
     warn_uniform_failures,
     warn_weak_reads,
 )
-from weaklink.harness.runner import build, plan_info, run_gaps
-from weaklink.harness.runner.accepted_failures import (
+from weaklink.harness.runner.building import build
+from weaklink.harness.runner.building.driver_options import get_max_events
+from weaklink.harness.runner.building.fault_limits import warn_untolerated_faults
+from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.runner.checking import run_gaps
+from weaklink.harness.runner.checking.accepted_failures import (
     format_signature,
     mark_accepted_checks,
     put_new_finding_first,
 )
-from weaklink.harness.runner.check_suite import CheckSuite, note_omissions
-from weaklink.harness.runner.driver_options import get_max_events
-from weaklink.harness.runner.fault_limits import warn_untolerated_faults
-from weaklink.harness.runner.health_check import OperationHealthCheck
-from weaklink.harness.runner.log_monitor import LogMonitor, find_forbidden_lines
-from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.runner.repro_command import format_report_command
+from weaklink.harness.runner.checking.check_suite import CheckSuite, note_omissions
+from weaklink.harness.runner.executors.subprocess_run import run_timeout
+from weaklink.harness.runner.monitoring.health_check import OperationHealthCheck
+from weaklink.harness.runner.monitoring.log_monitor import LogMonitor, find_forbidden_lines
+from weaklink.harness.runner.plans import plan_info
+from weaklink.harness.runner.reproduction.repro_command import format_report_command
 from weaklink.harness.runner.run_options import Retention, RunOptions, StatusCallback
-from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.store.error_findings import (
     error_to_finding,
     summarize_errors,
@@ -746,14 +748,14 @@ def _save_recording(
     """Save the steps around a run's violations, and return notes about any problem with that."""
     config = run.test.driver_config
     if config.capture_directory:
-        from weaklink.harness.runner.live_recording import record_live_run
+        from weaklink.harness.runner.reproduction.live_recording import record_live_run
 
         return record_live_run(
             run_dir, run.history, results, outcome.results, config=config, secrets=run.secrets
         )
     if run.test.capabilities.runs_processes or (outcome.replay and outcome.replay.differs):
         return []
-    from weaklink.harness.runner.sim_recording import record_simulated_run
+    from weaklink.harness.runner.reproduction.sim_recording import record_simulated_run
 
     return record_simulated_run(
         run_dir,

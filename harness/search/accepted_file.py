@@ -11,7 +11,7 @@ from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
 from weaklink.harness.base.file_names import ACCEPTED_SUFFIX
 from weaklink.harness.base.options import OptionCode, OptionErrors, convert_options, dump_options
 from weaklink.harness.plan.yaml_source import parse_yaml_file, sort_issues
-from weaklink.harness.runner.plan_loader import BUNDLED_PLANS_DIR, USER_PLANS_DIR
+from weaklink.harness.runner.plans.plan_loader import BUNDLED_PLANS_DIR, USER_PLANS_DIR
 from weaklink.harness.search.acceptance import AcceptedFindings
 from weaklink.harness.store.run_directory import write_atomic
 

@@ -27,13 +27,17 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.accepted_failures import list_new_signatures
-from weaklink.harness.runner.execution import ExecutorConfig, as_run_result, run_catching_errors
-from weaklink.harness.runner.plan_loader import PlanOverrides, relative_to_cwd
-from weaklink.harness.runner.reports import write_reports
-from weaklink.harness.runner.repro_command import executable_name, format_repro_command
+from weaklink.harness.runner.checking.accepted_failures import list_new_signatures
+from weaklink.harness.runner.executors.execution import (
+    ExecutorConfig,
+    as_run_result,
+    run_catching_errors,
+)
+from weaklink.harness.runner.executors.subprocess_run import run_timeout
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides, relative_to_cwd
+from weaklink.harness.runner.publishing.reports import write_reports
+from weaklink.harness.runner.reproduction.repro_command import executable_name, format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted
 from weaklink.harness.search.campaign_result import (
     CampaignResult,

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.search.campaign_result import CampaignResult, RandomizedSettings
 from weaklink.harness.search.events import SearchEvent

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from weaklink.harness.contracts.gaps import Gap
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import plan_loader
+from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_gaps import find_plans_not_run

@@ -13,8 +13,8 @@ from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.base.log import log_warning
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.build import load_saved_plan
-from weaklink.harness.runner.system_config import effective_system
+from weaklink.harness.runner.building.build import load_saved_plan
+from weaklink.harness.runner.building.system_config import effective_system
 from weaklink.harness.search.random_plans.cluster_config import (
     FUZZABLE_WORKLOAD_OPTIONS,
     can_resize_cluster,

@@ -19,13 +19,13 @@ from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.execution import ExecutorConfig
-from weaklink.harness.runner.plan_loader import PlanOverrides
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.executors.execution import ExecutorConfig
+from weaklink.harness.runner.executors.subprocess_run import run_timeout
+from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.search.campaign import Campaign, CampaignOptions
 from weaklink.harness.search.campaign_gaps import (
     BasePlanVerdicts,

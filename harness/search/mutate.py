@@ -27,13 +27,18 @@ from weaklink.harness.mutation import MUTATIONS
 from weaklink.harness.mutation.op_semantics import find_custom_read_ops
 from weaklink.harness.mutation.permitted_anomalies import explain_why_permitted
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner import build, components, plan_loader
-from weaklink.harness.runner.execution import ExecutorConfig, as_run_result, run_catching_errors
-from weaklink.harness.runner.plan_loader import PlanOverrides
-from weaklink.harness.runner.reports import refresh_index
-from weaklink.harness.runner.repro_command import format_repro_command
+from weaklink.harness.runner.building import build, components
+from weaklink.harness.runner.executors.execution import (
+    ExecutorConfig,
+    as_run_result,
+    run_catching_errors,
+)
+from weaklink.harness.runner.executors.subprocess_run import run_timeout
+from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
+from weaklink.harness.runner.publishing.reports import refresh_index
+from weaklink.harness.runner.reproduction.repro_command import format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.search.events import Search, SearchEvent, SearchFinished
 from weaklink.harness.store.run_result import RunResult
 

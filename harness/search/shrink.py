@@ -27,15 +27,16 @@ from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.report.failure_report import ShrinkSummary, save_shrink_summary
 from weaklink.harness.report.html.run_page import link_shrunk_run
-from weaklink.harness.runner import build, plan_info, plan_loader
-from weaklink.harness.runner.check_suite import CheckSuite
-from weaklink.harness.runner.execution import as_run_result, run_catching_errors
-from weaklink.harness.runner.process_pool import imap_unordered
-from weaklink.harness.runner.reports import refresh_index
-from weaklink.harness.runner.repro_command import format_repro_command
+from weaklink.harness.runner.building import build
+from weaklink.harness.runner.checking.check_suite import CheckSuite
+from weaklink.harness.runner.executors.execution import as_run_result, run_catching_errors
+from weaklink.harness.runner.executors.process_pool import imap_unordered
+from weaklink.harness.runner.executors.subprocess_run import run_timeout
+from weaklink.harness.runner.plans import plan_info, plan_loader
+from weaklink.harness.runner.publishing.reports import refresh_index
+from weaklink.harness.runner.reproduction.repro_command import format_repro_command
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.search.events import Search, SearchFinished, ShrinkStarted
 from weaklink.harness.search.shrinker import (
     FailingRun,

@@ -54,8 +54,9 @@ from weaklink.harness.plan.schema import (
     ScheduledOp,
     list_package_names,
 )
-from weaklink.harness.runner import build, components, plan_info
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building import build, components
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.plans import plan_info
 from weaklink.harness.search.random_plans import RESEED_OPTIONS
 from weaklink.harness.search.random_plans.boundary_values import sample_low_thresholds
 from weaklink.harness.search.random_plans.cluster_config import (

@@ -13,7 +13,7 @@ from weaklink.harness.base.log import log_warning
 from weaklink.harness.contracts.effects import EffectOutcome
 from weaklink.harness.contracts.scenarios import SweepFinding
 from weaklink.harness.history.formatting import join_truncated
-from weaklink.harness.runner.plan_loader import find_plan_files, relative_to_cwd
+from weaklink.harness.runner.plans.plan_loader import find_plan_files, relative_to_cwd
 from weaklink.harness.search.acceptance import AcceptedEntry, CampaignFailure
 from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted, save_accepted
 from weaklink.harness.store.campaign_stats import group_into_sessions, load_tallies

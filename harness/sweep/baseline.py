@@ -29,9 +29,9 @@ from weaklink.harness.contracts.scenarios import (
 )
 from weaklink.harness.drivers.live.checkpoints import CheckpointStore
 from weaklink.harness.plan.schema import COMPOSE, Plan
-from weaklink.harness.runner import build
-from weaklink.harness.runner.plan_loader import PlanOverrides
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building import build
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.scenario.timing import choose_periods
 from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.campaign import CampaignOptions

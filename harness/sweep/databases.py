@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from weaklink.harness.contracts.containers import DATABASE_PROTOCOLS
 from weaklink.harness.contracts.steps import StepEvent, StepKind
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.compose_trial import observe_project
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.applications.compose_trial import observe_project
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.scenario.stores.ignored import IgnoreRules
 from weaklink.systems.compose.system import ComposeSystem
 

@@ -8,10 +8,10 @@ from weaklink.harness.base.durations import SECOND, Nanos, serialize_duration
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.execution import ExecutorConfig
+from weaklink.harness.runner.executors.execution import ExecutorConfig
+from weaklink.harness.runner.executors.subprocess_run import run_timeout
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.sweep.gaps import ObservedActivity
 
 # An idle run is longer than the recording, so it has at least as many heartbeats despite jitter.

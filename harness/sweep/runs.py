@@ -13,7 +13,7 @@ from weaklink.harness.client.command_options import INTERACTIVE_COMMAND
 from weaklink.harness.contracts.scenarios import FIRST_CHECKPOINT, SessionSpec, StartMode
 from weaklink.harness.contracts.steps import StepEffect
 from weaklink.harness.plan.schema import COMMAND, Plan, dump_plan
-from weaklink.harness.runner.repro_command import format_sweep_command
+from weaklink.harness.runner.reproduction.repro_command import format_sweep_command
 from weaklink.harness.search.case_source import PlannedRun
 from weaklink.harness.search.sweep_cases import SweepCase, make_case_plan
 from weaklink.harness.sweep.model import ScenarioModel

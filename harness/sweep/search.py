@@ -22,10 +22,10 @@ from weaklink.harness.drivers.live.hosts.capability_probe import can_isolate_net
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import COMPOSE, Plan
 from weaklink.harness.report.finding_text import map_accepted_reasons
-from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.plan_loader import PlanOverrides
-from weaklink.harness.runner.process_pool import preload_modules
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.executors.process_pool import preload_modules
+from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.search import sweep_cases
 from weaklink.harness.search.accepted_file import get_accepted_path, load_accepted

@@ -136,7 +136,7 @@ def _live_plans() -> dict[str, Any]:
 def _run_plans(plans: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
     from weaklink.harness.plan.parser import read_plan
     from weaklink.harness.report import attribution
-    from weaklink.harness.runner.execution import run_catching_errors
+    from weaklink.harness.runner.executors.execution import run_catching_errors
     from weaklink.harness.runner.run_options import Retention, RunOptions
 
     checked: list[Any] = []
@@ -163,7 +163,7 @@ def _check_histories() -> Iterator[tuple[str, dict[str, Any]]]:
     from tests.unit.checker.test_golden_verdicts import GENERATED_CASES
     from weaklink import CasRegisterModel, History, LinearizabilityChecker, load
     from weaklink.checker.base.budget import default_budget
-    from weaklink.harness.runner.check_suite import CheckSuite
+    from weaklink.harness.runner.checking.check_suite import CheckSuite
     from weaklink.harness.store.run_result import compare_with_expected
 
     results = {

@@ -12,7 +12,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.html.page_data import PageData
 from weaklink.harness.report.html.run_page import PAGE_FILE, write_run_page
-from weaklink.harness.runner.plan_info import describe_system
+from weaklink.harness.runner.plans.plan_info import describe_system
 from weaklink.harness.store.run_result import compare_all_with_expected
 
 HOSTILE_TEXT = "</script><img src=x onerror=alert(1)>\"'<!--<script>\u2028 &amp; ü ∀"

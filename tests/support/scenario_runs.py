@@ -17,7 +17,7 @@ from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.properties.python_declarations import PythonDeclarations
-from weaklink.harness.runner import build
+from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.scenario.clients import open_scenario

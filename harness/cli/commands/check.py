@@ -61,7 +61,7 @@ from weaklink.harness.history.formatting import (
     sanitize_line,
     strip_control_chars,
 )
-from weaklink.harness.runner.history_check import (
+from weaklink.harness.runner.checking.history_check import (
     ETCD_MODEL,
     LIMIT_HINTS,
     CheckOptions,
@@ -73,7 +73,7 @@ from weaklink.harness.runner.history_check import (
     needs_model,
     report_limit,
 )
-from weaklink.harness.runner.limited_process import LimitedTask, call_in_limited_process
+from weaklink.harness.runner.checking.limited_process import LimitedTask, call_in_limited_process
 
 DEFAULT_MEMORY_LIMIT = "1GB"
 

@@ -8,8 +8,8 @@ from weaklink.harness.cli.commands import run
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import demos, plan_loader
-from weaklink.harness.runner.repro_command import executable_name
+from weaklink.harness.runner.plans import demos, plan_loader
+from weaklink.harness.runner.reproduction.repro_command import executable_name
 
 
 def run_demo(name: str, overrides: plan_loader.PlanOverrides) -> int:

@@ -10,13 +10,14 @@ from weaklink.harness.base.options import convert_options
 from weaklink.harness.cli.layout import format_block
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.plan.ssh_target import SshOptions
-from weaklink.harness.runner import host_capabilities, plan_loader
-from weaklink.harness.runner.host_probes import (
+from weaklink.harness.runner.doctor import host_capabilities
+from weaklink.harness.runner.doctor.host_probes import (
     LOCAL_HOST,
     examine_host,
     list_leftovers,
     remove_dead_projects,
 )
+from weaklink.harness.runner.plans import plan_loader
 
 
 def report_host_capabilities(

@@ -17,7 +17,10 @@ from weaklink.harness.cli import summary
 from weaklink.harness.cli.layout import format_block, format_exit_counts, format_fields
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
-from weaklink.harness.runner.repro_command import executable_name, format_accept_command
+from weaklink.harness.runner.reproduction.repro_command import (
+    executable_name,
+    format_accept_command,
+)
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.campaign_result import (
     CampaignResult,

@@ -9,8 +9,8 @@ from pathlib import Path
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.cli.terminal import answer_or_prompt, echo
-from weaklink.harness.runner.compose_plan import TRIAL_NOTICE, draft_compose_plan
-from weaklink.harness.runner.repro_command import executable_name
+from weaklink.harness.runner.applications.compose_plan import TRIAL_NOTICE, draft_compose_plan
+from weaklink.harness.runner.reproduction.repro_command import executable_name
 from weaklink.harness.scaffold.document import DOCUMENT_SUFFIXES
 from weaklink.harness.scaffold.starter_plan import (
     StarterPlan,

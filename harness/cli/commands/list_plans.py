@@ -12,8 +12,8 @@ from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.formatting import sanitize_line, strip_control_chars
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.plan_info import list_component_names, list_validation_notes
+from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.plans.plan_info import list_component_names, list_validation_notes
 
 
 def list_all(directory: Path | None, words: Sequence[str] = ()) -> None:
@@ -92,7 +92,7 @@ def validate_plans(
 
 
 def _print_explanation(plan: Plan) -> None:
-    from weaklink.harness.runner.plan_description import describe_plan
+    from weaklink.harness.runner.plans.plan_description import describe_plan
 
     assert plan.path is not None
     text = plan.path.read_text(encoding="utf-8-sig", errors="replace").rstrip()

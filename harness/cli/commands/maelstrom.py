@@ -6,13 +6,13 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.exit_codes import combine_exit_codes
 from weaklink.harness.cli.commands import run
-from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.maelstrom_plan import (
+from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.plans.maelstrom_plan import (
     MaelstromFlags,
     format_maelstrom_command,
     plan_from_flags,
 )
-from weaklink.harness.runner.reports import write_reports
+from weaklink.harness.runner.publishing.reports import write_reports
 from weaklink.harness.runner.run import preload_plotting
 
 

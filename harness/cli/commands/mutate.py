@@ -9,8 +9,8 @@ from weaklink.harness.cli.progress import show_count_progress
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.mutation import MUTATIONS
-from weaklink.harness.runner.execution import ExecutorConfig
-from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.executors.execution import ExecutorConfig
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.search.events import SearchEvent, run_search
 from weaklink.harness.search.mutate import (
     TRIAL_RUNS,

@@ -20,16 +20,16 @@ from weaklink.harness.cli.layout import (
 )
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.gaps import GapCode
-from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.plan_info import system_name
-from weaklink.harness.runner.recheck import (
+from weaklink.harness.runner.checking.recheck import (
     RecheckedRun,
     recheck_run,
     rewrite_report,
 )
-from weaklink.harness.runner.reports import write_index
-from weaklink.harness.runner.repro_command import format_replay_command
-from weaklink.harness.runner.web_browser import start_browser
+from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.plans.plan_info import system_name
+from weaklink.harness.runner.publishing.reports import write_index
+from weaklink.harness.runner.publishing.web_browser import start_browser
+from weaklink.harness.runner.reproduction.repro_command import format_replay_command
 from weaklink.harness.store.run_directory import safe_read_bytes
 from weaklink.harness.store.run_evidence import RunEvidence
 

@@ -22,17 +22,17 @@ from weaklink.harness.cli.progress import show_count_progress, show_run_progress
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.batch import list_runs, run_in_parallel, run_with_overrides
-from weaklink.harness.runner.execution import (
+from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.runner.executors.execution import (
     LOCAL_EXECUTOR,
     ExecutorConfig,
 )
-from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
-from weaklink.harness.runner.plan_loader import PlanOverrides
-from weaklink.harness.runner.replay import compare_histories, prepare_replay
-from weaklink.harness.runner.reports import refresh_index, write_reports
-from weaklink.harness.runner.subprocess_run import run_in_user_namespace
+from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespace
+from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
+from weaklink.harness.runner.publishing.reports import refresh_index, write_reports
+from weaklink.harness.runner.reproduction.replay import compare_histories, prepare_replay
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import CheckOutcome, RunResult
 

@@ -9,7 +9,7 @@ from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_progress
-from weaklink.harness.runner import plan_loader
+from weaklink.harness.runner.plans import plan_loader
 from weaklink.harness.search.events import SearchEvent, ShrinkStarted, run_search
 from weaklink.harness.search.shrink import ShrinkOutcome, shrink_search
 

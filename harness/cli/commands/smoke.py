@@ -18,16 +18,16 @@ from weaklink.harness.cli.layout import (
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.plan_loader import PlanOverrides
-from weaklink.harness.runner.smoke import (
+from weaklink.harness.runner.applications.smoke import (
     SmokeResult,
     SmokeStep,
     find_steps_to_correct,
     make_smoke_plan,
     run_smoke,
 )
-from weaklink.harness.runner.subprocess_run import run_in_user_namespace
+from weaklink.harness.runner.executors.subprocess_run import run_in_user_namespace
+from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 
 MAX_LINE_LENGTH, MAX_TRACE_LINES = 400, 60
 _OUTCOME_LABELS = {"fail": "fail (no effect)", "info": "info (outcome unknown)"}

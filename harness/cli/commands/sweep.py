@@ -16,8 +16,8 @@ from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.gaps import GapCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.report.finding_text import format_bug, group_by_request
-from weaklink.harness.runner.compose_plan import TRIAL_NOTICE, is_compose_file
-from weaklink.harness.runner.repro_command import format_accept_command
+from weaklink.harness.runner.applications.compose_plan import TRIAL_NOTICE, is_compose_file
+from weaklink.harness.runner.reproduction.repro_command import format_accept_command
 from weaklink.harness.scenario.browser_prompt import prompt_for_browser
 from weaklink.harness.search.campaign import CampaignOptions
 from weaklink.harness.search.events import (

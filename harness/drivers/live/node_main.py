@@ -49,7 +49,7 @@ from weaklink.harness.drivers.live.network.connections import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.injection.triggers import RECEIVES, STATE_MACHINE_VERBS, TriggerSet
-from weaklink.harness.runner import components
+from weaklink.harness.runner.building import components
 
 # How long a node waits to connect to its peers, which may be busy, before it starts.
 INITIAL_CONNECT_TIMEOUT_S = 1.0

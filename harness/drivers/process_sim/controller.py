@@ -33,7 +33,7 @@ from weaklink.harness.drivers.process_sim.controller_protocol import (
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import build
+from weaklink.harness.runner.building import build
 
 skip_httpx_command_line()  # The fork server imports httpx after this module, and before `main`.
 

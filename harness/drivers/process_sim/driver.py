@@ -86,7 +86,7 @@ PRELOADED_PACKAGES = (
     "weaklink.checker.run.node_reports",
     "weaklink.systems.services.system",
     "weaklink.workloads.application.assembly",
-    "weaklink.harness.runner.driver_options",
+    "weaklink.harness.runner.building.driver_options",
 )
 
 

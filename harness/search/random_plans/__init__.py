@@ -25,7 +25,7 @@ from weaklink.harness.contracts.steps import StepEvent
 from weaklink.harness.contracts.system import StateMachineSystem, is_import_path
 from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import SettingValue
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.cluster_config import (
     ensure_lock_contention,

@@ -15,9 +15,9 @@ from weaklink.harness.contracts.system import StateMachineSystem, is_import_path
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.plan.schema import UNLIMITED_RATE, ComponentSpec, PinnedClients, Plan
 from weaklink.harness.plan.tunables import REPLICAS, strip_service_prefix
-from weaklink.harness.runner import build, components
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
-from weaklink.harness.runner.system_config import effective_traits
+from weaklink.harness.runner.building import build, components
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.system_config import effective_traits
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
 

@@ -16,7 +16,7 @@ from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.nemesis import CLIENTS, TRIGGER_NODE
 from weaklink.harness.injection.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import boundary_values
 from weaklink.harness.search.random_plans.boundary_values import format_ms, log_uniform
 from weaklink.harness.search.random_plans.tolerated_faults import (

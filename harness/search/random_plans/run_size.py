@@ -13,7 +13,7 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import UNLIMITED_RATE
 from weaklink.harness.plan.tunables import infer_duration, is_threshold
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans.boundary_values import log_uniform
 from weaklink.harness.search.random_plans.cluster_config import try_changes
 from weaklink.harness.search.random_plans.follow_up_faults import (

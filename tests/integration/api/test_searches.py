@@ -14,8 +14,8 @@ import weaklink
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN
-from weaklink.harness.runner.execution import ExecutorConfig
-from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.executors.execution import ExecutorConfig
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.search import campaign, chaos
 from weaklink.harness.search.events import run_search
 from weaklink.harness.store.failure_db import load_failures

@@ -13,7 +13,7 @@ from tests.support.browser import (
     find_layout_problems,
     find_low_contrast_text,
 )
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 

@@ -18,7 +18,7 @@ from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.checker import CheckResult, LogExcerpt, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.report import write_results_index
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.recording import (

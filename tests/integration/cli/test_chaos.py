@@ -18,8 +18,8 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, describe_exception
 from weaklink.harness.cli.main import main
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.execution import error_result, run_catching_errors
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.executors.execution import error_result, run_catching_errors
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search import campaign
 from weaklink.harness.store.run_result import RunResult
@@ -162,7 +162,7 @@ def test_run_finished_out_of_order_is_reported_after_interrupt(
         yield 1, tasks[1], execute(tasks[1])
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("weaklink.harness.runner.execution.poll_unordered", interrupt)
+    monkeypatch.setattr("weaklink.harness.runner.executors.execution.poll_unordered", interrupt)
     assert main(["run", "good.yaml", "split.yaml", "--jobs", "2", "--junit-xml", "c.xml"]) == 130
     assert "FAIL  split" in capsys.readouterr().out
     assert xml.parse("c.xml").getroot().get("failures") == "1"
@@ -186,7 +186,7 @@ def test_plan_of_repeatedly_erroring_run_is_saved_once(monkeypatch: pytest.Monke
     def raise_error(*_: Any, **__: Any) -> None:
         raise RuntimeError("no luck today")
 
-    monkeypatch.setattr("weaklink.harness.runner.execution.run_plan", raise_error)
+    monkeypatch.setattr("weaklink.harness.runner.executors.execution.run_plan", raise_error)
     assert main(["chaos", "good.yaml", "--max-time", "1s"]) == 255
     (failure,) = load_known_failures().values()
     assert failure["count"] > 1

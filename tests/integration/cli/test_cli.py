@@ -23,9 +23,9 @@ from weaklink.harness.base.errors import ErrorInfo, PlanError
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
-from weaklink.harness.runner.build import find_plan_errors, load_plan
-from weaklink.harness.runner.plan_loader import PlanOverrides, load_plans
-from weaklink.harness.runner.repro_command import (
+from weaklink.harness.runner.building.build import find_plan_errors, load_plan
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.runner.reproduction.repro_command import (
     executable_name,
     format_replay_command,
     format_repro_command,
@@ -70,7 +70,7 @@ rate: 60
 @pytest.fixture(autouse=True)
 def run_in_process(monkeypatch: pytest.MonkeyPatch) -> None:
     """Run plans in this process, because workers start slowly and do not see monkeypatches."""
-    monkeypatch.setattr("weaklink.harness.runner.execution.available_cpus", lambda: 1)
+    monkeypatch.setattr("weaklink.harness.runner.executors.execution.available_cpus", lambda: 1)
 
 
 @pytest.fixture(autouse=True)

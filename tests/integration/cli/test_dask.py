@@ -22,8 +22,8 @@ from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, PlanError
 from weaklink.harness.cli.main import main
-from weaklink.harness.runner.execution import ExecutorConfig
-from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.executors.execution import ExecutorConfig
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides
 from weaklink.harness.search.campaign import CampaignOptions, ShrinkTask
 from weaklink.harness.search.chaos import chaos_search
 from weaklink.harness.search.events import RunFinished, SearchEvent, run_search
@@ -33,7 +33,7 @@ pytest.importorskip("distributed", reason="pip install distributed")
 import psutil
 from distributed import Client
 
-from weaklink.harness.runner import dask_executor as cluster, process_pool
+from weaklink.harness.runner.executors import dask_executor as cluster, process_pool
 
 pytestmark = [pytest.mark.timeout(280), pytest.mark.xdist_group("cluster")]
 
@@ -287,7 +287,7 @@ def test_closing_the_iterator_stops_tasks_and_cleans_up(
 CLIENT_SOURCE = """
 import sys
 from cluster_own import handle
-from weaklink.harness.runner import dask_executor as cluster
+from weaklink.harness.runner.executors import dask_executor as cluster
 list(cluster.poll_unordered(sys.argv[1], handle, [sys.argv[2]], 0))
 """
 

@@ -10,7 +10,7 @@ import pytest
 
 from weaklink.harness.cli.commands import demo
 from weaklink.harness.cli.main import main
-from weaklink.harness.runner import demos
+from weaklink.harness.runner.plans import demos
 
 pytestmark = pytest.mark.quick
 

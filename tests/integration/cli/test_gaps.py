@@ -13,7 +13,7 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.pytest_plugin import WeaklinkFixture
-from weaklink.harness.runner.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
 
 GAP = Gap(GapCode.RECOVERY_NOT_CHECKED, "the cellar was dark", "Bring a lamp.")
 ACCEPT = ["--accept-gap", GAP.code.value]

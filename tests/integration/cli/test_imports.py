@@ -19,7 +19,7 @@ LARGE_LIBRARIES = {"numpy", "networkx", "matplotlib", "rich", "pygments", "param
 PLAN_MACHINERY = {
     "yaml",
     "weaklink.harness.plan",
-    "weaklink.harness.runner.build",
+    "weaklink.harness.runner.building.build",
     "weaklink.systems",
     "weaklink.workloads",
 }

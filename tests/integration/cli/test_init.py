@@ -16,8 +16,8 @@ from tests.support.paths import ROOT
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli.commands.init import init_plan
 from weaklink.harness.cli.commands.smoke import format_advice
-from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.smoke import SmokeStep
+from weaklink.harness.runner.applications.smoke import SmokeStep
+from weaklink.harness.runner.plans import plan_loader
 
 NOTES = ROOT / "docs/examples/notes-openapi.yaml"
 COMMAND = [sys.executable, "server.py", "{address}", "{client}"]

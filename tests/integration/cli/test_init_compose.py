@@ -17,8 +17,9 @@ from tests.support.paths import ROOT
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli.commands import init
 from weaklink.harness.cli.commands.init import init_compose_plan
-from weaklink.harness.runner import compose_trial, plan_loader
-from weaklink.harness.runner.compose_plan import draft_compose_plan
+from weaklink.harness.runner.applications import compose_trial
+from weaklink.harness.runner.applications.compose_plan import draft_compose_plan
+from weaklink.harness.runner.plans import plan_loader
 
 DATA = ROOT / "tests/data/compose"
 PLAN = Path("generated.yaml")

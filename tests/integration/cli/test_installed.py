@@ -18,9 +18,10 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.main import main
 from weaklink.harness.drivers.live.hosts.ssh_upload import build_agent_archives
 from weaklink.harness.history.history import History
-from weaklink.harness.runner import build, plan_loader, seeded_bugs
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.runner.building import build, seeded_bugs
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.plans import plan_loader
+from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 
 
 def test_bundled_plan_is_found_by_name_from_any_directory(

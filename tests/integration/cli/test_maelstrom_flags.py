@@ -16,8 +16,8 @@ from weaklink.harness.cli.commands import maelstrom
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.build import find_plan_errors
-from weaklink.harness.runner.maelstrom_plan import (
+from weaklink.harness.runner.building.build import find_plan_errors
+from weaklink.harness.runner.plans.maelstrom_plan import (
     MaelstromFlags,
     format_maelstrom_command,
     plan_from_flags,

@@ -12,7 +12,7 @@ from weaklink.checker.lookup import resolve_model
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.plugins import SUBPACKAGE_NAMES
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.runner import components
+from weaklink.harness.runner.building import components
 
 
 @pytest.fixture

@@ -22,8 +22,8 @@ from weaklink import RegisterModel
 from weaklink.checker.base import budget
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.cli.main import main
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 

@@ -21,7 +21,7 @@ from weaklink.harness.cluster.session import build_config
 from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.drivers.live.checkpoints import CheckpointStore
 from weaklink.harness.drivers.live.containers.cluster import ContainerCluster
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 
 
 def run_steps(store: Path, checkpoint: str, steps: list[str]) -> None:

@@ -22,7 +22,7 @@ from weaklink.harness.drivers.live.blocking_cluster import BlockingCluster
 from weaklink.harness.drivers.live.checkpoints import CheckpointError, CheckpointStore
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 
 
 class Controller:

@@ -41,7 +41,7 @@ class System(EchoSystem):
 LIST_IMPORTS_SCRIPT = """
 import sys
 import weaklink.harness.drivers.live.node_main, weaklink.harness.drivers.live.network.proxy_main
-from weaklink.harness.runner.components import build_system
+from weaklink.harness.runner.building.components import build_system
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.systems import REGISTRY
 for name in REGISTRY:

@@ -11,7 +11,7 @@ from tests.support.live.leaked_processes import wait_for_leaked_processes
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 
 DATABASE_PLANS = ROOT / "plans" / "databases"
 BUMP_CLOCK_SETTING = (

@@ -47,9 +47,9 @@ from weaklink.harness.drivers.live.hosts import local_network
 from weaklink.harness.drivers.live.port_reservation import PortReservation
 from weaklink.harness.history.op import fail, info, invoke, observation, ok
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner import build
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.recheck import recheck_run
+from weaklink.harness.runner.building import build
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.systems.databases.database_options import NatsOptions

@@ -25,7 +25,7 @@ from weaklink.harness.contracts.nemesis import DropLinks, HealLinks, KillNode, S
 from weaklink.harness.drivers.live import backend_selection
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.plan.schema import ComponentSpec
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.testing.scenario import GetView, InjectActions, WaitFor, run_scenario
 
 pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]

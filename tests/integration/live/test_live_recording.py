@@ -29,8 +29,8 @@ from weaklink.harness.drivers.live.capture.manifest import MANIFEST_FILE, Captur
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.redaction import SecretRedactor
-from weaklink.harness.runner import live_recording
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.reproduction import live_recording
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.node_logs import read_node_log

@@ -13,8 +13,8 @@ import pytest
 import weaklink
 from tests.support.paths import ROOT
 from weaklink.harness.analysis.fault_intervals import find_fault_intervals
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.recheck import recheck_run
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.store.run_directory import load_run
 from weaklink.harness.store.run_result import RunResult

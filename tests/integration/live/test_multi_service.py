@@ -11,8 +11,8 @@ import pytest
 from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
 from weaklink.harness.history.history import load_jsonl
-from weaklink.harness.runner.build import build_recheck_checkers, load_plan
-from weaklink.harness.runner.check_suite import CheckSuite
+from weaklink.harness.runner.building.build import build_recheck_checkers, load_plan
+from weaklink.harness.runner.checking.check_suite import CheckSuite
 
 pytestmark = pytest.mark.live
 

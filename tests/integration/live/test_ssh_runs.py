@@ -31,8 +31,8 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.nemesis import PauseNode
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.testing.driver_conformance import CONFORMANCE_CHECKS, run_conformance_checks

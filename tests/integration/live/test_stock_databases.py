@@ -20,7 +20,7 @@ from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.drivers.live.external_launcher import RUN_AS_NOBODY_PREFIX
 from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.port_reservation import find_free_ports
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult

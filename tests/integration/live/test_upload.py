@@ -18,7 +18,7 @@ BUILD_SYSTEMS_SCRIPT = """
 import sys
 import weaklink.harness.drivers.live.node_main, weaklink.harness.drivers.live.network.proxy_main
 import weaklink.harness.drivers.live.hosts.remote_agent
-from weaklink.harness.runner import components
+from weaklink.harness.runner.building import components
 from weaklink.harness.contracts.driver import SystemSpec
 for system in sys.argv[1:]:
     components.build_system(SystemSpec(system, 3, {}))

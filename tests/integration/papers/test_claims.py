@@ -22,7 +22,7 @@ from bench.papers.experiment import (
     make_claim_row,
 )
 from bench.papers.registry import CLAIMS
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 
 PLANS = sorted({plan for claim in CLAIMS for plan in claim.plans})
 

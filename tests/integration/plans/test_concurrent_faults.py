@@ -14,8 +14,8 @@ from weaklink.harness.analysis.fault_intervals import NemesisEvent, nemesis_even
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.integration.plans.test_bundled_plans import STARTED
 from tests.support.seeds import Seeds
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 

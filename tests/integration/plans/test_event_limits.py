@@ -17,8 +17,8 @@ from weaklink.harness.drivers.sim.driver import SimRun
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import EVENT_LIMIT_F, Op
-from weaklink.harness.runner.build import assemble_test, load_plan
-from weaklink.harness.runner.recheck import recheck_run
+from weaklink.harness.runner.building.build import assemble_test, load_plan
+from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult

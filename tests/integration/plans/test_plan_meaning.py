@@ -25,9 +25,9 @@ from weaklink.harness.contracts.nemesis import ClusterView, Role
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
 from weaklink.harness.plan.schema import UNLIMITED_RATE, Plan, dump_plan
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_description import describe_plan
-from weaklink.harness.runner.recheck import recheck_run
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.checking.recheck import recheck_run
+from weaklink.harness.runner.plans.plan_description import describe_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.random_plans import generate_plan

@@ -13,7 +13,7 @@ import pytest
 
 from bench.bugs.search import inject_bug, run_trial
 from weaklink.harness.contracts.system import NullInvariantChecker
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.systems.raft.kv_store import RaftStore
 
 MAX_EXTRA_SEEDS = 12  # Tried after the seed that is known to expose the bug.

@@ -10,7 +10,7 @@ import yaml
 
 from bench.bugs.search import run_trial
 from weaklink.harness.contracts.system import NullInvariantChecker
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.systems.craq.system import Craq
 from weaklink.systems.zookeeper.system import BundledZooKeeper
 

@@ -26,9 +26,9 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.contracts.state_machine import NodeStateMachine
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import PlanOverrides, find_bundled_plan
-from weaklink.harness.runner.seeded_bugs import workload_bugs
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.building.seeded_bugs import workload_bugs
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides, find_bundled_plan
 from weaklink.harness.search.fuzz import _load_base_plans
 from weaklink.harness.search.random_plans import select_base_plans
 from weaklink.systems.toy import ToySystem

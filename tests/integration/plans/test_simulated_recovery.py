@@ -9,7 +9,7 @@ import pytest
 
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.state_machine import Effect
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.systems import toy

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import list_plans_in
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.plans.plan_loader import list_plans_in
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 

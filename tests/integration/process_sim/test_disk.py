@@ -17,7 +17,7 @@ from tests.support.seeds import Seeds
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.random_plans import generate_plan

@@ -27,7 +27,7 @@ from weaklink.harness.drivers.process_sim.host import GuestProcess
 from weaklink.harness.drivers.process_sim.native_server import NativeServer
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner import build
+from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_result import RunResult

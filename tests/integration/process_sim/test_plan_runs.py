@@ -16,7 +16,7 @@ from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.mutation import MUTATIONS
 from weaklink.harness.mutation.mutating_client import Mutation
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import build
+from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search.random_plans import generate_plan

@@ -9,8 +9,8 @@ import pytest
 import yaml
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.runner import build
-from weaklink.harness.runner.recheck import recheck_run
+from weaklink.harness.runner.building import build
+from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 

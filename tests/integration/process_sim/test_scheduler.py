@@ -20,7 +20,7 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.drivers.process_sim.scheduler import ROUND_DURATION, SeededScheduler
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search.shrinker import MAX_SCHEDULE_CHOICES, shrink_schedule_choices

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.fault_intervals import nemesis_events
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import build
+from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.shrinker import extract_applied_faults

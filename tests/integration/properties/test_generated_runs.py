@@ -26,7 +26,7 @@ from tests.support.generators.order_store import (
 )
 from tests.support.oracles.order_store import QueryTimes, describe_outcome, predict_outcomes
 from weaklink.harness.history.history import History
-from weaklink.harness.runner import build
+from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 

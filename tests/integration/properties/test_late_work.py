@@ -13,7 +13,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.exit_codes import EXIT_OK
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.report.plots.panels import find_activity_end
-from weaklink.harness.runner import build
+from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search import sweep_cases

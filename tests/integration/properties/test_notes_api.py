@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.support.suites_plugin import NIGHT_ONLY
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult

@@ -14,8 +14,8 @@ import pytest
 from tests.support.scenario_runs import run_session, send_all
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
-from weaklink.harness.runner import subprocess_run
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.executors import subprocess_run
 from weaklink.harness.scenario.command_engine import EXPLANATION, REFUSAL
 from weaklink.harness.scenario.ports import ScenarioClient
 

@@ -13,7 +13,7 @@ import yaml
 import weaklink
 from weaklink.harness.contracts.stub_calls import StubCall, decode_stub_call
 from weaklink.harness.history.history import History
-from weaklink.harness.runner import build
+from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult

@@ -20,7 +20,7 @@ from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN,
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.gaps import Gap, GapCode
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner import build
+from weaklink.harness.runner.building import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search import sweep_cases

@@ -10,7 +10,7 @@ from weaklink.harness.drivers.sim import tracer
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.build import assemble_test, load_plan
+from weaklink.harness.runner.building.build import assemble_test, load_plan
 from weaklink.harness.store.recorded_steps import ValueFormatter
 from weaklink.harness.store.recording import (
     Recording,

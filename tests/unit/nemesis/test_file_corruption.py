@@ -22,7 +22,7 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.contracts.nemesis import CORRUPT_FILE, CorruptFile
 from weaklink.harness.history.op import invoke
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.nemesis.package import compose_packages
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 

@@ -10,7 +10,7 @@ from tests.support.fakes.nemesis_cluster import FakeFaultCluster, make_fault_pac
 from tests.support.options import option_errors
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.contracts.nemesis import ClusterView, Role
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.nemesis import target
 
 CHAIN_ROLES = {

@@ -10,8 +10,8 @@ from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.system import StateMachineSystem, all_node_ids
 from weaklink.harness.contracts.workload import copy_with
-from weaklink.harness.runner.components import build_system
-from weaklink.harness.runner.seeded_bugs import system_bugs
+from weaklink.harness.runner.building.components import build_system
+from weaklink.harness.runner.building.seeded_bugs import system_bugs
 
 
 @pytest.mark.parametrize(

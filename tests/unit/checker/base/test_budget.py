@@ -23,7 +23,7 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.cli import main
 from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.runner.check_suite import CheckSuite
+from weaklink.harness.runner.checking.check_suite import CheckSuite
 from weaklink.harness.store.history_loader import load
 
 

@@ -12,7 +12,7 @@ from weaklink.checker.workloads import WORKLOAD_CHECKERS
 from weaklink.harness.cli.commands.check import parse_check_options
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.runner.history_check import build_checker
+from weaklink.harness.runner.checking.history_check import build_checker
 from weaklink.harness.store.history_loader import load
 
 VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"

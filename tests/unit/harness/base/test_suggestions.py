@@ -15,8 +15,8 @@ from weaklink.harness.base.suggestions import find_suggestion
 from weaklink.harness.base.synonyms import SYNONYMS
 from weaklink.harness.cli.app import app, maelstrom_app
 from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS
-from weaklink.harness.runner.build import load_built_plan
-from weaklink.harness.runner.plan_schema import format_plan_schema
+from weaklink.harness.runner.building.build import load_built_plan
+from weaklink.harness.runner.plans.plan_schema import format_plan_schema
 from weaklink.nemesis.network import PARTITION_SHAPES
 from weaklink.nemesis.target import OTHERS
 

@@ -12,9 +12,9 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.cli.summary import format_checks, format_run_summary
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.runner import execution
-from weaklink.harness.runner.execution import error_result
-from weaklink.harness.runner.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.runner.executors import execution
+from weaklink.harness.runner.executors.execution import error_result
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides, load_plans
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.error_findings import error_to_finding
 from weaklink.harness.store.run_result import CheckOutcome, format_headline

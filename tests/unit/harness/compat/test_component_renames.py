@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from weaklink.harness.base.errors import PlanDeprecationWarning
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 
 MAELSTROM = "{name: maelstrom, bin: node}, driver: live"
 

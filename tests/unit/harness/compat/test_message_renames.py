@@ -9,7 +9,7 @@ import pytest
 from weaklink.harness.base.errors import PlanDeprecationWarning
 from weaklink.harness.compat.message_renames import RENAMED_MESSAGES, RENAMED_RECORDS
 from weaklink.harness.plan.parser import parse_plan, read_plan
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 
 
 def write_plan(directory: Path, system: str, text: str) -> Path:

@@ -17,8 +17,8 @@ from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds, dump_plan
 from weaklink.harness.plan.tunables import find_settings, override_settings
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
-from weaklink.harness.runner.build import load_plan, load_saved_plan
-from weaklink.harness.runner.plan_loader import options_from_flags
+from weaklink.harness.runner.building.build import load_plan, load_saved_plan
+from weaklink.harness.runner.plans.plan_loader import options_from_flags
 
 MINIMAL_PLAN = "system: craq\nworkload: register\n"
 OLD_KEYS_PLAN = """\

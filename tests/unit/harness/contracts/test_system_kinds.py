@@ -13,7 +13,7 @@ from weaklink.harness.contracts.driver import SystemSpec, select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import StateMachineSystem, System
-from weaklink.harness.runner import components
+from weaklink.harness.runner.building import components
 
 NODE = external.NodeAddress("n1", "10.0.0.1", {"client": 7000})
 PROTOCOLS = {

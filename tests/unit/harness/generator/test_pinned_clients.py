@@ -12,8 +12,8 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.op import INVOKE, Op
 from weaklink.harness.plan.schema import dump_plan
-from weaklink.harness.runner import build
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building import build
+from weaklink.harness.runner.building.build import load_plan
 
 PLAN = {
     "name": "x",

@@ -19,7 +19,7 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.lookup import list_model_names
 from weaklink.harness.history.history import History
 from weaklink.harness.history.values import freeze, thaw, value_key, values_equal
-from weaklink.harness.runner.history_check import CheckOptions, build_checker
+from weaklink.harness.runner.checking.history_check import CheckOptions, build_checker
 
 # Each family has different values that are easily confused. "|" separates spellings of one value.
 _SHARED_FAMILIES = [

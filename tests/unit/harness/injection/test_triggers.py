@@ -20,8 +20,8 @@ from weaklink.harness.injection.triggers import (
     parse_triggers,
 )
 from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
-from weaklink.harness.runner import build
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building import build
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.shrinker import extract_applied_faults

@@ -29,7 +29,7 @@ from weaklink.harness.mutation.mutating_client import MutatingClient
 from weaklink.harness.mutation.permitted_anomalies import PERMITTED_MUTATIONS, explain_why_permitted
 from weaklink.harness.mutation.response_mutations import _fracture_read
 from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.workloads import REGISTRY, WORKLOADS_BY_SYSTEM

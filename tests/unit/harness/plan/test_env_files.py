@@ -9,7 +9,7 @@ import pytest
 
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.plan.env_files import EnvironmentSources, load_environment
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 
 
 @pytest.fixture(autouse=True)

@@ -15,7 +15,7 @@ from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds, dump_plan
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.store.history_loader import load as load_history
 
 BUNDLED_PLANS = bundled_system_plans()

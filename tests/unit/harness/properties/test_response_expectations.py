@@ -10,7 +10,7 @@ import pytest
 from tests.unit.workloads.application.test_service_request import http, run_op
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.history.operation_report import get_operation_report
-from weaklink.harness.runner.build import load_built_plan
+from weaklink.harness.runner.building.build import load_built_plan
 
 FALSE, QUESTION = "assertion-failed", "incomparable"
 GET = {"get": "/{id=unique}", "value_path": "id", "expect": "{id}"}

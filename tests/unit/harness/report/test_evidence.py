@@ -22,8 +22,8 @@ from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.plan.schema import ComponentSpec, LogRules, Plan, Thresholds
 from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.junit import write_junit_xml
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.recheck import recheck_run
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.checking.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_evidence import FaultCount

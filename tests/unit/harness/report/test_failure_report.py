@@ -24,9 +24,9 @@ from weaklink.harness.history.op import NEMESIS, Op, observation
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
 from weaklink.harness.report import failure_report
 from weaklink.harness.report.failure_report import FailureReport, ReportedNodeState, ShrinkSummary
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_info import describe_system
-from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.plans.plan_info import describe_system
+from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.search.shrinker import describe_removals
 from weaklink.harness.store.run_result import compare_with_expected
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.report.warnings import describe_seeded_bugs
-from weaklink.harness.runner.plan_info import describe_system
+from weaklink.harness.runner.plans.plan_info import describe_system
 from weaklink.harness.store.run_result import CheckOutcome
 
 

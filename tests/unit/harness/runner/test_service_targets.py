@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.runner.build import build_driver_config, load_built_plan
-from weaklink.harness.runner.plan_builder import BuiltPlan
+from weaklink.harness.runner.building.build import build_driver_config, load_built_plan
+from weaklink.harness.runner.building.plan_builder import BuiltPlan
 from weaklink.nemesis.target import expand_services
 
 WORKER = {"command": ["python3", "worker.py", "{queue}"], "replicas": 2}

@@ -11,9 +11,9 @@ from tests.support.compose_files import observe_declarations
 from weaklink.harness.base.errors import InfrastructureError, PlanWarning, UserError
 from weaklink.harness.drivers.live.containers.compose_command import find_compose
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.runner import compose_trial
-from weaklink.harness.runner.build import build_plan, load_plan
-from weaklink.harness.runner.plan_loader import PlanOverrides, build_plans, load_sweep_plan
+from weaklink.harness.runner.applications import compose_trial
+from weaklink.harness.runner.building.build import build_plan, load_plan
+from weaklink.harness.runner.plans.plan_loader import PlanOverrides, build_plans, load_sweep_plan
 
 COMMAND = ["sh", "-c", 'curl ${BASE_URL} $${A} {api} -d \'{"a": {"b": 1}}\' {{x}}', "010", "no", ""]
 PROGRAM = 'system: {command: [python3, api.py, "{client}"]}\n'

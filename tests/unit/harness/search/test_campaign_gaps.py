@@ -9,7 +9,7 @@ from weaklink.harness.analysis.operation_counts import OperationCounts
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.campaign_gaps import BasePlanVerdicts, CampaignEvidence
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import RunResult, compare_with_expected

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.search.failures import FailedRuns, load_examples, save_failures
 from weaklink.harness.search.shrink import ShrinkResult
 from weaklink.harness.store.run_directory import SHRUNK_PLAN_FILE

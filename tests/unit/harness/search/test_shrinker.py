@@ -22,8 +22,8 @@ from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
 from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.execution import run_catching_errors
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.executors.execution import run_catching_errors
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.search import shrink

@@ -11,8 +11,8 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
-from weaklink.harness.runner.components import build_system
-from weaklink.harness.runner.shell_commands import select_command_set
+from weaklink.harness.runner.building.components import build_system
+from weaklink.harness.runner.plans.shell_commands import select_command_set
 from weaklink.harness.shell.command_set_interface import CommandSet, ShellRequest
 from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SHELL_COMMAND_SETS
 

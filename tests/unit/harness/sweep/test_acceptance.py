@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from tests.support.sweep_findings import REQUEST, accept_results, make_report, make_result, missing
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.contracts.effects import ChangeKind, DeviationKind, TableKey
-from weaklink.harness.runner.plan_loader import list_plans_in
+from weaklink.harness.runner.plans.plan_loader import list_plans_in
 from weaklink.harness.search.acceptance import AcceptedFindings, SweepScope
 from weaklink.harness.search.accepted_file import load_accepted, save_accepted
 from weaklink.harness.store.run_directory import write_json

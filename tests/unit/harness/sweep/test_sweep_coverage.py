@@ -26,8 +26,8 @@ from weaklink.harness.contracts.scenarios import (
     StoreCoverage,
 )
 from weaklink.harness.contracts.steps import CLIENTS, Step, StepEvent, StepKind
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.execution import error_result
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.executors.execution import error_result
 from weaklink.harness.search.sweep_cases import SweepStatus
 from weaklink.harness.store.run_directory import write_json
 from weaklink.harness.store.run_result import RunResult

@@ -11,9 +11,9 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.workload import CORRECT
-from weaklink.harness.runner import components
-from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.runner.building import components
+from weaklink.harness.runner.building.build import load_plan
+from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.systems.craq.cluster_config import ChainConfig
 from weaklink.systems.craq.message import Ack, Reply, Update
 

@@ -35,7 +35,7 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.contracts.workload import CORRECT
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op, invoke
-from weaklink.harness.runner.components import build_system
+from weaklink.harness.runner.building.components import build_system
 from weaklink.systems.craq.cluster_config import NUM_SLOTS
 
 ROLES = ("head", "middle", "tail", "manager")

@@ -13,8 +13,8 @@ from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress
 from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.runner import build, components
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building import build, components
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.systems import EXTERNAL_SYSTEMS
 
 BUILT_IN_DATABASES = sorted(EXTERNAL_SYSTEMS.keys() - {"program", "services", "compose"})

@@ -12,7 +12,7 @@ from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress
 from weaklink.harness.contracts.server_settings import ReportsSettings, SettingReason
 from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.runner.components import build_system
+from weaklink.harness.runner.building.components import build_system
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.databases.database import database_password
 

@@ -11,7 +11,7 @@ from weaklink import CasRegisterModel, check
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.runner.components import build_system
+from weaklink.harness.runner.building.components import build_system
 
 CLUSTER_SIZES = (3, 3, 5, 4, 2, 1)
 

@@ -12,8 +12,8 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.runner.build import load_built_plan, load_plan
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.build import load_built_plan, load_plan
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import generate_plan
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.services.service_options import (

@@ -17,7 +17,7 @@ from weaklink.harness.base.options import convert_options
 from weaklink.harness.client.requests import StubQuery
 from weaklink.harness.contracts.stub_calls import StubCall, StubRequest
 from weaklink.harness.drivers.live.stub_server import StubServer, serve_http
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.systems.services.service_options import ServicesOptions, StubService
 from weaklink.systems.services.stub import StubSystem
 from weaklink.systems.services.system import ServicesSystem

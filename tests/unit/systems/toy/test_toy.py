@@ -24,7 +24,7 @@ from weaklink.harness.contracts.nemesis import Action, ClusterView, DropLinks
 from weaklink.harness.contracts.state_machine import Persist, Send
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.op import FAIL, INVOKE, OK, invoke
-from weaklink.harness.runner.components import build_system
+from weaklink.harness.runner.building.components import build_system
 from weaklink.systems.toy import (
     ToyHeartbeat,
     ToyNode,

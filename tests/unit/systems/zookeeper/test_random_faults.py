@@ -24,7 +24,7 @@ from weaklink.harness.contracts.nemesis import Action, ClusterView, DropLinks
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, WATCH, Op, invoke
-from weaklink.harness.runner.components import build_system
+from weaklink.harness.runner.building.components import build_system
 
 CLUSTER_SIZES = (3, 3, 5, 4, 2, 1)
 

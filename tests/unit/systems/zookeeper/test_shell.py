@@ -12,7 +12,7 @@ from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.nemesis import DropLinks, HealLinks
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.op import Op, fail, info, invoke, observation, ok
-from weaklink.harness.runner import components
+from weaklink.harness.runner.building import components
 from weaklink.harness.shell.command_set_interface import (
     CONNECT,
     SESSION_ABANDONED,

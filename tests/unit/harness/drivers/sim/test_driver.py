@@ -18,7 +18,7 @@ from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import INFO, OK
-from weaklink.harness.runner.components import build_noop_nemesis
+from weaklink.harness.runner.building.components import build_noop_nemesis
 from weaklink.harness.testing.echo_system import EchoClient, EchoNode, EchoSystem
 from weaklink.harness.testing.scenario import InjectActions, RunOp, Scenario, WaitFor, run_scenario
 

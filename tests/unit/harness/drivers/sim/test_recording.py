@@ -22,7 +22,7 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.plan import redaction
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import run
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store import recording_builder
 from weaklink.harness.store.causal_trace import TRACE_FILE

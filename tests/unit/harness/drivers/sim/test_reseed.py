@@ -7,7 +7,7 @@ from typing import Any
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.history.op import Op
-from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.building.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 

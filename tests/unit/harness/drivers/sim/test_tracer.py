@@ -13,7 +13,7 @@ from weaklink.harness.cli.commands.report import regenerate_report
 from weaklink.harness.drivers.sim.tracer import sample_until_divergence
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.runner import run
-from weaklink.harness.runner.build import assemble_test, load_plan
+from weaklink.harness.runner.building.build import assemble_test, load_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.causal_trace import TraceStep, load_causal_trace
 from weaklink.harness.store.run_directory import find_first_plot

@@ -15,9 +15,9 @@ from weaklink.harness.base.errors import PlanError
 from weaklink.harness.contracts.system import plugin
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.plan.tunables import find_source_durations
-from weaklink.harness.runner import components
-from weaklink.harness.runner.build import load_built_plan, load_plan
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building import components
+from weaklink.harness.runner.building.build import load_built_plan, load_plan
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
 from weaklink.harness.search.random_plans import (
     boundary_values,
     generate_plan,

@@ -12,10 +12,10 @@ from weaklink.harness.base.durations import SECOND, parse_duration
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.nemesis import get_declared_name
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.runner.build import find_plan_errors, load_plan
-from weaklink.harness.runner.fault_limits import may_destroy_data
-from weaklink.harness.runner.plan_loader import find_bundled_plan
-from weaklink.harness.runner.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.build import find_plan_errors, load_plan
+from weaklink.harness.runner.building.fault_limits import may_destroy_data
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.plans.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.search.random_plans import choose_base_index, generate_plan, select_base_plans

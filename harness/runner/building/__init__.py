@@ -1,0 +1,1 @@
+"""Validate a plan, and construct the components that it names."""

@@ -1,0 +1,434 @@
+"""Look up the components that a plan names, and construct them from their options.
+
+Every function here raises OptionErrors with paths relative to the component. A name of the form
+`module:factory` is imported, so callers must not pass one unless the plan is about to run.
+
+Node processes import this module, so the registries are imported only where they are needed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, Set
+from contextlib import contextmanager
+from functools import partial
+from importlib import import_module
+from inspect import Parameter, signature
+from typing import TYPE_CHECKING, Any, cast
+
+from msgspec import msgpack
+from msgspec.structs import replace
+
+from weaklink.harness.base.errors import UserError, format_user_code_location, suggest_spelling
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    OptionErrors,
+    convert_options,
+    default_options,
+    options_type,
+    raise_errors,
+)
+from weaklink.harness.base.plugins import LazyRegistry, import_object
+from weaklink.harness.base.rng import random_stream
+from weaklink.harness.client.services import MultiServiceSystem
+from weaklink.harness.contracts.application import ApplicationPort
+from weaklink.harness.contracts.checker import Checker
+from weaklink.harness.contracts.driver import Driver, SystemSpec, select_driver
+from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.nemesis import Nemesis
+from weaklink.harness.contracts.stdio_node import StdioSystem
+from weaklink.harness.contracts.system import (
+    StateMachineSystem,
+    System,
+    is_import_path,
+    is_plugin,
+    node_names,
+)
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import COMPOSE, DEFAULT_SERVICE, ComponentSpec, Plan
+from weaklink.harness.plan.tunables import override_settings
+from weaklink.harness.properties.python_declarations import PythonOperation
+from weaklink.harness.runner.applications.python_code import import_operations
+from weaklink.harness.runner.building.seeded_bugs import (
+    inject_workload_bug,
+    select_bug,
+    system_bugs,
+)
+from weaklink.harness.runner.building.system_config import (
+    effective_name,
+    effective_system,
+    effective_traits,
+)
+from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SEEDED_BUG_MODULES, get_system_traits
+
+if TYPE_CHECKING:
+    from weaklink.nemesis.package import NemesisPackage
+    from weaklink.workloads.application.users.runtime import UserCode
+
+# The simulated controller preloads these for a plan with Python code.
+PYTHON_WORKLOAD_MODULES = (
+    "weaklink.workloads.application.generator",
+    "weaklink.workloads.application.users.loader",
+    "weaklink.workloads.application.users.runtime",
+    "httpcore",
+)
+
+
+def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
+    """Import the class or function that "module:name" refers to.
+
+    A plan may be untrusted input, so the object must be marked with `@plugin`, unless the
+    reference `is_trusted`.
+    """
+    try:
+        factory = import_object(reference)
+    except UserError as error:
+        raise _plugin_error(reference, str(error)) from error
+    if not (is_trusted or is_plugin(factory)):
+        module, _, name = reference.partition(":")
+        file = getattr(import_module(module), "__file__", None) or module
+        problem = (
+            f"{file}: {name} is not marked for use in plans: decorate it with @weaklink.plugin"
+        )
+        raise _plugin_error(reference, problem)
+    return factory
+
+
+def _plugin_error(reference: str, problem: str) -> OptionError:
+    return OptionError((), f"{reference}: {problem}", OptionCode.PLUGIN_FAILED)
+
+
+@contextmanager
+def _factory_errors(name: str) -> Iterator[None]:
+    """Convert exceptions raised while constructing the component `name` to OptionErrors.
+
+    For a built-in component only ValueError is converted, because anything else is a bug in
+    Weaklink.
+    """
+    try:
+        yield
+    except OptionErrors:
+        raise
+    except Exception as error:
+        if is_import_path(name):
+            problem = f"{type(error).__name__}: {error}{format_user_code_location(error)}"
+            raise _plugin_error(name, problem) from error
+        if isinstance(error, ValueError):
+            raise OptionError((), str(error)) from error
+        raise
+
+
+def _unknown_name_error(kind: str, name: str, known_names: Collection[str]) -> OptionError:
+    """Build the error for an unknown system, workload or fault name, with a spelling hint."""
+    message = f"unknown {kind} {name!r}: {suggest_spelling(name, set(known_names))}"
+    return OptionError(("fault" if kind == "fault" else "name",), message, OptionCode.UNKNOWN_NAME)
+
+
+def _factory_arguments(
+    factory: Callable[..., object], options: Mapping[str, Any], supplied: Collection[str]
+) -> Mapping[str, Any]:
+    """Validate a component's options, and return the keyword arguments for its factory.
+
+    If the factory declares an options struct, the result is `{"options": struct}`. Otherwise it is
+    `options` itself. `supplied` names the parameters that the caller passes separately.
+    """
+    if cls := options_type(factory):
+        return {"options": convert_options(cls, options)}
+    parameters = signature(factory).parameters
+    if all(param.kind is not Parameter.VAR_KEYWORD for param in parameters.values()):
+        known_keys = parameters.keys() - supplied
+        raise_errors(
+            OptionError(
+                (key,),
+                f"unknown key: {suggest_spelling(key, known_keys)}"
+                if known_keys
+                else "unknown key: no keys are allowed here",
+                OptionCode.UNKNOWN_KEY,
+            )
+            for key in options
+            if key not in known_keys
+        )
+    return options
+
+
+def system_factory(name: str, *, is_trusted: bool = False) -> Callable[..., Any]:
+    """Return the factory of a registered system or of a "module:factory" reference.
+
+    `is_trusted` allows user code that is not marked with `@plugin`.
+    """
+    registry = REGISTRY | EXTERNAL_SYSTEMS
+    if not is_import_path(name) and name not in registry:
+        raise _unknown_name_error("system", name, registry)
+    factory: Callable[..., Any] = import_plugin(registry.get(name, name), is_trusted=is_trusted)
+    return factory
+
+
+def build_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
+    """Construct the system that `spec` describes, and select the service that clients use.
+
+    `is_trusted` allows user code that is not marked with `@plugin`. Node processes set it, because
+    the controller has already checked the spec.
+    """
+    return bind_workload(create_system(spec, is_trusted=is_trusted), spec)
+
+
+def bind_workload(system: System, spec: SystemSpec) -> System:
+    """Select the service that the workload's clients use, if there are any. Return `system`."""
+    if isinstance(system, MultiServiceSystem):
+        from weaklink.workloads.application.assembly import select_client_service
+
+        select_client_service(system, spec.workload_options)
+    return system
+
+
+def create_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
+    """Construct the system that `spec` describes, without regard to the workload.
+
+    If the option `bug` names a seeded bug, the system contains that bug. `is_trusted` allows user
+    code that is not marked with `@plugin`.
+    """
+    factory = system_factory(spec.name, is_trusted=is_trusted)
+    has_bug = "bug" in spec.options and spec.name in SEEDED_BUG_MODULES
+    options = {k: v for k, v in spec.options.items() if not (has_bug and k == "bug")}
+    arguments = _factory_arguments(factory, options, ("nodes",))
+    if spec.name == COMPOSE:  # The scenario's command may be one of the project's containers.
+        arguments = {**arguments, "workload": spec.workload_options}
+    with _factory_errors(spec.name):
+        system: System = factory(nodes=spec.nodes, **arguments)
+    if is_import_path(spec.name) and (problem := next(_contract_violations(system), None)):
+        raise _plugin_error(spec.name, problem)
+    if has_bug:
+        system = select_bug(spec.options["bug"], system_bugs(spec.name)).apply(system)
+    return system
+
+
+def _contract_violations(system: object) -> Iterator[str]:
+    """Yield a message for each way in which a user-defined system breaks the System interface.
+
+    Take only the first message, because later checks assume that the earlier ones passed.
+    """
+    name = type(system).__name__
+    if not isinstance(system, StateMachineSystem | ExternalSystem | StdioSystem):
+        yield f"{name} must be a subclass of StateMachineSystem, ExternalSystem or StdioSystem"
+    if missing := [field for field in System.__annotations__ if not hasattr(system, field)]:
+        yield f"{name} has no {', '.join(missing)}"
+    for field in ("supports", "roles"):
+        if not isinstance(getattr(system, field), Set):
+            yield f"{field}: expected a set, such as {{'a', 'b'}}"
+    if isinstance(system, StateMachineSystem):
+        if system.message is None:
+            yield "message: expected the type, or union of types, of the messages that nodes send"
+        for field in ("message", "record"):  # Live nodes must be able to send and store them.
+            try:
+                msgpack.Decoder(getattr(system, field))
+            except (TypeError, NameError) as error:
+                yield f"{field}: {error}"
+
+
+def system_spec(
+    plan: Plan, workload: Workload | None = None, system: ComponentSpec | None = None
+) -> SystemSpec:
+    """Return the name, node count and final options with which to construct a plan's system.
+
+    The options come from three sources. In increasing order of precedence, these are `workload`,
+    the plan's system options, and the plan's `overrides`. Applying `overrides` to a user-defined
+    system imports that system's code. `system` is the effective system, if it is known.
+    """
+    system = system or effective_system(plan)
+    options = {**(workload.system_options if workload else {}), **system.options}
+    if plan.overrides:
+        options = {
+            **override_settings(
+                system.name, options, partial(system_defaults, plan), plan.overrides
+            )
+        }
+    workload_options = plan.workload.options if get_system_traits(system.name).has_services else {}
+    if plan.has_user_class:
+        workload_options = {**workload_options, "name": plan.workload.name}
+    return SystemSpec(system.name, plan.nodes, options, workload_options)
+
+
+def system_defaults(plan: Plan, name: str) -> Mapping[str, Any]:
+    """Return the default option values of the system called `name`.
+
+    The result is empty if the name is unknown, or is user code other than the plan's own system.
+    """
+    if is_import_path(name) and name != plan.system.name:
+        return {}
+    try:
+        factory = system_factory(name)
+    except OptionErrors:  # This is reported when the system is built.
+        return {}
+    if cls := options_type(factory):
+        return default_options(cls)
+    return {
+        key: param.default for key, param in signature(factory).parameters.items() if key != "nodes"
+    }
+
+
+def build_upgraded_system(spec: SystemSpec, node: NodeId, changes: Mapping[str, Any]) -> System:
+    """Construct the system that `node` runs after an upgrade fault changes its options.
+
+    In a system with several services, `changes` apply only to the service of `node`.
+    """
+    service = next(
+        (name for name, nodes in build_system(spec).services.items() if node in nodes), ""
+    )
+    if not service:
+        return build_system(replace(spec, options=_merge_options(spec.options, changes)))
+    services = spec.options["services"]
+    current = services[service]
+    current = {current: {}} if isinstance(current, str) else current  # A database by name alone.
+    databases = current.keys() & EXTERNAL_SYSTEMS.keys()
+    prefix = ["services", service]
+    if service == DEFAULT_SERVICE and databases and changes.keys().isdisjoint(databases):
+        # The plan has a single database, not a service.
+        changes = dict.fromkeys(databases, changes)
+        prefix += databases
+    options = {**spec.options, "services": {**services, service: _merge_options(current, changes)}}
+    try:
+        return build_system(replace(spec, options=options))
+    except OptionErrors as error:  # Make the paths relative to `to`.
+        raise OptionErrors(
+            OptionError(inner.path[len(prefix) :], inner.message, inner.code)
+            if list(inner.path[: len(prefix)]) == prefix
+            else OptionError((), str(inner), inner.code)
+            for inner in error.errors
+        ) from error
+
+
+def _merge_options(options: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
+    """Merge options recursively, so a mapping such as `environment` keeps the keys of both."""
+    merged = dict(options)
+    for key, value in changes.items():
+        are_mappings = isinstance(value, Mapping) and isinstance(merged.get(key), Mapping)
+        merged[key] = _merge_options(merged[key], value) if are_mappings else value
+    return merged
+
+
+def workload_factories(system_name: str) -> LazyRegistry[Callable[..., Workload]]:
+    """Return the bundled workloads that are available for a system."""
+    from weaklink import workloads
+
+    return workloads.WORKLOADS_BY_SYSTEM.get(system_name, workloads.REGISTRY)
+
+
+def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
+    """Construct the plan's workload, including the seeded bug that its `bug` option names.
+
+    `nodes` are the nodes that clients send requests to. By default they are derived from the plan.
+    """
+    if plan.has_user_class:
+        return build_python_workload(plan, import_operations(plan))
+    name, options = plan.workload.name, plan.workload.options
+    factories = workload_factories(effective_name(plan))
+    if not is_import_path(name) and name not in factories:
+        raise _unknown_name_error("workload", name, factories)
+    factory = import_plugin(name) if is_import_path(name) else factories[name]
+    arguments = _factory_arguments(factory, options, ("nodes", "rng"))
+    nodes = nodes or client_nodes(plan)
+    with _factory_errors(name):
+        workload = factory(nodes=nodes, rng=random_stream(plan.seed, "workload"), **arguments)
+    if not isinstance(workload, Workload):
+        raise _plugin_error(name, f"expected a weaklink.Workload, got {workload!r}")
+    if not is_import_path(name) and options.get("bug") is not None:  # Only recipes declare it.
+        return inject_workload_bug(workload, name, options["bug"])
+    return workload
+
+
+def build_python_workload(plan: Plan, operations: Sequence[PythonOperation]) -> Workload:
+    """Construct the workload that invokes the `operations` of the plan's `User` class."""
+    from weaklink.workloads.application.generator import build_sampled_workload
+
+    convert_options(WorkloadOptions, plan.workload.options)
+    templates = {operation.name: operation for operation in operations}
+    return build_sampled_workload(templates, random_stream(plan.seed, "workload"))
+
+
+def build_application(plan: Plan, system: System, code: UserCode | None) -> ApplicationPort | None:
+    """Construct the workload's clients and queries, or return None if `system` has no services."""
+    if not isinstance(system, MultiServiceSystem):
+        return None
+    from weaklink.workloads.application.assembly import ApplicationWorkload
+
+    return ApplicationWorkload(system, plan.workload.options, code)
+
+
+def client_nodes(plan: Plan) -> tuple[NodeId, ...]:
+    """Return the IDs of the nodes that clients send requests to.
+
+    In a system with several services, these are the nodes of the service that the workload uses.
+    """
+    traits = effective_traits(plan)
+    if traits.has_services:
+        return build_system(system_spec(plan)).nodes
+    return node_names(plan.nodes, first=traits.first_node_number)
+
+
+def build_fault(plan: Plan, fault: ComponentSpec, index: int, name: str) -> NemesisPackage:
+    """Construct the nemesis and the generator for one fault of a plan.
+
+    `index` is the fault's position in the plan's `nemesis` list, and `name` identifies it in the
+    history.
+    """
+    from weaklink.nemesis import REGISTRY as FAULTS
+    from weaklink.nemesis.custom import build_custom_package
+    from weaklink.nemesis.package import build_package
+
+    if is_import_path(fault.name):
+        build = partial(build_custom_package, import_plugin(fault.name))
+    elif fault.name in FAULTS:
+        build = partial(build_package, FAULTS[fault.name])
+    else:
+        raise _unknown_name_error("fault", fault.name, FAULTS)
+    with _factory_errors(fault.name):
+        rng = random_stream(plan.seed, f"nemesis/{index}")
+        return build(fault.options, rng, plan.nemesis_interval, name)
+
+
+def build_noop_nemesis(
+    link_faults: frozenset[str] = frozenset(), actions: frozenset[type] = frozenset()
+) -> Nemesis:
+    """Return a nemesis that schedules no faults, for clusters that are controlled by hand.
+
+    `link_faults` are the kinds of network fault that the driver should still be prepared to apply,
+    and `actions` are the other types of action.
+    """
+    from weaklink.nemesis.package import compose_packages
+
+    nemesis: Any = compose_packages([]).nemesis
+    nemesis.disturbs, nemesis.required_actions = link_faults, actions
+    return cast(Nemesis, nemesis)
+
+
+def build_checker(reference: str) -> Checker:
+    """Construct a user-defined checker."""
+    factory = import_plugin(reference)
+    with _factory_errors(reference):
+        checker: Checker = factory()
+    if not callable(getattr(checker, "check", None)):
+        raise _plugin_error(reference, "the checker has no method `check(history, budget)`")
+    return checker
+
+
+def build_driver(plan: Plan, system: System | None) -> Driver:
+    """Construct the simulated or live driver that the plan selects for this system."""
+    kind = select_driver(plan.driver, system)
+    if kind is DriverKind.PROCESS_SIM:
+        from weaklink.harness.drivers.process_sim.driver import ProcessSimDriver
+
+        factory = workload_factories(effective_name(plan)).import_paths.get(plan.workload.name)
+        modules = [factory.partition(":")[0]] if factory else []
+        if plan.has_user_class or plan.python_properties:
+            modules += PYTHON_WORKLOAD_MODULES
+        modules += ["weaklink.harness.scenario.session"] * bool(plan.sweep_session)
+        return ProcessSimDriver(plan, modules)
+    if kind is DriverKind.SIM:
+        from weaklink.harness.drivers.sim.driver import SimDriver
+
+        return SimDriver()
+    from weaklink.harness.drivers.live.driver import LiveDriver
+
+    return LiveDriver()

@@ -1,0 +1,243 @@
+"""Validate a plan by constructing its components, and keep them for a run.
+
+This is the only validator. It continues after an error, so that it finds all problems at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    OptionErrors,
+    OptionPath,
+)
+from weaklink.harness.client.op_templates import (
+    OperationTemplate,
+    has_login,
+    parse_custom_operations,
+    parse_login,
+)
+from weaklink.harness.contracts.application import ApplicationPort
+from weaklink.harness.contracts.checker import Checker
+from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.system import System, is_import_path
+from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import COMPOSE, ComponentSpec, Plan, list_package_names
+from weaklink.harness.properties.language_limits import add_python_hint, reject_expressions
+from weaklink.harness.properties.python_declarations import PythonDeclarations
+from weaklink.harness.properties.syntax import Property, parse_properties
+from weaklink.harness.properties.watch_periods import apply_default_periods
+from weaklink.harness.runner.building import components, validation
+from weaklink.harness.runner.building.fault_limits import may_destroy_data
+from weaklink.harness.runner.building.lasting_faults import has_lasting_faults
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan, try_build
+from weaklink.harness.runner.building.system_config import (
+    locate_errors,
+    log_rules,
+)
+from weaklink.nemesis.package import NemesisPackage
+from weaklink.nemesis.target import expand_services, find_representative_nodes
+
+
+class CheckablePlan(Struct, frozen=True):
+    """A plan with the components that are needed to check a history.
+
+    Attributes:
+        plan: The plan.
+        workload: Its workload.
+        nodes: The nodes that clients send requests to.
+        properties: Its properties.
+        python: The operations and properties that its Python code defines.
+        custom_checkers: The user-defined checkers, by their "module:factory" reference.
+        may_destroy_data: Whether the faults may destroy more data than the system tolerates.
+    """
+
+    plan: Plan
+    workload: Workload
+    nodes: tuple[NodeId, ...]
+    properties: Sequence[Property]
+    python: PythonDeclarations
+    custom_checkers: Mapping[str, Checker]
+    may_destroy_data: bool
+
+
+class BuiltPlan(CheckablePlan, frozen=True):
+    """A valid plan with all its components. They have state, so they serve one run only."""
+
+    spec: SystemSpec
+    system: System
+    faults: Sequence[NemesisPackage]
+    application: ApplicationPort | None
+
+    @property
+    def read_operations(self) -> frozenset[str]:
+        """The operations that the clients of an external system declare to be read-only."""
+        if not isinstance(self.system, ExternalSystem):
+            return frozenset()
+        provider = self.application.clients if self.application else self.system
+        return provider.client_settings.read_operations
+
+
+def as_plan(runnable: Plan | BuiltPlan) -> Plan:
+    """Return the plain Plan of `runnable`, which unlike a BuiltPlan can be pickled."""
+    return runnable.plan if isinstance(runnable, BuiltPlan) else runnable
+
+
+class PlanBuilder:
+    """A builder that constructs the rest of a resolved plan, and collects all `errors`."""
+
+    def __init__(self, resolved: ResolvedPlan) -> None:
+        self.plan = plan = resolved.plan
+        self.system, self._workload = resolved.valid_system, resolved.valid_workload
+        self._resolved = resolved
+        self._errors: list[OptionError] = []
+        self._faults: list[NemesisPackage] = []
+        self._properties: Sequence[Property] = ()
+        self._checkers: dict[str, Checker] = {}
+        self._build()
+        self.errors = locate_errors(plan, [*map(add_python_hint, self._errors)])
+
+    def to_checkable_plan(self) -> CheckablePlan:
+        """Return the plan with the workload, properties and checkers needed to check a history.
+
+        The plan must be valid, and its workload must have been constructed.
+        """
+        assert not self.errors and self._workload is not None
+        return CheckablePlan(
+            self.plan,
+            self._workload,
+            self._resolved.nodes,
+            self._properties,
+            self._resolved.python,
+            self._checkers,
+            may_destroy_data(self.plan, self.system),
+        )
+
+    def to_built_plan(self) -> BuiltPlan:
+        """Return the plan with its constructed system, workload and faults, ready to run.
+
+        The plan must be valid, and must have been resolved with `imports_plugins`.
+        """
+        assert self._resolved.imports_plugins and self.system is not None
+        return BuiltPlan(
+            **asdict(self.to_checkable_plan()),
+            spec=self._resolved.spec,
+            system=self.system,
+            faults=self._faults,
+            application=components.build_application(
+                self.plan, self.system, self._resolved.user_code
+            ),
+        )
+
+    def _build(self) -> None:
+        """Construct and validate every part of the plan, and collect the errors."""
+        plan = self.plan
+        try_build(self._errors, ("system",), log_rules, plan)
+        self._errors += self._resolved.errors
+        if self._workload:
+            self._errors += validation.check_workload(plan, self._workload, self.system)
+        self._build_faults(self._resolved.unbound_system)
+        self._build_properties(self._resolved.unbound_system)
+        for index, name in enumerate(plan.checkers):
+            if is_import_path(name) and self._resolved.imports_plugins:
+                if checker := try_build(
+                    self._errors, ("checkers", index), components.build_checker, name
+                ):
+                    self._checkers[name] = checker
+        self._errors += validation.check_driver(plan, self.system)
+        self._errors += validation.check_checkers(
+            plan, self._workload, self.system, [prop.name for prop in self._properties]
+        )
+
+    def _build_faults(self, system: System | None) -> None:
+        """Construct and validate the plan's faults. `system` is None if it could not be built."""
+        plan = self.plan
+        if system is None and plan.system.name == COMPOSE:
+            return  # The names of its services are unknown, so every target would seem wrong.
+        services = self._resolved.services
+        for index, (fault, name) in enumerate(
+            zip(plan.nemesis, list_package_names(plan), strict=True)
+        ):
+            if not self._resolved.may_build(fault.name):
+                continue
+            if system:
+                self._errors += validation.check_fault_nodes(("nemesis", index), fault, system)
+            if services:
+                fault = replace(fault, options=expand_services(fault.options, services))
+            package = try_build(
+                self._errors, ("nemesis", index), components.build_fault, plan, fault, index, name
+            )
+            if package is not None and self.system is not None:
+                self._faults.append(package)
+                self._check_fault(("nemesis", index), fault, package, self.system)
+
+    def _check_fault(
+        self, path: OptionPath, fault: ComponentSpec, package: NemesisPackage, system: System
+    ) -> None:
+        """Record an error if the system or the driver does not support a fault of the plan."""
+        plan = self.plan
+        errors = [*validation.check_fault(path, fault, package.nemesis, system)]
+        self._errors += errors
+        is_supported = all(error.code is not OptionCode.UNSUPPORTED for error in errors)
+        if is_supported and (upgrade := fault.options.get("to")):
+            build = partial(components.build_upgraded_system, self._resolved.spec)
+            for node in find_representative_nodes(fault.options, system):
+                try_build(self._errors, (*path, "to"), build, node, upgrade)
+        supported = components.build_driver(plan, system).supported_actions
+        if missing := package.nemesis.required_actions - supported:
+            names = ", ".join(sorted(action.__name__ for action in missing))
+            message = f"the {plan.driver} driver does not support the fault {fault.name} ({names})"
+            self._errors.append(OptionError(path, message, OptionCode.UNSUPPORTED))
+
+    def _build_properties(self, system: System | None) -> None:
+        """Parse and validate the plan's `properties`, and add those written in Python."""
+        operations, login = None, None
+        with suppress(OptionErrors):  # They are reported for the workload.
+            operations = parse_custom_operations(self.plan.workload.options)
+            login = parse_login(self.plan.workload.options)
+        parse = partial(
+            parse_properties,
+            self.plan.properties,
+            operations,
+            has_login=has_login(self.plan.workload.options),
+        )
+        self._properties = try_build(self._errors, ("properties",), parse) or ()
+        if system and operations is not None:
+            check = validation.check_queries
+            try_build(
+                self._errors, ("properties",), check, self._properties, operations, login, system
+            )
+        if operations:
+            self._check_expressions(operations)
+        declared = {prop.name: prop for prop in self._resolved.python.properties}
+        self._properties = [
+            apply_default_periods(
+                prop,
+                self.plan.settle,
+                is_simulated=self.plan.driver == DriverMode.SIM,
+                has_faults=bool(self.plan.nemesis or self.plan.sweep_session),
+                has_lasting_faults=has_lasting_faults(self.plan),
+            )
+            for prop in ({prop.name: prop for prop in self._properties} | declared).values()
+        ]
+        if (session := self.plan.session) and not session.case:  # It has watched an idle system.
+            self._properties = [replace(prop, settle=0) for prop in self._properties]
+
+    def _check_expressions(self, operations: Mapping[str, OperationTemplate]) -> None:
+        written = self.plan.workload.options["operations"]
+        errors = [
+            *reject_expressions(("workload", "operations"), written, operations),
+            *reject_expressions(("properties",), [*self.plan.properties], operations),
+        ]
+        paths = {error.path for error in errors}  # Other errors there are only consequences.
+        self._errors = [error for error in self._errors if error.path not in paths] + errors

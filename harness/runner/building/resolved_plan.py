@@ -1,0 +1,370 @@
+"""Resolve a plan: determine the system that runs, and construct it and its workload.
+
+This is the first and more expensive half of validation. `PlanBuilder` continues from the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from copy import copy
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from msgspec.structs import replace
+
+from weaklink import systems, workloads
+from weaklink.harness.base.errors import WeaklinkError
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    OptionErrors,
+    OptionPath,
+    format_path,
+)
+from weaklink.harness.contracts.driver import SystemSpec, select_driver
+from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.system import System, is_import_path, node_names
+from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.plan.tunables import SettingValue, find_settings, strip_service_prefix
+from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variable_values
+from weaklink.harness.properties.python_declarations import PythonDeclarations
+from weaklink.harness.runner.applications.python_code import import_python_code
+from weaklink.harness.runner.building import components, validation
+from weaklink.harness.runner.building.seeded_bugs import without_bug
+from weaklink.harness.runner.building.system_config import (
+    effective_system,
+    path_in_plan,
+)
+
+if TYPE_CHECKING:
+    from weaklink.workloads.application.users.runtime import UserCode
+
+T = TypeVar("T")
+_SystemBuilder = Callable[[SystemSpec], System]
+
+# Neither the system nor the workload is constructed from these fields of a plan.
+_UNRELATED_FIELDS = frozenset(
+    {
+        "nemesis",
+        "time_limit",
+        "concurrency",
+        "rate",
+        "pinned_clients",
+        "burst_on_role_change",
+        "driver_options",
+    }
+)
+
+
+class ResolvedPlan:
+    """A plan with its system and workload. Problems are collected in `errors`, not raised.
+
+    Args:
+        plan: The plan.
+        imports_plugins: Whether to import and construct `module:factory` components. That executes
+            code which the plan names. Without it, these components are not validated.
+        recorded: What the plan's Python code declared in a saved run, to use without importing it.
+        system_only: Whether to ignore the workload.
+
+    Attributes:
+        errors: The problems, with paths in the effective system; see `path_in_plan`.
+        valid_system: The system, or None if it is invalid or may not be imported.
+        valid_workload: The same for the workload.
+        unbound_system: The system, even if the workload does not fit its services.
+        spec: What `valid_system` was constructed from.
+        nodes: The nodes that clients send requests to.
+        python: The operations and properties that the plan's Python code defines.
+        user_code: That code, if it was imported.
+    """
+
+    spec: SystemSpec
+
+    def __init__(
+        self,
+        plan: Plan,
+        *,
+        imports_plugins: bool = True,
+        recorded: PythonDeclarations | None = None,
+        system_only: bool = False,
+    ) -> None:
+        self.plan, self.imports_plugins = plan, imports_plugins
+        self.errors: list[OptionError] = []
+        self.valid_system: System | None = None
+        self.valid_workload: Workload | None = None
+        self.nodes: tuple[NodeId, ...] = ()
+        self.python = recorded or PythonDeclarations()
+        self.user_code: UserCode | None = None
+        self._resolve_variant = partial(
+            ResolvedPlan,
+            imports_plugins=imports_plugins,
+            recorded=recorded,
+            system_only=system_only,
+        )
+        # The plan without the parts that keep its system from being built.
+        self._buildable_plan = plan
+        self._effective = effective_system(plan)
+        self.traits = systems.get_system_traits(self._effective.name)
+        self.unbound_system = self._build_system() if system_only else self._resolve()
+        if self.unbound_system:
+            self._check_overrides()
+
+    def with_changes(self, **changes: Any) -> ResolvedPlan:
+        """Resolve a variant of the plan, to inspect or validate it.
+
+        If the changes allow it, the variant shares the system and the workload. They have state,
+        so only one of the two plans may be run.
+        """
+        plan = replace(self.plan, **changes)
+        if not changes.keys() <= _UNRELATED_FIELDS:
+            return self._resolve_variant(plan)
+        variant = copy(self)
+        variant.plan = plan
+        return variant
+
+    @property
+    def system(self) -> System:
+        """The system. If it is invalid, OptionErrors is raised."""
+        if self.valid_system is None:
+            raise OptionErrors(self.errors)
+        return self.valid_system
+
+    @property
+    def workload(self) -> Workload:
+        """The workload. If it is invalid, OptionErrors is raised."""
+        if self.valid_workload is None:
+            raise OptionErrors(self.errors)
+        return self.valid_workload
+
+    @property
+    def driver(self) -> DriverKind:
+        """The driver that runs the plan."""
+        return select_driver(self.plan.driver, self.system)
+
+    @property
+    def services(self) -> Mapping[str, Sequence[NodeId]]:
+        """The nodes of each service. An invalid system has placeholders, to validate faults."""
+        if self.unbound_system:
+            return self.unbound_system.services
+        services = self.traits.has_services and self._effective.options.get("services")
+        return {name: [f"{name}1"] for name in services} if isinstance(services, Mapping) else {}
+
+    @cached_property
+    def settings(self) -> Mapping[str, SettingValue]:
+        """The system's numeric settings that the plan's `overrides` may change.
+
+        Each has its value before any overrides. The settings that the workload controls are
+        omitted. So are names from an environment variable, because they may be part of a secret.
+        """
+        plan, system = self.plan, self._effective
+        all_settings = find_settings(
+            system.name, system.options, partial(components.system_defaults, plan)
+        )
+        controlled = self.workload.system_options
+        secrets = [
+            value
+            for (_, text), template in plan.variables.items()
+            for _, value in extract_variable_values(text, template)
+            if value not in template and not value.isdigit()
+        ]
+
+        def is_secret(name: str) -> bool:
+            return any(
+                name in secret or (len(secret) >= MIN_SECRET_LENGTH and secret in name)
+                for secret in secrets
+            )
+
+        return {
+            name: value
+            for name, value in all_settings.items()
+            if name not in controlled and not is_secret(strip_service_prefix(name))
+        }
+
+    def may_build(self, name: str) -> bool:
+        """Return whether the named component is built in, or importing user code is allowed."""
+        return self.imports_plugins or not is_import_path(name)
+
+    def _resolve(self) -> System | None:
+        if self.traits.has_services:
+            return self._build_services()
+        self.nodes = node_names(self.plan.nodes, first=self.traits.first_node_number)
+        if self.plan.has_user_class or self.plan.has_command:
+            subject = "a command" if self.plan.has_command else "a `User` class"
+            message = f"{subject} needs a system that is a program, a database or services"
+            self.errors.append(OptionError(("workload",), message, OptionCode.UNSUPPORTED))
+        if not self.plan.has_command:
+            self._build_workload()
+        return self._build_system()
+
+    def _build_services(self) -> System | None:
+        """Construct a system that consists of several services, and then its workload.
+
+        The workload comes second because it depends on the services' nodes. Return the system, or
+        None if the system is invalid. An invalid workload does not affect the result.
+        """
+        services = self._create_system(components.create_system, None)
+        if services:
+            self.valid_system = try_build(
+                self.errors, ("workload",), components.bind_workload, services, self.spec
+            )
+        self.nodes = self.valid_system.nodes if self.valid_system else node_names(self.plan.nodes)
+        self.user_code = self._import_python_code()
+        self._build_workload()
+        if self.valid_system and self.valid_workload and self.valid_workload.system_options:
+            self._build_system()
+        return services
+
+    def _import_python_code(self) -> UserCode | None:
+        """Import the plan's `User` class and Python properties, if that is allowed."""
+        plan = self.plan
+        if not (self.imports_plugins and (plan.has_user_class or plan.python_properties)):
+            return None
+        self.python, code = try_build(self.errors, (), import_python_code, plan) or (
+            self.python,
+            None,
+        )
+        return code
+
+    def _build_workload(self) -> None:
+        if self.plan.has_user_class:
+            build_python, operations = components.build_python_workload, self.python.operations
+            workload = try_build(self.errors, ("workload",), build_python, self.plan, operations)
+            self.valid_workload = workload if operations else None
+        elif self.may_build(self.plan.workload.name) and not _workload_awaits_system(self.plan):
+            build = components.build_workload
+            self.valid_workload = try_build(
+                self.errors, ("workload",), build, self.plan, self.nodes
+            )
+
+    def _build_system(self) -> System | None:
+        """Construct, store and return the plan's system.
+
+        Return None if it is invalid, or is user code that may not be imported.
+        """
+        if self.may_build(self.plan.system.name):
+            self.valid_system = self._create_system(components.build_system, self.valid_workload)
+        return self.valid_system
+
+    def _create_system(self, build: _SystemBuilder, workload: Workload | None) -> System | None:
+        """Construct the plan's system by calling `build`, and record any errors.
+
+        Return None if the system cannot be built. Each error is recorded under the plan key that
+        caused it.
+
+        If an override, the `bug` option or a workload option caused the error, the system is built
+        again without that setting. The rest of the plan can then still be validated.
+        """
+        plan = self._buildable_plan
+        system, errors = self._try_build_system(build, plan, workload)
+        system_options = self._effective.options
+        forwarded = (
+            workload.system_options.keys() - system_options.keys() if workload else set[str]()
+        )
+        buildable, buildable_workload, unexplained = plan, workload, []
+        for error in errors:
+            key = error.path[0] if error.path else None
+            if key in forwarded:
+                self.errors.append(_relocate_forwarded_error(plan, error))
+                buildable_workload = None
+            elif name := self._find_responsible_override(build, plan, workload, error):
+                path = path_in_plan(plan, ("system", *error.path))
+                prefix = "" if path[-1] == strip_service_prefix(name) else f"{format_path(path)}: "
+                self.errors.append(
+                    OptionError(("overrides", name), prefix + error.message, error.code)
+                )
+                buildable = _without_override(buildable, name)
+            elif key == "bug" and "bug" in plan.system.options:
+                self.errors += error.with_path_prefix("system").errors
+                buildable = replace(buildable, system=without_bug(buildable.system))
+            else:
+                unexplained.append(error)
+        if errors and not unexplained:
+            self._buildable_plan, self._effective = buildable, effective_system(buildable)
+            return self._create_system(build, buildable_workload)
+        self.errors += OptionErrors(unexplained).with_path_prefix("system").errors
+        return system
+
+    def _check_overrides(self) -> None:
+        """Record errors for unknown settings or wrong types in the plan's `overrides` section."""
+        plan = self.plan
+        if plan.overrides and self.valid_workload:
+            errors = [*validation.check_overrides(plan, self.settings)]
+            paths = {error.path for error in errors}  # The system may have rejected them too.
+            self.errors = [earlier for earlier in self.errors if earlier.path not in paths] + errors
+
+    def _try_build_system(
+        self, build: _SystemBuilder, plan: Plan, workload: Workload | None
+    ) -> tuple[System | None, Sequence[OptionError]]:
+        """Construct the plan's system, and return `(system, ())`, or `(None, errors)` on failure.
+
+        The paths of the errors are relative to the plan's `system` section.
+        """
+        try:
+            self.spec = components.system_spec(plan, workload, self._effective)
+            return build(self.spec), ()
+        except OptionErrors as error:
+            return None, error.errors
+        except WeaklinkError as error:
+            return None, [OptionError((), str(error))]
+
+    def _find_responsible_override(
+        self, build: _SystemBuilder, plan: Plan, workload: Workload | None, error: OptionError
+    ) -> str | None:
+        """Return the key in the plan's `overrides` that causes `error`, or None if none does.
+
+        The system is rebuilt without each override in turn, until the error disappears.
+        """
+        for name in sorted(
+            plan.overrides, key=lambda name: strip_service_prefix(name) not in error.path
+        ):
+            _, remaining = self._try_build_system(build, _without_override(plan, name), workload)
+            if str(error) not in map(str, remaining):
+                return name
+        return None
+
+
+def try_build(
+    errors: list[OptionError], path: OptionPath, build: Callable[..., T], *args: Any
+) -> T | None:
+    """Return `build(*args)`, or add its problems to `errors` under `path` and return None."""
+    try:
+        return build(*args)
+    except OptionErrors as error:
+        errors += error.with_path_prefix(*path).errors
+    except WeaklinkError as error:
+        errors.append(OptionError(path, str(error)))
+    return None
+
+
+def _workload_awaits_system(plan: Plan) -> bool:
+    """Return whether validation of the plan's workload must be skipped.
+
+    Some workloads are defined separately for each system. Such a workload cannot be looked up if
+    the plan names an unknown system, for example because of a typo.
+    """
+    system, workload = plan.system.name, plan.workload.name
+    if is_import_path(system) or system in systems.REGISTRY or system in systems.EXTERNAL_SYSTEMS:
+        return False
+    is_specific = any(workload in factories for factories in workloads.WORKLOADS_BY_SYSTEM.values())
+    return is_specific and workload not in workloads.REGISTRY
+
+
+def _without_override(plan: Plan, name: str) -> Plan:
+    return replace(
+        plan, overrides={key: value for key, value in plan.overrides.items() if key != name}
+    )
+
+
+def _relocate_forwarded_error(plan: Plan, error: OptionError) -> OptionError:
+    """Return `error` with its location moved to the plan's `workload` section.
+
+    A workload can pass options on to the system. If the system rejects such an option, the user
+    must fix the workload, so the error should point there.
+    """
+    key, system = error.path[0], plan.system.name
+    path = ("workload", *error.path) if key in plan.workload.options else ("workload",)
+    if error.code is OptionCode.UNKNOWN_KEY:
+        message = f"the system {system!r} does not support `{key}`"
+        return OptionError(path, message, OptionCode.UNSUPPORTED)
+    return OptionError(path, f"`{key}` of the system {system!r}: {error.message}", error.code)

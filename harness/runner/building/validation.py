@@ -1,0 +1,591 @@
+"""Check that the components of a plan fit together.
+
+The workload, the faults and the driver each require something of the system. The functions here
+compare that with the system's capabilities, and yield errors with paths from the top of the plan.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from weaklink.harness.base.errors import suggest_spelling
+from weaklink.harness.base.options import (
+    OptionCode,
+    OptionError,
+    OptionPath,
+    collect_errors,
+    raise_errors,
+)
+from weaklink.harness.base.suggestions import find_misspelling
+from weaklink.harness.client.op_templates import OperationTemplate
+from weaklink.harness.client.services import MultiServiceSystem
+from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.containers import SupportsContainers
+from weaklink.harness.contracts.driver import select_driver
+from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.external_system import (
+    ExternalSystem,
+    SimulationSupport,
+    SupportsBackup,
+)
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    CORRUPT_FILE,
+    CUSTOM_FAULT,
+    EXTERNAL_SYSTEM_ACTIONS,
+    FAULT_ALIASES,
+    QUORUM_SAFE,
+    ROLE_TARGETS,
+    Backup,
+    Nemesis,
+    find_fault_kind,
+)
+from weaklink.harness.contracts.stdio_node import StdioSystem
+from weaklink.harness.contracts.steps import DISK
+from weaklink.harness.contracts.stub_calls import SupportsStubCalls
+from weaklink.harness.contracts.system import (
+    System,
+    all_node_ids,
+    check_node,
+    is_import_path,
+    short_name,
+)
+from weaklink.harness.contracts.workload import Workload
+from weaklink.harness.drivers.sim import message_costs
+from weaklink.harness.injection.triggers import check_triggers
+from weaklink.harness.plan.schema import (
+    OPERATIONS,
+    UNLIMITED_RATE,
+    ComponentSpec,
+    Plan,
+    ScheduledOp,
+)
+from weaklink.harness.properties.syntax import Property, QueryProperty
+from weaklink.harness.runner.building.system_config import (
+    check_log_services,
+    check_single_program,
+    runs_as_service,
+)
+from weaklink.systems import get_system_traits
+
+
+def fault_kind(fault: str) -> str:
+    """Return the kind of a fault, given its name in a plan.
+
+    >>> fault_kind("torn-write"), fault_kind("slow"), fault_kind("kill"), fault_kind("mine:Flood")
+    ('disk', 'packet', 'kill', 'fault')
+    """
+    if is_import_path(fault):
+        return CUSTOM_FAULT
+    kind = find_fault_kind(fault)
+    return kind.name if kind else FAULT_ALIASES.get(fault, fault)
+
+
+def check_workload(plan: Plan, workload: Workload, system: System | None) -> Iterator[OptionError]:
+    """Yield an error for each way in which a workload conflicts with the system or the plan."""
+    if system and (unknown_roles := workload.roles - system.roles):
+        hint = suggest_spelling(min(unknown_roles), {*system.nodes, *system.roles})
+        message = f"{plan.system.name!r} has no node or role {min(unknown_roles)!r}: {hint}"
+        yield OptionError(("workload", "readers", "node"), message, OptionCode.UNKNOWN_NAME)
+    if (
+        system
+        and not plan.has_custom_operations
+        and (missing := workload.for_system(system.supports).required_operations - system.supports)
+    ):
+        # An external system can implement the native operations instead of txn, so name those.
+        if workload.native_operations and isinstance(system, ExternalSystem):
+            missing = workload.native_operations - system.supports
+        supported, unsupported = ", ".join(sorted(system.supports)), ", ".join(sorted(missing))
+        supported = supported or "only custom operations"
+        message = f"{plan.system.name!r} does not support {unsupported}: it supports {supported}"
+        for f in sorted(missing):
+            if similar := find_misspelling(f, sorted(system.supports)):
+                message += f" (is {similar!r} meant to be {f!r}?)"
+        yield OptionError(("workload",), message, OptionCode.UNSUPPORTED)
+    if isinstance(system, ExternalSystem) and workload.keys > 1:
+        keyless = system.client_settings.keyless_operations
+        # A release needs no key, because the token identifies the lock.
+        if missing_key := sorted(
+            (workload.workload_operations or workload.required_operations) & keyless - {"release"}
+        ):
+            problem = (
+                f"the workload has {workload.keys} keys, but {{key}} is missing in "
+                f"{', '.join(missing_key)}"
+            )
+            message = f"{problem}: add the placeholder to those requests, or set `keys: 1`"
+            yield OptionError(("workload",), message, OptionCode.CONFLICT)
+    # The workload's checkers rely on the options that it forwards, so the system must agree.
+    system_options, forwarded = (plan.system.options, workload.system_options)
+    for name, value in plan.workload.options.items():
+        if name in forwarded and name in system_options and value != system_options[name]:
+            message = (
+                f"{value!r} conflicts with system.{name}, which is {system_options[name]!r}: set "
+                "only one"
+            )
+            yield OptionError(("workload", name), message, OptionCode.CONFLICT)
+    is_built_in = not is_import_path(plan.workload.name)
+    has_services = get_system_traits(plan.system.name).has_services
+    if is_built_in and "service" in plan.workload.options and not has_services:
+        message = "requires a system with `services`"
+        yield OptionError(("workload", "service"), message, OptionCode.UNSUPPORTED)
+    if plan.burst_on_role_change and plan.resolve_rate(workload.rate) == UNLIMITED_RATE:
+        message = "requires a limited `rate`: clients already run at full speed"
+        yield OptionError(("burst_on_role_change",), message, OptionCode.CONFLICT)
+    if plan.concurrency < workload.min_clients:
+        message = f"with these options, the workload needs {workload.min_clients} clients or more"
+        yield OptionError(("concurrency",), message, OptionCode.CONFLICT)
+    if plan.concurrency % workload.pipeline:
+        message = (
+            f"{plan.concurrency} is not a multiple of the workload's pipeline depth, "
+            f"{workload.pipeline}"
+        )
+        yield OptionError(("concurrency",), message, OptionCode.CONFLICT)
+    if plan.pinned_clients and any(op.f for op in plan.ops or ()):
+        message = (
+            "cannot be combined with `ops`, which already assigns operations to clients and nodes"
+        )
+        yield OptionError(("pinned_clients",), message, OptionCode.CONFLICT)
+    elif plan.pinned_clients and not workload.supports_pinned_clients:
+        message = f"the clients of the workload {plan.workload.name} cannot be moved between nodes"
+        yield OptionError(("pinned_clients",), message, OptionCode.UNSUPPORTED)
+    elif len(plan.pinned_clients) >= plan.concurrency:
+        problem = f"{len(plan.pinned_clients)} of the {plan.concurrency} clients are pinned"
+        message = f"{problem}: at least one client must stay unpinned"
+        yield OptionError(("pinned_clients",), message, OptionCode.CONFLICT)
+    if plan.stop_on and any(fault.name == "restore" for fault in plan.nemesis):
+        message = (
+            "cannot be combined with the `restore` fault: the writes that it rolls back are "
+            "known only after the run"
+        )
+        yield OptionError(("stop_on",), message, OptionCode.CONFLICT)
+    if plan.stop_on and not any(
+        hasattr(checker, "create_online_checker") for checker in workload.checkers.values()
+    ):
+        message = (
+            f"the workload {plan.workload.name!r} has no check that can be made during the run"
+        )
+        yield OptionError(("stop_on",), message, OptionCode.UNSUPPORTED)
+    yield from _check_ops(plan, workload, system)
+
+
+def _check_ops(plan: Plan, workload: Workload, system: System | None) -> Iterator[OptionError]:
+    """Yield the errors in a plan's `ops` list: unknown operations, clients or nodes."""
+    ops = {index: op for index, op in enumerate(plan.ops or ()) if op.f}
+    if ops and not workload.supports_op_list:
+        problem = f"the workload {plan.workload.name!r} generates its own operations"
+        message = f"{problem}: list only their start times, such as {{at: 1s}}"
+        yield OptionError(("ops",), message, OptionCode.UNSUPPORTED)
+        return
+    if ops and len(ops) < len(plan.ops or ()):
+        message = "either every entry must name its operation with `f`, or none may"
+        yield OptionError(("ops",), message, OptionCode.CONFLICT)
+    op_names, nodes = (
+        workload.workload_operations or workload.required_operations,
+        all_node_ids(system) if system else (),
+    )
+    is_built_in = not is_import_path(plan.workload.name) and plan.workload.name != OPERATIONS
+    for index, op in ops.items():
+        if op.f not in op_names:
+            hint = suggest_spelling(op.f, op_names)
+            message = f"the workload {plan.workload.name!r} has no operation {op.f!r}: {hint}"
+            yield OptionError(("ops", index, "f"), message, OptionCode.UNKNOWN_NAME)
+        if is_built_in:
+            yield from _check_arguments(("ops", index), op)
+        if op.client is not None and op.client >= plan.concurrency:
+            message = f"requires a `concurrency` of {op.client + 1}; clients are numbered from 0"
+            yield OptionError(("ops", index, "client"), message, OptionCode.CONFLICT)
+        if op.node and nodes:
+            yield from check_node(("ops", index, "node"), op.node, nodes)
+
+
+def _check_arguments(path: OptionPath, op: ScheduledOp) -> Iterator[OptionError]:
+    """Yield an error if the key or value of an operation in a plan's `ops` is malformed.
+
+    Otherwise, a node that crashed on the malformed request would be reported as a bug.
+    """
+
+    def is_list(value: object, length: int) -> bool:
+        return isinstance(value, list | tuple) and len(value) == length
+
+    if isinstance(op.key, list | dict):
+        yield OptionError((*path, "key"), f"expected a number or a string, got {op.key!r}")
+    if op.f == "cas" and not is_list(op.value, 2):
+        yield OptionError((*path, "value"), f"expected [old, new], got {op.value!r}")
+    micro_ops = op.value if isinstance(op.value, list | tuple) else [None]
+    if op.f == "txn" and not all(is_list(micro_op, 3) for micro_op in micro_ops):
+        message = f"expected micro-operations such as [[r, 1, null]], got {op.value!r}"
+        yield OptionError((*path, "value"), message)
+
+
+def check_overrides(plan: Plan, settings: Mapping[str, object]) -> Iterator[OptionError]:
+    """Yield an error for each entry of the plan's `overrides` with an unknown name or wrong type.
+
+    `settings` has the system's overridable settings with their current values.
+    """
+    for name, value in plan.overrides.items():
+        if name in settings and isinstance(value, str) and not isinstance(settings[name], str):
+            message = f"expected a number such as {settings[name]}, got {value!r}"
+            yield OptionError(("overrides", name), message, OptionCode.WRONG_TYPE)
+        if name not in settings:
+            hint = suggest_spelling(name, set(settings)) if settings else "it has none"
+            message = f"the system has no setting {name!r}: {hint}"
+            yield OptionError(("overrides", name), message, OptionCode.UNKNOWN_NAME)
+
+
+def check_fault_nodes(
+    path: OptionPath, fault: ComponentSpec, system: System
+) -> Iterator[OptionError]:
+    """Yield an error for each node that a fault names, but that does not exist."""
+    from weaklink.nemesis.target import is_node_name, names_with_paths
+
+    for option in ("targets", "groups", "links"):
+        for name_path, name in names_with_paths(fault.options.get(option), (*path, option)):
+            if is_node_name(name):
+                yield from check_node(name_path, name, all_node_ids(system))
+
+
+def check_fault(
+    path: OptionPath, fault: ComponentSpec, nemesis: Nemesis, system: System
+) -> Iterator[OptionError]:
+    """Yield an error for each operation, trigger or target of a fault that the system lacks.
+
+    `path` locates `fault` in the plan, and `nemesis` is the object that was built from it.
+    """
+    missing = sorted(nemesis.required_operations - system.supports)
+    shards, available_shards = fault.options.get("shards", 0), system.capabilities.shards
+    # `_check_external_system` has a better message for `corrupt`.
+    if missing and not (fault.name == "corrupt" and isinstance(system, ExternalSystem)):
+        enabling_options = system.capabilities.enabling_options
+        options = ", ".join(sorted({enabling_options[f] for f in missing if f in enabling_options}))
+        hint = f": set {options} to enable it" if options else ""
+        message = (
+            f"{system.name!r} does not support {', '.join(missing)}, which {fault.name} needs{hint}"
+        )
+        yield OptionError(path, message, OptionCode.UNSUPPORTED)
+    elif available_shards is not None and shards > available_shards:
+        message = f"the fault needs {shards} shards, but {system.name!r} has {available_shards}"
+        yield OptionError((*path, "shards"), message, OptionCode.CONFLICT)
+    needs_program = not nemesis.required_actions.isdisjoint(EXTERNAL_SYSTEM_ACTIONS)
+    has_own_error = isinstance(system, StdioSystem) and fault.name == CORRUPT_FILE
+    if needs_program and not (isinstance(system, ExternalSystem) or has_own_error):
+        message = (
+            f"{fault.name} applies only to programs and databases, and {system.name!r} is neither"
+        )
+        yield OptionError(path, message, OptionCode.UNSUPPORTED)
+    if isinstance(system, ExternalSystem):
+        reasons = system.capabilities.unsupported_actions
+        if unsupported := [reasons[it] for it in reasons if it in nemesis.required_actions]:
+            message = f"{fault.name} is unavailable: {unsupported[0]}"
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
+    for error in check_triggers(fault.options, system):
+        yield OptionError((*path, *error.path), error.message, error.code)
+    target_errors = [*_check_targets(path, fault, nemesis, system)]
+    yield from target_errors
+    if fault.name == CORRUPT_FILE and not (target_errors or fault.options.get("allow_outage")):
+        from weaklink.nemesis.file_corruption import exceeds_minority
+
+        if exceeds_minority(fault.options, system):
+            message = (
+                "this would damage at least half of the replicas, after which a correct system "
+                "may stop: target a minority of 3 or more nodes, or set `allow_outage: true`"
+            )
+            yield OptionError(path, message, OptionCode.CONFLICT)
+
+
+def _check_targets(
+    path: OptionPath, fault: ComponentSpec, nemesis: Nemesis, system: System
+) -> Iterator[OptionError]:
+    """Yield an error for each fault target with an unknown role or service, or too many nodes."""
+    from weaklink.nemesis import target
+    from weaklink.nemesis.network import cuts_any_link
+
+    all_nodes, services = all_node_ids(system), system.services
+    for end_path, end in target.names_with_paths(fault.options.get("links"), (*path, "links")):
+        if end in ROLE_TARGETS and end not in system.roles:
+            yield _make_role_error(end_path, repr(system.name), end, system.roles)
+    option = target.GROUPS if target.GROUPS in fault.options else "targets"
+    target_path = (*path, option)
+    named_paths = list(target.names_with_paths(fault.options.get(option), target_path))
+    alternatives = target.list_alternatives(target.get_targets(fault.options))
+    groups = list(filter(target.is_symbolic_group, alternatives))
+    if option == target.GROUPS:  # As within one group, each entry selects different nodes.
+        groups = [[name for _, name in named_paths]]
+    for group in groups:
+        for qualified in dict.fromkeys(group):
+            service, selector = target.split_service(qualified)
+            max_count = len(services.get(service, all_nodes) if service else system.nodes)
+            max_count = (
+                len(all_nodes) if selector == "manager" else max_count - (selector == "follower")
+            )
+            if (count := group.count(qualified)) > max(1, max_count):
+                message = (
+                    f"{qualified} is named {count} times, but there are at most {max_count} such "
+                    "nodes"
+                )
+                yield OptionError(target_path, message, OptionCode.CONFLICT)
+    selectors = dict.fromkeys(
+        selector for group in groups for selector in group if not target.is_node_name(selector)
+    )
+    is_partition = fault.name == "partition" and "links" not in fault.options
+    cuts_clients = bool(fault.options.get("clients"))
+    for index, qualified in enumerate((*alternatives, *selectors)):
+        service, selector = target.split_service(qualified)
+        target_path = next(
+            (name_path for name_path, name in named_paths if name == qualified), (*path, option)
+        )
+        if service and service not in services:
+            message = f"there is no service {service!r}: {suggest_spelling(service, [*services])}"
+            yield OptionError(target_path, message, OptionCode.UNKNOWN_NAME)
+            continue
+        nodes, name = services[service] if service else system.nodes, repr(service or system.name)
+        owner = system.service_of(nodes[0]) if isinstance(system, ExternalSystem) else None
+        if owner and Backup in nemesis.required_actions and not owner.implements(SupportsBackup):
+            problem = f"{name} does not support backups"
+            message = f"{problem}: for a program, set `backup` and `restore`"
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
+        roles = owner.roles if owner and service else system.roles
+        if selector in ROLE_TARGETS and selector not in roles:
+            yield _make_role_error(target_path, name, selector, roles)
+        others = [node for node in all_nodes if node not in nodes]
+        if selector == QUORUM_SAFE and len(nodes) < 3:
+            message = "`quorum-safe` requires at least 3 nodes"
+            yield OptionError(target_path, message, OptionCode.CONFLICT)
+        elif (
+            is_partition
+            and index < len(alternatives)
+            and not cuts_any_link(selector, nodes, others, clients=cuts_clients)
+        ):
+            message = (
+                f"{selector!r} cuts no link: there is no node on the other side of the partition"
+            )
+            if option == target.GROUPS:
+                message = f"the {len(all_nodes)} nodes are too few for these groups: set `nodes`"
+            yield OptionError(target_path, message, OptionCode.CONFLICT)
+
+
+def _make_role_error(path: OptionPath, owner: str, role: str, roles: frozenset[str]) -> OptionError:
+    message = f"{owner} has no {role} role; its roles: {', '.join(sorted(roles)) or 'none'}"
+    return OptionError(path, message, OptionCode.UNKNOWN_NAME)
+
+
+def check_queries(
+    properties: Sequence[Property],
+    operations: Mapping[str, OperationTemplate],
+    login: OperationTemplate | None,
+    system: System,
+) -> None:
+    """Raise OptionErrors for the properties whose queries the system cannot answer."""
+    errors: list[OptionError] = []
+    for index, prop in enumerate(properties):
+        if not isinstance(system, MultiServiceSystem):
+            message = f"{system.name} cannot answer queries; only programs and databases can"
+            errors.append(OptionError((index,), message, OptionCode.UNSUPPORTED))
+        elif isinstance(prop, QueryProperty):
+            from weaklink.workloads.application.queries import validate_query
+
+            fields = operations[prop.for_each].fields if prop.for_each else ()
+            with collect_errors(errors, index, prop.kind.value):
+                validate_query(system, prop.query, fields, login)
+    raise_errors(errors)
+
+
+def check_driver(plan: Plan, system: System | None) -> Iterator[OptionError]:
+    """Yield the errors in a plan's `driver`, `hosts`, `service_times` and `driver_options`."""
+    from weaklink.harness.runner.building.driver_options import check_driver_options
+
+    driver = select_driver(plan.driver, system).capabilities
+    if plan.hosts != "local" and not driver.supports_hosts:
+        message = "the simulator has no hosts: use `driver: live` (--driver live)"
+        yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
+    if plan.service_times and not driver.supports_service_times:
+        message = "service times are supported only for simulated state machine systems"
+        yield OptionError(("service_times",), message, OptionCode.UNSUPPORTED)
+    elif system:
+        yield from message_costs.check_service_times(plan.service_times, system)
+    if isinstance(system, ExternalSystem):
+        yield from _check_external_system(plan, system)
+    elif system and driver.runs_processes and plan.system.name.startswith("__main__:"):
+        message = (
+            f"each node must import {short_name(plan.system.name)}: move it from __main__ to an "
+            "importable module"
+        )
+        yield OptionError(("system",), message, OptionCode.UNSUPPORTED)
+    if isinstance(system, StdioSystem):
+        yield from _check_stdio_system(plan, system)
+    yield from check_driver_options(plan, system)
+
+
+def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
+    """Yield an error for each driver or fault that an external program or database cannot use."""
+    name, disk_backend = system.name, plan.driver_options.get("disk_backend")
+    if isinstance(system, SupportsContainers):
+        yield from _check_containers(plan)
+    elif plan.has_command and plan.driver.deterministic:
+        message = "a command cannot be simulated: use `driver: live`, which is its default"
+        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+    elif select_driver(plan.driver, system) is DriverKind.PROCESS_SIM:
+        services = [system.service_of(node) for node in all_node_ids(system)]
+        unsupported = (
+            service.name
+            for service in services
+            if service.capabilities.simulation is SimulationSupport.NONE
+        )
+        if first_unsupported := next(unsupported, ""):
+            supported = "only Python programs and a single PostgreSQL, Redis or Valkey can"
+            message = f"{first_unsupported!r} cannot be simulated ({supported}): use `driver: live`"
+            yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+    stubs = [
+        it for it in all_node_ids(system) if isinstance(system.service_of(it), SupportsStubCalls)
+    ]
+    if stubs and not isinstance(plan.hosts, str):
+        message = f"the stub {system.service_of(stubs[0]).name} cannot run on a remote host"
+        yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
+    if plan.tracks_steps:
+        yield from _check_steps(plan, system)
+    for path, fault, kind in _known_faults(plan):
+        if kind == "clock" and (reason := system.capabilities.clock_faults_unsupported_reason):
+            message = f"the clock of {name!r} cannot be moved: {reason}"
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
+        if kind in ("http", "reset") and (problem := _explain_no_relays(plan, system)):
+            message = f"in a live run, this fault needs TCP relays, which {problem}"
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
+        if fault.name == "corrupt":
+            problem = f"the record format and recovery procedure of {name!r} are unknown"
+            message = (
+                f"corrupt supports only state machine systems: {problem}; use corrupt-file instead"
+            )
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
+        if fault.name in ("slow-disk", "fill-disk") and disk_backend == "syscalls":
+            message = (
+                f"the {disk_backend} backend cannot inject {fault.name}: use `disk_backend: fuse`"
+            )
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
+
+
+def _check_containers(plan: Plan) -> Iterator[OptionError]:
+    """Yield an error for each fault, driver or `hosts` setting that containers cannot use."""
+    for path, fault, kind in _known_faults(plan):
+        if kind == "packet" and fault.options.get("duplicate"):
+            message = "the packets of containers cannot be duplicated"
+            yield OptionError((*path, "duplicate"), message, OptionCode.UNSUPPORTED)
+    if plan.driver.deterministic:
+        message = (
+            "containers cannot be simulated: use `driver: live`, or write a plan for the simulator "
+            "(see docs/how-to/compose.md#simulate-the-project)"
+        )
+        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+    elif plan.hosts != "local":
+        message = "containers run on this machine's engine: remove `hosts`"
+        yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
+
+
+def _check_steps(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
+    """Yield the errors of a plan that records steps or has `step` faults."""
+    if problem := _explain_no_relays(plan, system):
+        message = f"in a live run, steps are observed by TCP relays, which {problem}"
+        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+    names = [*(system.services or all_node_ids(system))]
+    for path, fault, kind in _known_faults(plan):
+        for key, special in (("sender", CLIENTS), ("receiver", DISK)) if kind == "step" else ():
+            name = fault.options.get(key, special)
+            if name not in (*names, special):
+                message = f"there is no service {name!r}: {suggest_spelling(str(name), names)}"
+                yield OptionError((*path, key), message, OptionCode.UNKNOWN_NAME)
+
+
+def _explain_no_relays(plan: Plan, system: ExternalSystem) -> str:
+    """Return why a live run of the plan cannot use TCP relays, or "" if it can or is simulated."""
+    if plan.driver.deterministic:
+        return ""
+    if not system.capabilities.supports_relays:
+        return f"{system.name!r} would bypass"
+    if plan.hosts not in ("local", "namespaces"):
+        return "work only on this machine: use `hosts: local`"
+    if plan.driver_options.get("network_backend") == "nft":
+        return "`network_backend: nft` disables"
+    if any(f.options.get("duplicate") or f.options.get("reorder") for f in plan.nemesis):
+        return "cannot duplicate or reorder packets, as another fault of the plan requires"
+    return ""
+
+
+def _check_stdio_system(plan: Plan, system: System) -> Iterator[OptionError]:
+    """Yield an error for each driver, host or fault that Maelstrom-style programs cannot use."""
+    nodes = f"nodes of {system.name!r}"
+    if plan.driver not in system.drivers:
+        message = f"{nodes} are programs, which cannot be simulated: use `driver: live`"
+        yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
+    if plan.hosts != "local":
+        message = f"{nodes} can run only on this machine: use `hosts: local`"
+        yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
+    for path, fault, kind in _known_faults(plan):
+        options = fault.options
+        if options.get("duplicate") and options.get("clients", "links" not in options):
+            message = "client requests must not be duplicated: set `clients: false`"
+            yield OptionError((*path, "duplicate"), message, OptionCode.CONFLICT)
+        if kind in ("clock", "disk"):
+            message = (
+                f"{system.name!r} does not support {fault.name}, only network and process faults"
+            )
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
+
+
+def _known_faults(plan: Plan) -> Iterator[tuple[OptionPath, ComponentSpec, str]]:
+    """Yield `(path in the plan, fault, fault kind)` for each fault that has a recognized name.
+
+    The kind is a category such as "disk" or "clock".
+    """
+    from weaklink.nemesis import REGISTRY
+
+    for index, fault in enumerate(plan.nemesis):
+        if fault.name in REGISTRY or is_import_path(fault.name):
+            yield ("nemesis", index), fault, fault_kind(fault.name)
+
+
+def check_checkers(
+    plan: Plan, workload: Workload | None, system: System | None, properties: Sequence[str]
+) -> Iterator[OptionError]:
+    """Yield an error for each unknown name in a plan's `checkers`, `expect` or `logs.services`.
+
+    An expectation for a checker that does not run is an error, because it would always be met.
+    """
+    from weaklink.checker import REGISTRY
+    from weaklink.checker.run.node_reports import NO_DATA_REASONS
+
+    if system:
+        yield from check_log_services(plan, () if runs_as_service(plan) else system.services)
+        yield from check_single_program(plan)
+    for i, name in enumerate(plan.checkers):
+        if name not in REGISTRY and not is_import_path(name):
+            message = f"unknown checker {name!r}: {suggest_spelling(name, set(REGISTRY))}"
+            yield OptionError(("checkers", i), message, OptionCode.UNKNOWN_NAME)
+    # The checkers of an invalid workload are unknown, so accept every name.
+    workload_checkers = workload.checkers if workload else plan.expect
+    running = {
+        "faults-applied",
+        "stats",
+        "availability",
+        "invariants",
+        "liveness",
+        "node-crashes",
+        *NO_DATA_REASONS,
+        *workload_checkers,
+    }
+    running |= {short_name(name) for name in plan.checkers}
+    running |= {*plan.property_names, *properties}
+    running |= {"operation-assertions"} if plan.has_custom_operations else set()
+    running |= {"corruption" for fault in plan.nemesis if fault.name == CORRUPT_FILE}
+    running |= {"convergence"} if system is None or system.reports_state else set()
+    for name, verdict in plan.expect.items():
+        path = ("expect", name)
+        if name not in running and name in REGISTRY:
+            message = f"this check is not enabled; add it with `checkers: [{name}]`"
+            yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
+        elif name not in running:
+            message = f"unknown checker {name!r}: {suggest_spelling(name, running)}"
+            yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
+        if name == "faults-applied" and verdict != Verdict.VALID:
+            message = (
+                "this check cannot be expected to fail: to allow faults that are never applied, "
+                "set `thresholds: {all_faults_applied: false}`"
+            )
+            yield OptionError(path, message, OptionCode.INVALID_VALUE)

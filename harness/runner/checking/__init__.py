@@ -1,0 +1,1 @@
+"""Check the history of a run, of a saved run or of another tool."""

@@ -1,0 +1,236 @@
+"""Run the checkers again on the history in a run directory, and render its report again."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from msgspec import Struct, convert
+from msgspec.structs import replace
+
+from weaklink.checker.base.budget import LimitExceeded, TimeBudget, run_within_limits
+from weaklink.checker.base.limited_check import describe_omission, load_within_limit
+from weaklink.harness import report
+from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.base.errors import ErrorInfo, PlanError, UserError
+from weaklink.harness.base.exit_codes import EXIT_ERROR, combine_exit_codes
+from weaklink.harness.base.run_notes import RunNote
+from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.contracts.gaps import Gap, GapCode
+from weaklink.harness.contracts.server_settings import DatabaseSettings
+from weaklink.harness.report.anomaly_files import ANOMALIES_DIR, OUTPUT_SUFFIXES
+from weaklink.harness.report.evidence import collect_evidence
+from weaklink.harness.runner.building import build
+from weaklink.harness.runner.checking import run_gaps
+from weaklink.harness.runner.checking.check_suite import LIMIT_HINTS, CheckSuite, note_omissions
+from weaklink.harness.runner.plans.plan_info import describe_system, guess_driver_kind
+from weaklink.harness.runner.reproduction.repro_command import format_replay_command
+from weaklink.harness.runner.run import checkers_for_partial_run
+from weaklink.harness.store.file_ownership import check_report_files
+from weaklink.harness.store.replay_result import ReplayResult
+from weaklink.harness.store.run_directory import StoredRun, load_run, require_current_format
+from weaklink.harness.store.run_evidence import RunEvidence
+from weaklink.harness.store.run_result import (
+    EVIDENCE_CHECK,
+    CheckOutcome,
+    compare_all_with_expected,
+)
+from weaklink.systems import get_system_traits
+
+
+class RecheckedRun(Struct, frozen=True):
+    """A saved run with fresh results. `notes` describe the checks that could not be repeated.
+
+    `budget` is what remains of the time limit, if there was one.
+    """
+
+    run: StoredRun
+    results: Mapping[str, CheckResult]
+    outcomes: Mapping[str, CheckOutcome]
+    notes: tuple[str, ...] = ()
+    budget: TimeBudget | None = None
+
+    @property
+    def exit_code(self) -> int:
+        """The exit code for the fresh results."""
+        return combine_exit_codes([outcome.exit_code for outcome in self.outcomes.values()])
+
+    @property
+    def driver(self) -> DriverKind:
+        """The driver of the run. For an unfinished run, it is inferred from the plan."""
+        saved = self.run.results.get("driver")
+        return DriverKind(saved) if saved in list(DriverKind) else guess_driver_kind(self.run.plan)
+
+    def collect_evidence(self) -> tuple[RunEvidence, tuple[str, ...]]:
+        """Return the evidence, and a note if it is empty because the time limit was reached."""
+        plan = self.run.plan
+        node_kinds = get_system_traits(plan.system.name).node_kinds
+        collect = partial(collect_evidence, plan, self.run.history, self.outcomes, node_kinds)
+        try:
+            return collect() if self.budget is None else run_within_limits(self.budget, collect), ()
+        except LimitExceeded as error:
+            return RunEvidence(), (describe_omission("the evidence", error.finding, *LIMIT_HINTS),)
+
+
+def recheck_run(
+    run_dir: Path,
+    time_limit: Nanos | None = None,
+    *,
+    on_verdict: Callable[[RecheckedRun], None] | None = None,
+    accept_gaps: Sequence[GapCode] = (),
+) -> RecheckedRun:
+    """Check a saved history again, without running any user code named in its plan.
+
+    Results that only the driver can give, such as `invariants`, are copied from results.json. If
+    the plan's checkers cannot be built, there are no results, and a note gives the reason.
+
+    Args:
+        run_dir: The directory of the saved run.
+        time_limit: The CPU time limit for reading the run and for all checks together. None gives
+            each checker the default limit.
+        on_verdict: Called as soon as all verdicts are known, before they are explained.
+        accept_gaps: The gaps to accept in addition to those that the plan accepts.
+
+    Raises:
+        UserError: If `run_dir` is not a readable run directory.
+        LimitExceeded: If reading the run takes longer than `time_limit`.
+    """
+    from weaklink.checker.run import node_reports
+
+    run, budget = (
+        load_within_limit(partial(load_run, run_dir), time_limit)
+        if time_limit is not None
+        else (load_run(run_dir), None)
+    )
+    run = run._replace(plan=replace(run.plan, accept_gaps=(*run.plan.accept_gaps, *accept_gaps)))
+    notes = _early_end_notes(run)
+    try:
+        checkers = build.build_recheck_checkers(run.plan, run.history)
+    except PlanError as error:
+        message = f"the checks cannot be repeated: {error.issues[0]}"
+        return RecheckedRun(run, {}, {}, (*notes, message))
+    saved_results = run.results.get("results", {})
+    verdicts = {name: saved["verdict"] for name, saved in saved_results.items()}
+    invariant_violated = verdicts.get("invariants") == Verdict.INVALID  # This ended the run.
+    if (
+        run.results.get("stop_reason")
+        or invariant_violated
+        or verdicts.get("node-crashes") == Verdict.UNKNOWN
+    ):
+        checkers = checkers_for_partial_run(checkers)
+    for name in (EVIDENCE_CHECK, "convergence"):
+        if saved_results and name not in saved_results:  # It did not apply to this run.
+            checkers.pop(name, None)
+    checkers = node_reports.add_node_report_checkers(checkers, run.history)
+    suite = CheckSuite(checkers, run.history, budget)
+    copied = {
+        name: _restore_result(saved)
+        for name, saved in saved_results.items()
+        if name not in checkers
+    }
+    if not saved_results:
+        reason = "the run has no saved verdicts, so crashes and its end were not checked"
+        unchecked_reads = run_gaps.find_unchecked_reads(run.plan, run.history)
+        copied = run_gaps.report_gaps([run_gaps.make_unfinished_gap(reason), *unchecked_reads])
+    if on_verdict:
+        results = suite.results | copied
+        on_verdict(RecheckedRun(run, results, compare_all_with_expected(results, run.plan)))
+    results = suite.explain() | copied
+    notes += tuple(map(str, note_omissions(results)))
+    return RecheckedRun(run, results, compare_all_with_expected(results, run.plan), notes, budget)
+
+
+def _restore_result(saved: Mapping[str, Any]) -> CheckResult:
+    """Convert a check's entry in results.json to its result before any gaps were applied."""
+    gaps, data = convert(saved.get("gaps", ()), tuple[Gap, ...]), saved.get("data") or {}
+    findings = tuple(
+        finding
+        for finding in convert(saved.get("findings", ()), tuple[Finding, ...])
+        if all(finding.code != gap.code for gap in gaps)
+    )
+    if gaps and not findings:
+        return CheckResult(Verdict.VALID, data=data, gaps=gaps)
+    summary = str(saved.get("summary") or "")
+    return CheckResult(
+        saved["verdict"], saved.get("message"), data, summary=summary, findings=findings, gaps=gaps
+    )
+
+
+def rewrite_report(run_dir: Path) -> list[str]:
+    """Check a saved run again, write its report and plots, and return notes for the user.
+
+    Raises:
+        UserError: If the run cannot be read, or the report cannot be written safely.
+    """
+    require_current_format(run_dir)
+    _ensure_report_writable(run_dir)
+    rechecked = recheck_run(run_dir)
+    saved_results = rechecked.run.results
+    plan = rechecked.run.plan
+    error, saved_notes = saved_error_and_notes(rechecked.run)
+    notes = report.write_report(
+        run_dir,
+        plan,
+        rechecked.run.history,
+        rechecked.results,
+        system=describe_system(plan, rechecked.driver),
+        outcomes=rechecked.outcomes,
+        duration_s=float(saved_results.get("duration_s", rechecked.run.history.end_time / 1e9)),
+        warning="; ".join(rechecked.notes),
+        run_notes=saved_notes,
+        error=error,
+        replay=convert(saved_results.get("replay"), ReplayResult | None),
+        changed_settings=convert(
+            saved_results.get("changed_settings", ()), tuple[DatabaseSettings, ...]
+        ),
+        # The saved command is untrusted input, so build a new one.
+        command=format_replay_command(run_dir),
+    )
+    return [*dict.fromkeys((*rechecked.notes, *map(str, notes)))]
+
+
+def _ensure_report_writable(run_dir: Path) -> None:
+    """Check that the report can be written safely.
+
+    Raises:
+        UserError: If it is not writable, would be written outside the directory, or would replace a
+            user's file.
+    """
+    report_files = [
+        path
+        for path in run_dir.iterdir()
+        if path.suffix in OUTPUT_SUFFIXES or path.name == ANOMALIES_DIR
+    ]
+    ensure_inside(run_dir, *report_files)
+    check_report_files(run_dir)
+    page = run_dir / "report.html"
+    is_new = not page.exists()
+    try:
+        page.open("a").close()
+        if is_new:
+            page.unlink()
+    except OSError as error:
+        reason = error.strerror or str(error)
+        raise UserError(f"{run_dir}: the report cannot be written: {reason}") from error
+
+
+def _early_end_notes(run: StoredRun) -> tuple[str, ...]:
+    """Return a note if a saved run was interrupted or ended with an error, and otherwise none."""
+    if not run.results:
+        end_time = format_duration(run.history.end_time)
+        return (f"this run did not finish: only its history up to {end_time} was checked",)
+    error, _ = saved_error_and_notes(run)
+    if error and run.results.get("exit_code") == EXIT_ERROR:
+        return (": ".join(["this run ended with an error", *error.message.splitlines()[:1]]),)
+    return ()
+
+
+def saved_error_and_notes(run: StoredRun) -> tuple[ErrorInfo | None, list[RunNote]]:
+    """Return the error that ended a saved run (or None), and the run's notes."""
+    error = convert(run.results.get("error"), ErrorInfo | None)
+    return error, convert(run.results.get("notes", ()), list[RunNote])

@@ -1,0 +1,1 @@
+"""Determine what a host supports, for `weaklink doctor`."""

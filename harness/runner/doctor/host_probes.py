@@ -1,0 +1,86 @@
+"""Examine this machine or an SSH host for `weaklink doctor`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from weaklink.harness.base import kernels
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
+from weaklink.harness.drivers.live.containers import leftovers
+from weaklink.harness.drivers.live.containers.capabilities import probe_containers
+from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
+from weaklink.harness.drivers.live.hosts.local import RunReaper
+from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
+from weaklink.harness.drivers.live.hosts.ssh import SshHosts
+from weaklink.harness.plan.ssh_target import SshOptions
+from weaklink.harness.runner.doctor import host_capabilities
+from weaklink.harness.runner.doctor.host_capabilities import FeatureStatus, ProbeResults
+
+LOCAL_HOST = "this machine"
+# Placeholders that opening a remote host requires. No node is started.
+PROBE_NODE, PROBE_SYSTEM = ("n1", "toy")
+
+
+def examine_host(host: str, ssh_options: SshOptions) -> tuple[ProbeResults, list[FeatureStatus]]:
+    """Probe LOCAL_HOST or an SSH address, and return the results and the status of each feature.
+
+    Raises:
+        InfrastructureError: If the host is unusable.
+        UserError: If the address is invalid.
+    """
+    with ScratchDirectory() as scratch_dir, temporary_event_loop() as loop:
+        if host != LOCAL_HOST:
+            probes = loop.run_until_complete(_probe_over_ssh(host, ssh_options, scratch_dir))
+            return probes, host_capabilities.evaluate_features(probes, is_controller=False)
+        probes = probe_host() | loop.run_until_complete(probe_containers(scratch_dir))
+    features = host_capabilities.evaluate_features(probes)
+    return probes, [*features, *host_capabilities.evaluate_containers(probes), _describe_kernels()]
+
+
+def list_leftovers() -> list[leftovers.DeadProject]:
+    """Return what dead runs have left on the engine. `examine_host` reports an unusable engine."""
+    try:
+        return leftovers.find_dead_projects()
+    except InfrastructureError:
+        return []
+
+
+def remove_dead_projects() -> Iterator[leftovers.DeadProject]:
+    """Remove what dead runs have left, and yield each project. Raises InfrastructureError."""
+    for project in leftovers.find_dead_projects():
+        leftovers.remove_dead_project(project)
+        yield project
+
+
+def _describe_kernels() -> FeatureStatus:
+    """Return whether the checker's kernels are compiled, as a row of the report."""
+    reason = kernels.explain_uncompiled_kernels()
+    return FeatureStatus(
+        "Checker",
+        "compiled kernels",
+        available=reason is None,
+        detail=reason or "",
+        fallback=f"plain Python; {kernels.SLOWDOWN}" if reason else "",
+    )
+
+
+async def _probe_over_ssh(
+    address: str, ssh_options: SshOptions, scratch_dir: Path
+) -> Mapping[str, list[str]]:
+    """Start a temporary Weaklink agent on a remote host, and run `probe_host` there."""
+    failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    reaper = RunReaper()
+    try:
+        hosts = SshHosts(
+            [address], [PROBE_NODE], scratch_dir, reaper, PROBE_SYSTEM, ssh_options, failure
+        )
+        try:
+            await hosts.open()
+            return await hosts.by_node[PROBE_NODE].call(probe_host)
+        finally:
+            await hosts.close()
+    finally:
+        reaper.close()

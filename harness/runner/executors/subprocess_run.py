@@ -1,0 +1,85 @@
+"""Run a plan in a subprocess when the current process is not suitable."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TypeVar
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.options import OptionErrors
+from weaklink.harness.client.op_templates import has_login
+from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.properties.syntax import Property, parse_properties
+from weaklink.harness.properties.timing import max_polling_time
+from weaklink.harness.properties.watch_periods import SIMULATED_MAX_DELAY
+from weaklink.harness.runner.applications.python_code import import_python_code
+from weaklink.harness.runner.building.lasting_faults import awaits_late_recovery
+from weaklink.harness.runner.building.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.runner.executors.process_pool import imap_unordered
+from weaklink.systems import REGISTRY
+
+R = TypeVar("R")
+
+
+def run_timeout(plan: Plan) -> float:
+    """Return the wall-clock time in seconds after which a run's worker process is killed.
+
+    A simulated run gets twice as long, because it is replayed if it fails.
+    """
+    timeout_s = 300 + 5 * (plan.time_limit + plan.final_read_delay) / SECOND
+    timeout_s += 2 * (plan.settle or 0) / SECOND
+    if plan.driver.deterministic:
+        if plan.properties or plan.has_user_class:  # Busy programs may be no faster than live.
+            timeout_s += SIMULATED_MAX_DELAY / SECOND
+        if awaits_late_recovery(plan):  # The clients may wait for a recovery just as long.
+            timeout_s += SIMULATED_MAX_DELAY / SECOND
+        return 2 * timeout_s
+    properties: list[Property] = []
+    with suppress(OptionErrors):  # The run reports them.
+        properties = parse_properties(
+            plan.properties, None, has_login=has_login(plan.workload.options)
+        )
+        if plan.has_user_class or plan.python_properties:
+            properties += import_python_code(plan)[0].properties
+    return timeout_s + max(map(max_polling_time, properties), default=0) / SECOND
+
+
+def run_in_user_namespace(fn: Callable[[Plan | BuiltPlan], R], runnable: Plan | BuiltPlan) -> R:
+    """Return `fn(runnable)`, computed in a subprocess if the plan needs a Linux user namespace.
+
+    A live run without root needs a user namespace to create network namespaces for its nodes, and
+    to isolate a scenario's command, wherever the nodes are. Exceptions from `fn` propagate.
+
+    Raises:
+        InfrastructureError: If the subprocess crashes or times out.
+    """
+    plan = as_plan(runnable)
+    is_bundled = plan.system.name in REGISTRY
+    needs_namespaces = (
+        plan.has_command or plan.hosts == "namespaces" or (plan.hosts == "local" and not is_bundled)
+    )
+    # Another process cannot import such a system.
+    is_defined_in_main = plan.system.name.startswith("__main__:")
+    if (
+        plan.driver.deterministic
+        or not needs_namespaces
+        or is_defined_in_main
+        or not unshare.can_gain_capabilities()
+    ):
+        return fn(runnable)
+    return run_in_subprocess(fn, plan)
+
+
+def run_in_subprocess(fn: Callable[[Plan], R], plan: Plan) -> R:
+    """Return `fn(plan)`, computed in a subprocess. Exceptions from `fn` propagate.
+
+    Raises:
+        InfrastructureError: If the subprocess crashes or times out.
+    """
+    ((_, _, result),) = imap_unordered(fn, [plan], 1, run_timeout)
+    if isinstance(result, InfrastructureError):
+        raise result
+    return result

@@ -1,0 +1,1 @@
+"""Watch the operations and the logs of a run while it is in progress."""

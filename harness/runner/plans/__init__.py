@@ -1,0 +1,1 @@
+"""Find, load, describe and generate plans for the commands."""

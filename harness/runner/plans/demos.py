@@ -1,0 +1,130 @@
+"""Find the plans that show known anomalies of real databases, and install their dependencies."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+from collections.abc import Callable, Mapping, Sequence
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError, UserError, suggest_spelling
+from weaklink.harness.base.log import log_command
+from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.doctor import host_capabilities
+from weaklink.harness.runner.plans import plan_loader
+
+DEMO_PLAN_DIR = "databases"
+POWER_FAILURE_FEATURE = "power failures (databases)"
+NETWORK_FEATURE = "network isolation"
+ETCD_ADMIN_FEATURE = "etcd upgrades and backups"
+FEATURE_BY_FAULT = {
+    "partition": NETWORK_FEATURE,
+    "packet": NETWORK_FEATURE,
+    "lose-unsynced": POWER_FAILURE_FEATURE,
+    "torn-write": POWER_FAILURE_FEATURE,
+    "slow-disk": "disk faults (databases)",
+    "fill-disk": "disk faults (databases)",
+    "bump-clock": "clock faults (databases)",
+    "strobe-clock": "clock faults (databases)",
+    "upgrade": ETCD_ADMIN_FEATURE,
+    "restore": ETCD_ADMIN_FEATURE,
+}
+
+
+def load_demos() -> dict[str, Plan]:
+    """Return the plan of each demo, by the demo's name."""
+    paths = {
+        path.stem: path
+        for root in plan_loader.plan_search_roots()
+        for path in plan_loader.list_plans_in(root / DEMO_PLAN_DIR)
+    }
+    return {
+        stem: plan_loader.load_plans([str(path)], plan_loader.PlanOverrides())[0]
+        for stem, path in paths.items()
+    }
+
+
+def select_demo(name: str, plans: Mapping[str, Plan]) -> tuple[str, list[str]]:
+    """Return the best demo for the name of a demo or a database, and the other matches.
+
+    Raises:
+        UserError: If no demo matches.
+    """
+    matches = [stem for stem, plan in plans.items() if name in (stem, plan.system.name)]
+    if not matches:
+        systems = {plan.system.name for plan in plans.values()}
+        raise UserError(
+            f"there is no demo named {name!r}: {suggest_spelling(name, {*systems, *plans})}"
+        )
+    # Prefer a demo that shows an anomaly to one with the settings that prevent it.
+    chosen = min(matches, key=lambda stem: Verdict.INVALID not in plans[stem].expect.values())
+    return chosen, [stem for stem in matches if stem != chosen]
+
+
+def install_dependencies(name: str, plan: Plan, on_install: Callable[[str], None]) -> None:
+    """Install what the demo `name` needs. `on_install` gets each command before it runs.
+
+    Raises:
+        InfrastructureError: If a command fails, or a dependency is still missing.
+    """
+    required = _required_features(plan, probe_features())
+    for command in dict.fromkeys(
+        command for feature in required for command in feature.install_commands
+    ):
+        _run_install_command(command, on_install)
+    if missing := list_missing_dependencies(plan, probe_features()):
+        raise InfrastructureError(
+            f"{name} needs dependencies that this machine lacks: {'; '.join(missing)}",
+            code=ErrorCode.DEPENDENCY_MISSING,
+        )
+
+
+def probe_features() -> Mapping[str, host_capabilities.FeatureStatus]:
+    """Return the status of each optional Weaklink feature on this machine, by feature name."""
+    return {feature.name: feature for feature in host_capabilities.evaluate_features(probe_host())}
+
+
+def list_missing_dependencies(
+    plan: Plan, features: Mapping[str, host_capabilities.FeatureStatus]
+) -> Sequence[str]:
+    """Return installation hints for the plan's dependencies that this machine lacks."""
+    return list(
+        dict.fromkeys(
+            hint for feature in _required_features(plan, features) for hint in feature.install_hints
+        )
+    )
+
+
+def _required_features(
+    plan: Plan, features: Mapping[str, host_capabilities.FeatureStatus]
+) -> list[host_capabilities.FeatureStatus]:
+    """Return the host features that the plan's system, hosts and faults need."""
+    names = [f"system: {plan.system.name}"]
+    names += [f"hosts: {plan.hosts}"] if plan.hosts == "namespaces" else []
+    names += [FEATURE_BY_FAULT.get(fault.name, "") for fault in plan.nemesis]
+    return [features[name] for name in dict.fromkeys(names) if name in features]
+
+
+def _run_install_command(command_line: str, on_install: Callable[[str], None]) -> None:
+    """Run a command that installs a dependency.
+
+    An `apt-get` command is skipped unless this process runs as root.
+    """
+    argv = shlex.split(command_line)
+    if argv[0] == "apt-get":
+        if os.geteuid():
+            return
+        argv[1:2] = ["install", "-y", "-qq", "--no-install-recommends"]
+    on_install(shlex.join(argv))
+    log_command("local", argv)
+    process = subprocess.run(argv, capture_output=True, text=True, check=False)
+    if process.returncode:
+        last_line = (process.stderr or process.stdout).strip().splitlines()[-1:]
+        raise InfrastructureError(
+            f"{command_line} failed: {' '.join(last_line)}",
+            code=ErrorCode.INSTALL_FAILED,
+            exit_status=process.returncode,
+        )

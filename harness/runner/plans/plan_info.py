@@ -1,0 +1,103 @@
+"""Derive facts about plans and their components for commands, reports and the fuzzer."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.contracts.driver import select_driver
+from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.system import System, is_import_path
+from weaklink.harness.contracts.workload import SystemInfo
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import EVENT_LIMIT_F
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.building.components import (
+    build_system,
+    system_spec,
+)
+from weaklink.harness.runner.building.resolved_plan import ResolvedPlan
+from weaklink.harness.runner.building.seeded_bugs import bugs_in_plan
+from weaklink.harness.runner.building.system_config import effective_traits
+
+
+def driver_kind(plan: Plan) -> DriverKind:
+    """Return the driver that runs a plan. This may have to build the plan's system."""
+    return select_driver(
+        plan.driver, ResolvedPlan(plan).system if plan.driver.deterministic else None
+    )
+
+
+def guess_driver_kind(plan: Plan) -> DriverKind:
+    """Return the likely driver of a plan, without importing user code.
+
+    Unlike `driver_kind`, this tolerates a plan that no longer builds.
+    """
+    if plan.driver.deterministic and not is_import_path(plan.system.name):
+        with suppress(UserError):
+            return select_driver(plan.driver, build_system(system_spec(plan)))
+    return select_driver(plan.driver, None)
+
+
+def simulates_user_code(plan: Plan, system: System) -> bool:
+    """Return whether a simulated plan runs user-defined Python components in this process.
+
+    If so, the run is deterministic only with a fixed hash seed.
+    """
+    names = [fault.name for fault in plan.nemesis]
+    names += [] if plan.has_user_class else [plan.workload.name]  # The class runs in a guest.
+    names += [] if isinstance(system, ExternalSystem) else [plan.system.name]
+    return plan.driver.deterministic and any(map(is_import_path, names))
+
+
+def find_workload_end(plan: Plan, history: History) -> Nanos:
+    """Return the plan's time limit, or the earlier time at which its run reached `max_events`."""
+    return min([plan.time_limit, *(op.time for op in history.observations(EVENT_LIMIT_F))])
+
+
+def system_name(plan: Plan) -> str:
+    """Return the display name of a plan's system. For a user's program, this is its own name."""
+    if effective_traits(plan).named_after_program:
+        with suppress(UserError):  # The program may be gone when an old run is displayed.
+            return build_system(system_spec(plan)).name
+    return plan.system.name
+
+
+def describe_system(plan: Plan, driver: DriverKind | None = None) -> SystemInfo:
+    """Describe a plan's system for reports, without importing user code.
+
+    `driver` is the driver that ran the plan, if that is known.
+    """
+    return SystemInfo(system_name(plan), driver or guess_driver_kind(plan), bugs_in_plan(plan))
+
+
+def list_validation_notes(plan: Plan) -> Iterator[str]:
+    """Yield the reasons why a plan that was loaded without errors may still fail to start."""
+    for executable in plan.system.options.get("command", ())[:1]:
+        if shutil.which(str(executable)) is None:
+            yield f"a run needs the program {executable}, which was not found"
+    names = [component.name for component in (plan.system, plan.workload, *plan.nemesis)]
+    for name in filter(is_import_path, (*names, *plan.checkers)):
+        yield f"{name} and its options are validated only when the plan runs"
+
+
+def list_component_names() -> Iterable[tuple[str, list[str]]]:
+    """Yield a category, such as "systems" or "faults", with the names available in it."""
+    from weaklink import checker, nemesis, systems, workloads
+    from weaklink.checker.lookup import list_model_names
+
+    yield "systems", list(systems.REGISTRY)
+    yield "databases (`weaklink doctor` shows which are installed)", list(systems.EXTERNAL_SYSTEMS)
+    yield "workloads", list(workloads.REGISTRY)
+    for system, factories in workloads.WORKLOADS_BY_SYSTEM.items():
+        yield (
+            f"workloads of {system}",
+            [name for name in factories if factories[name] is not workloads.REGISTRY.get(name)],
+        )
+    yield "faults", list(nemesis.REGISTRY)
+    yield "checkers", ["linearizable", *checker.REGISTRY]
+    yield "models", list_model_names()

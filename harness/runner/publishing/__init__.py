@@ -1,0 +1,1 @@
+"""Present finished runs: the index page, JUnit XML, GitHub and the browser."""

@@ -1,0 +1,1 @@
+"""Record a failed run, replay it, and format the command that reproduces it."""

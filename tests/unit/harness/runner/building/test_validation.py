@@ -1,0 +1,395 @@
+"""The validator reports all errors together, each at the line and path that the user wrote."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from weaklink.harness.base.durations import MS
+from weaklink.harness.base.errors import PlanError
+from weaklink.harness.plan.schema import ComponentSpec, dump_plan
+from weaklink.harness.runner.building.build import load_built_plan, load_plan
+
+pytestmark = pytest.mark.filterwarnings("ignore::weaklink.PlanDeprecationWarning")
+
+PLUGIN = """
+from weaklink import Duration, OptionError, Options, plugin
+from weaklink.systems.toy import ToySystem
+
+class StoreOptions(Options):
+    quorum: int = 2
+    lease: Duration = 0
+
+@plugin
+def store(nodes, options: StoreOptions):
+    if options.quorum > nodes:
+        raise OptionError(("quorum",), "exceeds the number of nodes")
+    system = ToySystem(nodes)
+    system.given = options
+    return system
+"""
+PROPERTY = "properties: [{name: it is up, always: {get: /, expect: not_empty}}]\n"
+
+
+@pytest.fixture(autouse=True)
+def in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(str(tmp_path))
+    monkeypatch.delitem(sys.modules, "typed_plugin", raising=False)
+    Path("typed_plugin.py").write_text(PLUGIN)
+
+
+def write_plan(text: str, name: str = "x.yaml") -> Path:
+    Path(name).write_text(text)
+    return Path(name)
+
+
+def plan_issues(text: str) -> list[tuple[str, str, str]]:
+    with pytest.raises(PlanError) as raised:
+        load_built_plan(write_plan(text))
+    return [(str(issue.location), issue.path, issue.code) for issue in raised.value.issues]
+
+
+def test_error_in_a_custom_operation_is_reported_in_the_workload() -> None:
+    text = """\
+title: A typo in an operation
+system:
+  services:
+    api: {command: [python3, -m, http.server, "{client}"]}
+workload:
+  operations:
+    login: {post: /login, fomr: {user: a}}
+promises:
+  - it answers: {in the end: {get: /, finds: something}}
+"""
+    assert plan_issues(text) == [("x.yaml:7", "workload.operations.login.fomr", "unknown-key")]
+
+
+def test_property_on_a_bundled_system_is_reported_at_the_property() -> None:
+    text = """\
+system: craq
+workload: cas-register
+promises:
+  - the key exists:
+      always: {get: /a, finds: something}
+"""
+    assert plan_issues(text) == [("x.yaml:4", "promises.0", "unsupported")]
+
+
+@pytest.mark.parametrize(
+    "system",
+    [
+        "{name: craq, timeot: 1s}",
+        "{command: [kv, '{client}'], timeot: 1s}",
+        "{services: {api: {command: [kv, '{client}']}}, timeot: 1s}",
+        "{name: postgres, timeot: 1s}",
+    ],
+)
+def test_errors_in_all_parts_are_reported_together(system: str) -> None:
+    text = f"""\
+system: {system}
+workload: {{name: register, keys: 0, kees: 1}}
+nemesis: [{{fault: kill, interval: often}}, {{fault: kil}}]
+rate: fast
+driver_options: {{latncy: 1ms}}
+checkers: [stat]
+properties: [{{name: it is up, alwys: {{}}}}]
+"""
+    assert plan_issues(text) == [
+        ("x.yaml:1", "system.timeot", "unknown-key"),
+        ("x.yaml:2", "workload.keys", "out-of-range"),
+        ("x.yaml:2", "workload.kees", "unknown-key"),
+        ("x.yaml:3", "nemesis.0.interval", "invalid-value"),
+        ("x.yaml:3", "nemesis.1.fault", "unknown-name"),
+        ("x.yaml:4", "rate", "wrong-type"),
+        ("x.yaml:5", "driver_options.latncy", "unknown-key"),
+        ("x.yaml:6", "checkers.0", "unknown-name"),
+        ("x.yaml:7", "properties.0.alwys", "unknown-key"),
+    ]
+
+
+def test_error_in_a_system_file_names_that_file() -> None:
+    write_plan("command: [kv, '{client}']\ntimeout: soon\n", "kv.yaml")
+    text = "system: kv.yaml\nworkload: register\n" + PROPERTY
+    assert plan_issues(text) == [("kv.yaml:2", "system.timeout", "invalid-value")]
+
+
+@pytest.mark.parametrize(
+    ("system", "extra"),
+    [("{name: redis}", ""), ("{name: redis}", "properties: [{name: p, python: 'a:b'}]")],
+    ids=["alone", "as a service"],
+)
+def test_error_in_an_upgrade_is_reported_inside_to(system: str, extra: str) -> None:
+    text = f"system: {system}\nworkload: register\ndriver: live\n{extra}\n"
+    text += "nemesis:\n  - fault: upgrade\n    to:\n      binry: x\n"
+    assert ("x.yaml:8", "nemesis.0.to.binry", "unknown-key") in plan_issues(text)
+
+
+def test_single_program_with_properties_is_saved_as_written() -> None:
+    system = "{command: [kv, '{client}'], logs: {forbid: [panic]}}"
+    text = (
+        f"system: {system}\nworkload: {{operations: {{a: {{get: /}}}}}}\ndriver: live\nnodes: 2\n"
+    )
+    built = load_built_plan(write_plan(text + PROPERTY))
+    options = {"command": ["kv", "{client}"], "logs": {"forbid": ["panic"]}}
+    assert built.plan.system == ComponentSpec("program", options)
+    assert built.system.nodes == ("n1", "n2")
+    assert load_plan(write_plan(dump_plan(built.plan))) == built.plan
+
+
+def test_user_defined_system_receives_its_option_struct() -> None:
+    text = "system: {name: 'typed_plugin:store', lease: 5ms}\nworkload: register\n"
+    load_plan(write_plan(text))
+    assert "typed_plugin" not in sys.modules
+    system = load_built_plan(write_plan(text)).system
+    assert system.given.lease == 5 * MS  # type: ignore[attr-defined]
+    assert plan_issues(text.replace("lease: 5ms", "lease: [], qorum: 1")) == [
+        ("x.yaml:1", "system.lease", "wrong-type"),
+        ("x.yaml:1", "system.qorum", "unknown-key"),
+    ]
+    assert plan_issues(text.replace("lease: 5ms", "quorum: 9")) == [
+        ("x.yaml:1", "system.quorum", "invalid-value")
+    ]
+
+
+def test_error_does_not_quote_a_secret(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TOKEN", "s3cret-value")
+    with pytest.raises(PlanError, match=r"\$\{TOKEN\}") as raised:
+        load_plan(write_plan("system: {name: craq, lease: '${TOKEN}'}\nworkload: '${TOKEN}'"))
+    assert len(raised.value.issues) == 2
+    assert "s3cret" not in str(raised.value)
+
+
+RAFT = "system: raft\nworkload: register\n"
+APP = (
+    "driver: live\nworkload: {operations: {order: {get: /}}}\nsystem:\n  command: [x, '{client}']\n"
+)
+
+
+def format_issues(text: str) -> list[str]:
+    """Return each issue as "line path code"."""
+    return [
+        f"{location.rpartition(':')[2]} {path} {code}" for location, path, code in plan_issues(text)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (APP + "  join: {get: /, node: n9}", "5 system.join.node"),
+        (APP + "  post_start: {get: /, node: n9}", "5 system.post_start.node"),
+        (
+            APP + "  client: {http: {read: [{get: /, node: n9}]}}",
+            "5 system.client.http.read.0.node",
+        ),
+        (APP + "  logs: {services: {db: {forbid: x}}}", "5 system.logs.services.db"),
+        (APP.replace("get: /", "get: /, node: n9"), "2 workload.operations.order.node"),
+        (
+            APP + "properties: [{name: p, always: {get: /, node: n9, expect: 1}}]",
+            "5 properties.0.always.node",
+        ),
+    ],
+)
+def test_unknown_node_or_service_is_rejected(text: str, expected: str) -> None:
+    assert format_issues(text) == [f"{expected} unknown-name"]
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (
+            APP + "  client: {http: {read: {get: '/{kye}'}}}\n  bootstrap_node: n9",
+            ["5 system.client.http.read.get unknown-name", "6 system.bootstrap_node unknown-name"],
+        ),
+        (
+            RAFT + "overrides: {zz: 1}\ncheckers: [nope]",
+            ["3 overrides.zz unknown-name", "4 checkers.0 unknown-name"],
+        ),
+        (
+            "system: {name: raft, bug: nope}\nworkload: kv\nnemesis: [{fault: kill, targets: n9}]",
+            ["1 system.bug unknown-name", "3 nemesis.0.targets unknown-name"],
+        ),
+        (
+            "system: nope.yaml\nworkload: register\nrate: x",
+            ["1 system unreadable-file", "3 rate wrong-type"],
+        ),
+        (
+            RAFT + "nemesis:\n- fault: kill\n  wipe: 7\n  targets: n9",
+            ["5 nemesis.0.wipe wrong-type", "6 nemesis.0.targets unknown-name"],
+        ),
+        (
+            RAFT + "nemesis:\n- fault: bump-clock\n  duration: 1s\n  targets: x\n  jitter: 1s",
+            [
+                "5 nemesis.0.duration missing-key",
+                "6 nemesis.0.targets unknown-name",
+                "7 nemesis.0.jitter missing-key",
+            ],
+        ),
+        (
+            "system: craq\nworkload:\n  name: kv\n  hot_keys: 9999\n  bound: 1s",
+            ["4 workload.hot_keys out-of-range", "5 workload.bound conflict"],
+        ),
+    ],
+)
+def test_independent_errors_are_all_reported(text: str, expected: list[str]) -> None:
+    assert format_issues(text) == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (
+            RAFT + "overrides:\n  timeout: 2s\n  spares: 7\n  zz: 1",
+            ["5 overrides.spares out-of-range", "6 overrides.zz unknown-name"],
+        ),
+        (
+            "system: craq\nworkload: register\noverrides: {heartbeat: 1s}",
+            ["3 overrides.heartbeat conflict"] * 2,
+        ),
+        (
+            "system: raft\nworkload: {name: kv, read_mode: eventual}",
+            ["2 workload.read_mode invalid-value"],
+        ),
+        (
+            "system: toy\nworkload: {name: register, read_mode: sync}",
+            ["2 workload.read_mode unsupported"],
+        ),
+        (
+            RAFT
+            + "ops:\n- {at: 2s, client: 0, f: wrte}\n- {at: 1s, client: 77, f: read, node: n9}",
+            ["4 ops.0.f unknown-name", "5 ops.1.client conflict", "5 ops.1.node unknown-name"],
+        ),
+        (
+            RAFT + "nemesis:\n- fault: kill\n  targets:\n  - n1\n  - n9\n  - laeder",
+            ["7 nemesis.0.targets.1 unknown-name", "8 nemesis.0.targets.2 unknown-name"],
+        ),
+    ],
+)
+def test_error_is_located_where_the_value_was_written(text: str, expected: list[str]) -> None:
+    assert format_issues(text) == expected
+
+
+@pytest.mark.parametrize("name", ["expendable", "that-node"])
+def test_service_cannot_have_a_deprecated_target_name(name: str) -> None:
+    text = f"driver: live\nworkload: register\nsystem: {{services: {{{name}: redis}}}}"
+    assert format_issues(text) == [f"3 system.services.{name} conflict"]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "  environment: {A=B: c}",
+        '  environment: {"A\\0": c}',
+        '  environment: {A: "\\0"}',
+        '  files: {"a\\0": b}',
+        '  backup: [cp, "\\0"]',
+        "  join: {get: ''}",
+        'nemesis: {fault: exec, command: ["\\0"]}',
+    ],
+)
+def test_unusable_string_is_rejected(text: str) -> None:
+    assert [(location, code) for location, _, code in plan_issues(APP + text)] == [
+        ("x.yaml:5", "invalid-value")
+    ]
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("expect: {min: 9, max: 1}", "expect.min conflict"),
+        ("expect: empty, occurs: at_most_once", "occurs conflict"),
+        ("expect: empty, every: 0s", "every out-of-range"),
+        ("expect: not_emtpy", "expect invalid-value"),
+        ("expect: Empty", "expect invalid-value"),
+    ],
+)
+def test_meaningless_property_is_rejected(query: str, expected: str) -> None:
+    text = APP + f"properties: [{{name: p, always: {{get: /, {query}}}}}]"
+    assert format_issues(text) == [f"5 properties.0.always.{expected}"]
+
+
+def test_old_property_that_would_now_be_rejected_keeps_its_meaning() -> None:
+    text = APP + "promises: [{p: {always: {get: /, finds: not_emtpy, times: once}}}]"
+    (entry,) = load_plan(write_plan(text)).properties
+    assert entry["always"] == {"get": "/", "expect": {"equals": "not_emtpy"}}
+
+
+def test_old_override_of_nodes_applies_to_a_single_program() -> None:
+    assert load_built_plan(write_plan(APP + "tune: {nodes: 2}")).system.nodes == ("n1", "n2")
+
+
+def test_misspelled_key_is_compared_with_all_members_of_a_union() -> None:
+    text = APP + "properties: [{name: p, always: {get: /, expect: {equal: 1}}}]"
+    with pytest.raises(PlanError, match="'equals'"):
+        load_plan(write_plan(text))
+
+
+def test_short_variable_is_hidden_only_where_it_is_quoted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("W", "true")
+    with pytest.raises(PlanError) as raised:
+        load_plan(write_plan(RAFT + "nemesis: {fault: kill, wipe: '${W}'}"))
+    assert raised.value.issues[0].message.count("${W}") == 1
+
+
+SQL_PLAN = "driver: live\nsystem: postgres\nworkload: {operations: {order: {sql: 'select 1'}}}\n"
+
+
+@pytest.mark.parametrize(
+    ("expect", "path", "code"),
+    [("{}", "expect", "missing-key"), ("{min: 5, max: 1}", "expect.min", "conflict")],
+)
+def test_unbounded_or_reversed_expectation_is_rejected(expect: str, path: str, code: str) -> None:
+    text = f"{SQL_PLAN}properties: [{{name: a, always: {{sql: a, expect: {expect}}}}}]"
+    assert plan_issues(text) == [("x.yaml:4", f"properties.0.always.{path}", code)]
+
+
+def test_empty_finds_is_translated_to_equals() -> None:
+    plan = load_plan(
+        write_plan(SQL_PLAN + "promises: [{it is empty: {always: {sql: a, finds: {}}}}]")
+    )
+    assert plan.properties[0]["always"]["expect"] == {"equals": {}}
+
+
+def test_reversed_range_in_an_operation_is_rejected() -> None:
+    load_plan(write_plan(SQL_PLAN.replace("1", "{-5..-1}, {2..2}, {9..10}")))
+    for template in ("{5..1}", "{id=-1..-5}"):
+        found = plan_issues(SQL_PLAN.replace("1", template))
+        assert found == [("x.yaml:3", "workload.operations.order", "out-of-range")]
+
+
+@pytest.mark.parametrize("rest", ["", PROPERTY, "nemesis: kill"])
+def test_misspelled_system_with_custom_operations_is_one_error(rest: str) -> None:
+    text = SQL_PLAN.replace("postgres", "postgress") + rest
+    assert plan_issues(text) == [("x.yaml:2", "system", "unknown-name")]
+
+
+@pytest.mark.parametrize(
+    ("service", "key"),
+    [
+        ("put: /b, oneshot: ture", "oneshot"),
+        ("put: /b, oneshot: false", "oneshot"),
+        ("sql: a, once: null", "once"),
+        ("command: [a], oneshot: ture", "oneshot"),
+        ("command: [a], oneshot: true, typo: 1", "typo"),
+    ],
+)
+def test_invalid_oneshot_service_is_one_error(service: str, key: str) -> None:
+    text = SQL_PLAN.replace("postgres", f"{{services: {{db: postgres, job: {{{service}}}}}}}")
+    assert [path for _, path, _ in plan_issues(text)] == [f"system.services.job.{key}"]
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        "it holds:",
+        "it holds: [always]",
+        "it holds:\n  always: {sql: a, finds: 1}",
+        "it holds: {python: 'a:b'}\n  so does this: {python: 'a:c'}",
+        "always: {sql: a, finds: 1}",
+    ],
+)
+def test_malformed_old_style_property_is_one_error(entry: str) -> None:
+    found = plan_issues(f"{SQL_PLAN}promises:\n- {entry}")
+    assert found == [("x.yaml:5", "promises.0", "invalid-value")]
